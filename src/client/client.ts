@@ -41,10 +41,10 @@ import { Retries } from './pool/retries.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
 import { StatementRunner } from './query/statement-runner.ts';
 import type { LeaderSession } from './transport/session.ts';
-import { leavesTransactionOpen, rejection } from './pool/connection-state.ts';
+import { leftOpen, rejection } from './pool/connection-state.ts';
 import { SoleCaller } from './pool/sole-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
-import { isTransactionControl } from '../lib/sql/statements.ts';
+import { impliedStatus } from './transport/transaction-status.ts';
 import { resultOf, withJson } from './values/result.ts';
 import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
 import type { Transaction } from './transactions/transaction.ts';
@@ -274,7 +274,7 @@ export class Client extends Executor implements AsyncDisposable {
     const sql = ['BEGIN IMMEDIATE', ...all.map(({ plan }) => plan.sql), 'COMMIT'].join('\n;\n');
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
     const bound: Bound = { plan: new Plan(sql, { isAtomic: true }), parameters };
-    if (leavesTransactionOpen(bound.plan)) {
+    if (bound.plan.statements.length !== all.reduce((sum, { plan }) => sum + plan.statements.length, 2)) {
       throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
     }
     this.#checkSharing(bound.plan);
@@ -342,7 +342,7 @@ export class Client extends Executor implements AsyncDisposable {
     this.#replica?.written(session, false);
     if (session.isAltered) return this.#pool.discard(session);
     // If the server has lost leadership, `rollback` fails and closes the connection.
-    await session.rollback();
+    if (!session.isIdle) await session.rollback();
     session.isReserved = false;
     this.#pool.release(session);
   }
@@ -427,17 +427,9 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   protected override checkPlan(plan: Plan, isPart = false): void {
     if (!isPart) this.#checkSharing(plan);
-    if (!plan.statements.some(isTransactionControl)) return;
-    const { verb } = plan.first;
-    if (verb === 'BEGIN' && !leavesTransactionOpen(plan)) return;
-    throw new DqliteError(
-      'USAGE',
-      `${verb}: a transaction needs a single connection, but calls share a connection pool`,
-      {
-        hint: 'use transaction() or batch(), or reserve() for a dedicated connection',
-        sql: plan.sql,
-      },
-    );
+    if (plan.lastControl === undefined) return;
+    // Reject what cannot end outside a transaction before any of it runs. For other scripts, the server decides.
+    if (plan.first.verb !== 'BEGIN' || impliedStatus(plan, 'idle', true) === 'open') throw leftOpen(plan, false);
   }
 
   /**

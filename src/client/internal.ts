@@ -27,7 +27,7 @@ export {
   type Tag,
 } from './transport/receipts.ts';
 export { real } from './values/real.ts';
-export { BEGIN, STORED, type LeaderSession } from './transport/session.ts';
+export { STORED, type LeaderSession } from './transport/session.ts';
 export type { Parameter } from './types.ts';
 export { acceptsFiles, sendPiece } from './admin/upload.ts';
 export { requestFork } from './admin/fork.ts';

@@ -23,7 +23,14 @@ import {
   type RowSource,
   type Session,
 } from '../engine/index.ts';
-import { encodeResponse, writeEmpty, writeFailure, writeResult, type Request } from '../protocol/client/index.ts';
+import {
+  encodeResponse,
+  setTransactionStatus,
+  writeEmpty,
+  writeFailure,
+  writeResult,
+  type Request,
+} from '../protocol/client/index.ts';
 import { CopySender } from './copy-sender.ts';
 import { answerDriverRequest } from './driver-requests.ts';
 import { DumpStream, type PieceSource } from './dump.ts';
@@ -83,13 +90,20 @@ export class Dispatcher implements Answer {
     this.#requester = requester;
     this.#receiver = new FileReceiver(node.engine, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
-    this.#agreement = { dialect, statesKeptRows: false, hasLockTimeout: false };
+    this.#agreement = { dialect, statesKeptRows: false, hasLockTimeout: false, reportsTransaction: false };
   }
 
   close(): void {
     this.#receiver.close();
     this.#readerGone?.();
     this.session?.forget(noDatabase());
+  }
+
+  /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */
+  reportTransaction(): void {
+    const { session } = this;
+    if (!this.#agreement.reportsTransaction || session === undefined || session.isClosed) return;
+    setTransactionStatus(this.#node.writer, session.transactionStatus);
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request

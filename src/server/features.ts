@@ -17,6 +17,8 @@ export interface Agreement {
   readonly statesKeptRows: boolean;
   /** OPEN states how long writes wait for the lock. */
   readonly hasLockTimeout: boolean;
+  /** Responses report the transaction status. */
+  readonly reportsTransaction: boolean;
 }
 
 /**
@@ -37,5 +39,6 @@ export function agree(id: bigint, wanted: number | undefined, clusterId: string 
     },
     statesKeptRows: has(feature.keptRows),
     hasLockTimeout: has(feature.lockTimeout),
+    reportsTransaction: has(feature.transactionStatus),
   };
 }

@@ -231,11 +231,15 @@ export class Gateway implements Responder {
     try {
       const isComplete = source.fill(writer, PIECE_SIZE);
       if (writer.offset > MAX_SMALL_PIECE && source.mayStop) this.#outlet.admit();
+      // A dump is one message in several chunks, so its last chunk has no header.
+      if (isComplete && this.#dispatcher.request?.kind !== 'dump') this.#dispatcher.reportTransaction();
       return isComplete;
     } catch (error) {
       if (!(error instanceof SqliteError)) throw error;
-      if (source.mayStop) writeFailure(writer, error.code, error.message);
-      else this.#inbound.drop();
+      if (source.mayStop) {
+        writeFailure(writer, error.code, error.message);
+        this.#dispatcher.reportTransaction();
+      } else this.#inbound.drop();
       return true;
     }
   }
@@ -269,6 +273,7 @@ export class Gateway implements Responder {
       writer.clear();
       return;
     }
+    this.#dispatcher.reportTransaction();
     this.#outlet.send();
     this.#dispatcher.request = undefined;
     // Stop serving a client that is not reading its responses, because they could exhaust memory.

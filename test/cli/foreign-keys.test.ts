@@ -7,6 +7,7 @@ import { after, before, test } from 'node:test';
 import { Node } from '../../src/node/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { freePort } from '../support/ports.ts';
+import { KEYS_OFF } from '../support/spellings.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const cwd = temporaryDirectory({ after });
@@ -116,6 +117,12 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
   ],
   'orphans that a script stores on request are reported': [
     `${OFF} ${DELETE}`,
+    '2 / 1,2',
+    0,
+    /left foreign key violations: child/,
+  ],
+  'orphans are reported however the PRAGMA is spelled': [
+    `${KEYS_OFF[1]}; ${DELETE}`,
     '2 / 1,2',
     0,
     /left foreign key violations: child/,

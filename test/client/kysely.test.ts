@@ -165,6 +165,12 @@ test('settings of a connection hold in its transactions, also with one connectio
       throw new Error('changed my mind');
     });
     await assert.rejects(failing, /changed my mind/);
+    const ended = one.transaction().execute(async tx => {
+      await assert.rejects(sql`INSERT OR ROLLBACK INTO owner (id) VALUES (1)`.execute(tx), /UNIQUE/);
+      await sql`DELETE FROM pet`.execute(tx);
+    });
+    await assert.rejects(ended, /the transaction was rolled back: UNIQUE/);
+    await one.transaction().execute(tx => sql`SELECT 1`.execute(tx));
   });
   assert.deepEqual(await names(single), ['Rex']);
   await single.destroy();

@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Transaction } from '../../src/client/index.ts';
+import { BEGIN, STORED } from '../../src/client/transport/session.ts';
 import { rejects } from '../support/client/suite.ts';
 import { notLeader, type FakeServer } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
@@ -54,6 +55,20 @@ test('the pool: at most so many, at least so many, and a call that waits too lon
   await until(() => db.pool.idle === 2 && a.connections === 2, 'broken ones are replaced');
   const asked = count(a, 'leader');
   await until(() => count(a, 'leader') > asked + 2, 'idle connections are checked');
+  await servers.run(db.close(), PROMPT_MS);
+});
+
+test('a connection that returns to the pool in a transaction is rolled back before its next call', async () => {
+  const servers = await SimulatedServers.start(1);
+  const [a] = servers.list as [FakeServer];
+  const db = await servers.run(servers.connect({ maxConnections: 1 }));
+  // The callback's session begins another transaction right behind the COMMIT.
+  const straggle = async ({ session }: Transaction): Promise<void> => {
+    const commit = session.commit.bind(session);
+    session.commit = () => commit().then(async () => void (await session.execute(BEGIN, STORED)));
+  };
+  await servers.run(Promise.all([db.transaction(straggle), db.exec('DELETE FROM t')]));
+  assert.deepEqual(a.statements(), ['BEGIN IMMEDIATE', 'COMMIT', 'BEGIN', 'ROLLBACK', 'DELETE FROM t']);
   await servers.run(db.close(), PROMPT_MS);
 });
 

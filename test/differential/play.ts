@@ -162,6 +162,7 @@ class Player {
     for (const step of all) if (!hasFailed(theirs)) theirs = this.#mine.run(step);
     this.#counts.statements += all.length - 1;
     this.#compare(ours, theirs);
+    assert.equal(this.#stage.subject.inTransaction, this.#mine.inTransaction && !hasFailed(theirs), 'inTransaction');
     if (!this.#mine.inTransaction) return;
     // A repeated savepoint name can leave the transaction open without an error.
     if (hasFailed(theirs)) this.#mine.exec('ROLLBACK');

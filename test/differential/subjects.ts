@@ -1,7 +1,7 @@
 /** The product's APIs behind one interface, so that one workload runs through each. */
 
 import assert from 'node:assert/strict';
-import { DqliteError, type Client, type Transaction } from '../../src/client/index.ts';
+import { DqliteError, type Client, type Reserved, type Transaction } from '../../src/client/index.ts';
 import { Plan } from '../../src/client/query/plan.ts';
 import { scanSql } from '../../src/lib/sql/statements.ts';
 import { SqliteError, type Database } from '../../src/sync/index.ts';
@@ -34,7 +34,7 @@ function failure(error: unknown): Answer {
   return { error: error.message, code: nameOfCode(error.sqliteCode) };
 }
 
-/** The client's `collect` runs any statement, also those that control transactions. */
+/** The client's `collect` runs any statement, whether or not it returns rows. */
 async function collect(on: Client | Transaction, plan: Plan, parameters: readonly Value[]): Promise<Answer> {
   try {
     const { rows, columns, result } = await on.collect({ plan, parameters }, { rows: 'array', integers: 'bigint' });
@@ -51,17 +51,37 @@ const storedValue = (value: unknown): Value =>
 
 const ROLLED_BACK = new Error('rolled back');
 
-/** `db` must have one connection. Every other text is a prepared statement. */
+/** `db` must have one connection, which is reserved during transactions. Every other text is a prepared statement. */
 export function clientSubject(db: Client): Subject {
   const plans = new Map<string, Plan>();
   const planOf = (sql: string): Plan => {
     if (!plans.has(sql)) plans.set(sql, new Plan(sql, { prepared: plans.size % 2 === 0 && !sql.startsWith('PRAGMA') }));
     return plans.get(sql)!;
   };
+  let reserved: Reserved | undefined;
+  const send = async (plan: Plan, parameters: readonly Value[]): Promise<Answer> => {
+    if (plan.lastControl !== undefined) reserved ??= await db.reserve();
+    if (reserved === undefined) return collect(db, plan, parameters);
+    const { session } = reserved;
+    const answer = await collect(reserved, plan, parameters);
+    // A script ends at its first error, and is then rolled back.
+    if (plan.statements.length > 1 && 'error' in answer) await session.rollback();
+    if (session.connection.transactionStatus === 'idle') {
+      // Keep the connection, with its settings and temporary tables.
+      session.isAltered = false;
+      await reserved.release();
+      reserved = undefined;
+    }
+    return answer;
+  };
   return {
     hasBooleans: true,
-    run: ({ sql, parameters }) => collect(db, planOf(sql), parameters),
-    script: (sql, parameters) => collect(db, new Plan(sql), parameters),
+    run: ({ sql, parameters }) => send(planOf(sql), parameters),
+    script: (sql, parameters) => send(new Plan(sql), parameters),
+    // This is the status that the server has reported.
+    get inTransaction() {
+      return reserved !== undefined;
+    },
     async optimistic(work) {
       const run = async (tx: Transaction): Promise<void> => {
         if (!(await work(({ sql, parameters }) => collect(tx, planOf(sql), parameters)))) throw ROLLED_BACK;
@@ -87,7 +107,7 @@ export function liveSubject(db: Client): Subject {
       await results.return();
     }
   };
-  return { ...clientSubject(db), live };
+  return Object.assign(clientSubject(db), { live });
 }
 
 export function syncSubject(db: Database): Subject {

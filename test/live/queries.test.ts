@@ -150,3 +150,18 @@ test('continues when the cluster has lost entries that the client has seen', asy
   assert.deepEqual(await next(db.sql`SELECT a FROM t`.live()), []);
   await node.close();
 });
+
+test('follows a full-text table whose name has non-ASCII capitals', async t => {
+  const db = await (await TestCluster.start(t, 1)).client('app');
+  await db.exec('CREATE VIRTUAL TABLE Übersicht USING fts5(text); CREATE VIRTUAL TABLE übersicht USING fts5(text)');
+  for (const [table, spelling] of [
+    ['Übersicht', 'ÜBERSICHT'],
+    ['übersicht', '"üBERSICHT"'],
+  ]) {
+    const hits = db.query(`SELECT text FROM ${spelling} WHERE text MATCH 'tea'`).live();
+    assert.deepEqual(await next(hits), []);
+    await db.exec(`INSERT INTO ${table} VALUES ('green tea')`);
+    assert.deepEqual(await next(hits), [{ text: 'green tea' }]);
+    await hits.return();
+  }
+});

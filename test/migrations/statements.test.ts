@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client } from '../../src/client/index.ts';
 import { journal, log, logOf, workspace } from '../support/client/migrations.ts';
+import { KEYS_OFF } from '../support/spellings.ts';
 
 const { database, directory } = workspace();
 const [ONE, TWO] = [log(1), log(2)];
@@ -97,6 +98,23 @@ test('a rebuild with PRAGMA foreign_keys=OFF keeps child rows, and is rolled bac
   );
   assert.deepEqual(await postsOf(db), [1, 2]);
   await assert.rejects(db.exec('INSERT INTO post VALUES (9)'), { sqliteName: 'SQLITE_CONSTRAINT_FOREIGNKEY' });
+});
+
+test('every spelling of PRAGMA foreign_keys=OFF protects the child rows of a rebuild', async () => {
+  for (const off of KEYS_OFF) {
+    const db = await database(FAMILY);
+    // In a transaction the PRAGMA has no effect, so the server rejects the cascade.
+    await assert.rejects(
+      db.transaction(async tx => {
+        await tx.exec(off);
+        await tx.exec(rebuild());
+      }),
+      /has no effect inside a transaction/,
+      off,
+    );
+    await db.migrate(directory({ '1.sql': `${off}; ${rebuild()}` }));
+    assert.deepEqual(await postsOf(db), [1, 2], off);
+  }
 });
 
 test('orphans that were there before do not fail a migration', async () => {

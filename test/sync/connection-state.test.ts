@@ -9,6 +9,7 @@ import { test } from 'node:test';
 import Database, { DatabaseSync } from '../../src/sync/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { KEYS_OFF } from '../support/spellings.ts';
 
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
 const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') };
@@ -131,6 +132,15 @@ test('a transaction at the leader does not mistake a table for the temporary one
   assert.throws(() => db.exec('DELETE FROM child'), /temporary objects or functions that exist only in this thread/);
   db.exec('COMMIT');
   assert.equal(db.prepare('SELECT count(*) FROM main.child').pluck().get(), 1);
+});
+
+test('the guard for foreign keys recognizes every spelling of the PRAGMA', () => {
+  const db = new Database('spellings.db', options).exec(SCHEMA);
+  for (const off of KEYS_OFF) {
+    db.exec(`BEGIN; ${off}`);
+    assert.throws(() => db.exec('DELETE FROM parent'), /has no effect inside a transaction/, off);
+    db.exec('ROLLBACK');
+  }
 });
 
 test('the guard for foreign keys does not count the writes of a full-text table', () => {

@@ -9,7 +9,7 @@ import { texts } from './dump.ts';
 import { EarlierFailure } from './error.ts';
 import { newViolations, violationsIn, type Violations } from './key-violations.ts';
 import type { Query } from './session.ts';
-import { TransactionWords } from './statement.ts';
+import { SavepointStack } from '../../lib/sql/savepoints.ts';
 
 /** The parts of the shell that run SQL. */
 export interface SqlRunner {
@@ -47,7 +47,7 @@ export class PostponedCheck {
   readonly #obstacle: Obstacle;
   readonly #before: Violations;
   /** The transaction state as the script sees it. */
-  readonly #script = new TransactionWords();
+  readonly #script = new SavepointStack();
   #checks = 0;
 
   private constructor(shell: SqlRunner, obstacle: Obstacle, before: Violations) {
@@ -76,8 +76,7 @@ export class PostponedCheck {
 
   /** Runs a statement of the script. */
   async run(sql: string, isSilent: boolean): Promise<void> {
-    const plan = new Plan(sql);
-    const { kind } = plan.first;
+    const { kind } = new Plan(sql).first;
     const shell = this.#shell;
     const script = this.#script;
     const isBegin = !script.isOpen && (kind === 'begin' || kind === 'savepoint');
@@ -88,7 +87,7 @@ export class PostponedCheck {
     } else if (!isBegin || kind === 'savepoint') {
       await (isSilent ? shell.exec(sql) : shell.run(sql));
     }
-    script.run(plan);
+    script.ran(sql, { kind });
   }
 
   /** Commits if the violations are resolved. Returns true if it committed. */

@@ -5,7 +5,6 @@
 
 import type { Value } from '../../client/index.ts';
 import {
-  BEGIN,
   Cancellation,
   openBatches,
   Plan,
@@ -14,9 +13,9 @@ import {
   type LeaderSession,
 } from '../../client/internal.ts';
 import type { Clock } from '../../host/index.ts';
-import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
-import { TransactionWords } from './statement.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
+import { isTransactionControl } from '../../lib/sql/statements.ts';
 
 /** INTEGERs are bigints and REALs are numbers. BOOLEANs are returned as the stored integers. */
 export type SqlValue = Exclude<Value, boolean | Date>;
@@ -42,10 +41,6 @@ export function isInterrupted(error: unknown): boolean {
   return error instanceof DqliteError && (error.code === 'ABORTED' || error.sqliteCode === SQLITE_INTERRUPT);
 }
 
-function isNoTransaction(error: unknown): boolean {
-  return /^cannot (commit|rollback) - no transaction is active$/.test(messageOf(error));
-}
-
 export async function* inTurn<T>(...items: readonly T[]): AsyncGenerator<T> {
   yield* items;
 }
@@ -55,7 +50,10 @@ export class SqlSession {
   readonly #session: LeaderSession;
   readonly #clock: Clock;
   readonly #signal: () => AbortSignal;
-  readonly #transaction = new TransactionWords();
+  #inTransaction = false;
+  /** What the open transaction has done. */
+  #hasRead = false;
+  #hasChanged = false;
 
   private constructor(session: LeaderSession, clock: Clock, signal: () => AbortSignal) {
     this.#session = session;
@@ -81,14 +79,14 @@ export class SqlSession {
     return this.#session.isBroken;
   }
 
-  /** Whether a transaction is open, according to the statements that were run. */
+  /** Whether a transaction is open, or was aborted and awaits ROLLBACK. */
   get inTransaction(): boolean {
-    return this.#transaction.isOpen;
+    return this.#inTransaction;
   }
 
   /** Whether the open transaction, if any, has done anything other than read. */
   get hasUnsaved(): boolean {
-    return this.inTransaction && !this.#transaction.hasOnlyRead;
+    return this.inTransaction && (this.#hasChanged || !this.#hasRead);
   }
 
   /**
@@ -105,7 +103,7 @@ export class SqlSession {
     const plan = new Plan(sql);
     const { first } = plan;
     if (plan.givesRows && !first.returning) {
-      if (plan.isRead) this.#transaction.read();
+      this.#hasRead ||= plan.isRead;
       return { rows: await this.#open(plan) };
     }
     const { columns, rows, rowsAffected } = await this.#collectFrom(plan);
@@ -157,7 +155,8 @@ export class SqlSession {
     session.inTransaction = this.inTransaction && plan.first.kind !== 'commit';
     try {
       const collected = await this.#collect(plan);
-      this.#transaction.run(plan);
+      if (isTransactionControl(plan.first)) this.#setTransaction((await session.transactionStatus()) !== 'idle');
+      else this.#hasChanged = true;
       return collected;
     } finally {
       session.inTransaction = this.inTransaction;
@@ -169,15 +168,9 @@ export class SqlSession {
    * statements would then be committed one by one. Returns whether the transaction has ended. Returns false if the
    * server aborted the transaction, because it then rejects all statements until ROLLBACK.
    */
-  async noticeEnd(error: unknown): Promise<boolean> {
-    const code = error instanceof DqliteError ? error.sqliteCode : undefined;
-    if (!this.inTransaction || (code === SQLITE_ERROR && !isNoTransaction(error))) return false;
-    try {
-      await this.#session.execute(BEGIN, STORED);
-    } catch {
-      return false;
-    }
-    await this.rollback();
+  async noticeEnd(): Promise<boolean> {
+    if (!this.inTransaction || (await this.#session.transactionStatus()) !== 'idle') return false;
+    this.#setTransaction(false);
     return true;
   }
 
@@ -211,12 +204,8 @@ export class SqlSession {
 
   /** Begins a transaction. Returns false if one is already open. */
   async begin(): Promise<boolean> {
-    try {
-      await this.exec('BEGIN');
-    } catch (error) {
-      if (messageOf(error) === 'cannot start a transaction within a transaction') return false;
-      throw error;
-    }
+    if ((await this.#session.transactionStatus()) === 'open') return false;
+    await this.exec('BEGIN');
     this.#setTransaction(true);
     return true;
   }
@@ -235,8 +224,8 @@ export class SqlSession {
   }
 
   #setTransaction(isOpen: boolean): void {
-    this.#transaction.set(isOpen);
-    this.#session.inTransaction = isOpen;
+    if (!this.#inTransaction) this.#hasRead = this.#hasChanged = false;
+    this.#inTransaction = this.#session.inTransaction = isOpen;
   }
 
   /** Compiles SQL without running it, and returns the server's error, if any. */

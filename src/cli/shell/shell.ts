@@ -354,7 +354,7 @@ export class Shell {
     if (this.#session?.isLostBy(error) === true) {
       if (this.inTransaction && error.committed !== 'unknown') this.say('  The open transaction was rolled back.\n');
       this.close();
-    } else if (this.options.isInteractive && (await this.#session?.noticeEnd(error)) === true) {
+    } else if (this.options.isInteractive && (await this.#session?.noticeEnd()) === true) {
       this.say('  The open transaction was rolled back.\n');
     }
   }

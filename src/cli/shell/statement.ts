@@ -1,44 +1,7 @@
 /** Extracts the information that the shell needs from SQL statements. */
 
-import type { Plan } from '../../client/internal.ts';
 import { foldUpper, unquoted } from '../../lib/sql/quote.ts';
-import { SavepointStack } from '../../lib/sql/savepoints.ts';
-import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { firstWords } from '../../lib/sql/words.ts';
-
-/** Tracks whether a transaction is open, based on the statements that have succeeded. */
-export class TransactionWords {
-  readonly #savepoints = new SavepointStack();
-  #hasRead = false;
-  #hasChanged = false;
-
-  get isOpen(): boolean {
-    return this.#savepoints.isOpen;
-  }
-
-  /** Whether the open transaction has performed only reads. */
-  get hasOnlyRead(): boolean {
-    return this.#hasRead && !this.#hasChanged;
-  }
-
-  /** Must be called when a statement reads. */
-  read(): void {
-    this.#hasRead = true;
-  }
-
-  /** Must be called when a transaction begins or ends other than through `run`. */
-  set(isOpen: boolean): void {
-    this.#savepoints.clear();
-    if (isOpen) this.#savepoints.ran('BEGIN', { kind: 'begin' });
-  }
-
-  /** Must be called when a statement has succeeded. */
-  run({ sql, first }: Plan): void {
-    if (!this.isOpen) this.#hasRead = this.#hasChanged = false;
-    else if (!isTransactionControl(first)) this.#hasChanged = true;
-    this.#savepoints.ran(sql, first);
-  }
-}
 
 export interface TableDefinition {
   readonly verb: 'CREATE' | 'DROP' | 'RENAME';

@@ -5,7 +5,6 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { appliedPragma, isOn } from '../../lib/sql/pragma.ts';
-import { SavepointStack } from '../../lib/sql/savepoints.ts';
 import { isTransactionControl, type StatementText } from '../../lib/sql/statements.ts';
 import { calledCounter, splitStatements } from '../../lib/sql/words.ts';
 import { objectUses, type SchemaObject } from './object-use.ts';
@@ -70,20 +69,24 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
   return { created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
-/** Whether a script that succeeds ends inside a transaction, which would swallow the writes of later calls. */
-export function leavesTransactionOpen({
-  sql,
-  statements,
-}: {
-  sql: string;
-  statements: readonly StatementText[];
-}): boolean {
-  const stack = new SavepointStack();
-  const hasSavepoint = statements.some(({ kind }) => kind === 'savepoint');
-  const pieces = hasSavepoint ? [...splitStatements(sql)] : [];
-  for (const [i, statement] of statements.entries()) stack.ran(pieces[i]?.text ?? '', statement);
-  return stack.isOpen;
+/** The error for SQL that leaves a pooled connection in a transaction. With `hasRun`, the client has rolled it back. */
+export function leftOpen(
+  { sql, statements }: { readonly sql: string; readonly statements: readonly StatementText[] },
+  hasRun: boolean,
+): DqliteError {
+  const message = `${statements[0]!.verb}: a transaction needs a single connection, but calls share a connection pool`;
+  const hint = `use transaction() or batch(), or ${RESERVE}`;
+  if (!hasRun) return new DqliteError('USAGE', message, { hint, sql });
+  // Statements before the open transaction may have committed.
+  const isWhole = statements[0]!.kind === 'begin' && !statements.some(({ kind }) => ENDS.has(kind));
+  return new DqliteError('USAGE', `${message}. The SQL left a transaction open, so it was rolled back`, {
+    hint: `add COMMIT, or ${hint}`,
+    sql,
+    committed: isWhole ? false : 'unknown',
+  });
 }
+
+const ENDS: ReadonlySet<string> = new Set(['commit', 'rollback']);
 
 export const rejection = ({ message, hint }: Pick<Defect, 'message' | 'hint'>, sql: string): DqliteError =>
   new DqliteError('USAGE', message, { hint, sql });

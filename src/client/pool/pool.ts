@@ -191,14 +191,16 @@ export class Pool {
   }
 
   /**
-   * Returns a connection to the pool, unless that would expose its temporary tables to other calls. `error` is the
-   * error from the connection's last call, which may show that the server has lost leadership.
+   * Returns a connection to the pool, unless that would expose its temporary tables to other calls. A connection that
+   * may be in a transaction is rolled back first (design rules, "Transaction status"). `error` is the error from the
+   * connection's last call, which may show that the server has lost leadership.
    */
   release(session: LeaderSession, error?: unknown): void {
     assert(this.#all.has(session), 'a session belongs to its pool');
     if (isLeaderLoss(error)) this.#leaderLost(session.connection);
     if (this.#sharing.leave(session)) return;
     if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
+    if (!session.isIdle) return void session.rollback().then(() => this.release(session));
     if (session.temporary.length > 0 && this.#settings.maxConnections > 1 && !this.#isHome(session)) {
       return this.#setAside(session);
     }

@@ -213,6 +213,12 @@ export class TemporaryObjects {
     else this.#transactions.set(connection, levels);
   }
 
+  /** Must be called when the connection turns out to be outside a transaction, which an error may have ended. */
+  transactionEnded(connection: Connection): void {
+    this.#undo(changesOf(this.#transactions.get(connection) ?? []), false);
+    this.#transactions.delete(connection);
+  }
+
   /**
    * Reverts tracked changes. Forgets a created object only if SQLite has certainly rolled back its creation
    * (`isCertain`).

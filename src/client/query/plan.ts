@@ -5,7 +5,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
 import { connectionUse, type ConnectionUse } from '../pool/connection-state.ts';
 import type { RowShape } from '../values/row-decoder.ts';
-import { isTransactionControl, scanSql, type StatementText } from '../../lib/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementKind, type StatementText } from '../../lib/sql/statements.ts';
 import { orderedByName } from '../values/parameters.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';
@@ -38,6 +38,8 @@ export class Plan {
   /** Whether a statement may insert, update or delete rows. */
   readonly changesRows: boolean;
   readonly insertsRows: boolean;
+  /** The kind of the last statement that controls a transaction, if any. */
+  readonly lastControl: StatementKind | undefined;
   /** Set if the SQL looks like a read but cannot run on the local replica. */
   needsLeader = false;
   /** Whether this is a read that was fast last time, and so may share a connection. */
@@ -57,6 +59,7 @@ export class Plan {
     this.connectionUse = connectionUse(sql, statements);
     this.changesRows = statements.some(({ kind }) => kind === 'change');
     this.insertsRows = statements.some(({ verb }) => verb === 'INSERT' || verb === 'REPLACE');
+    this.lastControl = statements.findLast(isTransactionControl)?.kind;
     if (statements.length === 0) throw new DqliteError('USAGE', 'the SQL string contains no statement', { sql });
   }
 

@@ -2,9 +2,9 @@
 
 import type { Clock } from '../../host/types.ts';
 import type { DqliteError } from '../../lib/errors.ts';
-import { isTransactionControl } from '../../lib/sql/statements.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
+import { leftOpen } from '../pool/connection-state.ts';
 import type { Pool } from '../pool/pool.ts';
 import type { Retries } from '../pool/retries.ts';
 import type { SoleCaller } from '../pool/sole-caller.ts';
@@ -71,11 +71,13 @@ export class StatementRunner {
     let collected: Collected;
     try {
       collected = await session.execute(bound, format(options), cancellation);
+      if (!session.isIdle && (await session.transactionStatus(cancellation)) !== 'idle') throw leftOpen(plan, true);
     } catch (error) {
       if (!plan.isRead) replica?.written(session, false);
       if (plan.statements.length === 1) this.#checkLeftover(error);
       if (!(error instanceof RetryElsewhere)) this.observe(session, plan, startMs, 0, error);
-      if (plan.statements.length > 1 && plan.statements.some(isTransactionControl)) await session.rollback();
+      // Release the write lock before the caller sees the error.
+      if (!session.isIdle) await session.rollback();
       throw error;
     }
     this.observe(session, plan, startMs, collected.rowCount, undefined);

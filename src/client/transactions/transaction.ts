@@ -17,6 +17,7 @@ import type { LeaderSession } from '../transport/session.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { resultOf } from '../values/result.ts';
+import type { TransactionStatus } from '../../protocol/client/index.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
 
@@ -172,6 +173,11 @@ export class Transaction extends Executor {
     }
   }
 
+  /** Returns the transaction status after the statements that are running or queued. @internal */
+  transactionStatus(): Promise<TransactionStatus> {
+    return this.#line.run(() => this.#session.transactionStatus(this.#cancellation));
+  }
+
   /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
   protected async examine(error: unknown): Promise<void> {
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
@@ -184,7 +190,7 @@ export class Transaction extends Executor {
           committed: false,
         },
       );
-    } else if (!(await this.#session.isTransactionOpen(this.#cancellation))) {
+    } else if ((await this.#session.transactionStatus(this.#cancellation)) !== 'open') {
       this.#closed ??= new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
         cause: error,
         committed: false,

@@ -53,7 +53,7 @@ export abstract class Call implements Receiver {
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDropped = false;
   /** Called when the session can send the next statement. */
-  onOver: ((call: Call) => void) | undefined = undefined;
+  onOver: ((call: Call, end: CallEnd) => void) | undefined = undefined;
   #resolve!: (end: CallEnd) => void;
   /** Resolves when the connection is ready for the next statement. */
   readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
@@ -190,7 +190,7 @@ export abstract class Call implements Receiver {
     this.#end = end;
     const onOver = this.onOver;
     this.onOver = undefined;
-    onOver?.(this);
+    onOver?.(this, end);
     this.over(end);
   }
 }

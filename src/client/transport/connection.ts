@@ -17,6 +17,7 @@ import {
   type Frame,
   type Request,
   type Response,
+  type TransactionStatus,
 } from '../../protocol/client/index.ts';
 import { failureError } from './failure.ts';
 
@@ -127,6 +128,11 @@ export class ServerConnection implements ConnectionHandlers {
   /** Whether a response is pending and the connection is not paused. */
   get awaitsAnswer(): boolean {
     return this.#receivers.length > 0 && !this.#isPaused && this.#error === undefined;
+  }
+
+  /** The transaction status in the latest message, if the server has reported one. */
+  get transactionStatus(): TransactionStatus | undefined {
+    return this.#parser.transactionStatus;
   }
 
   /** The error that closed the connection, if any. */

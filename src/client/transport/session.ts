@@ -16,12 +16,14 @@ import {
   ParameterTuple,
   requestType,
   valueType,
+  type TransactionStatus,
 } from '../../protocol/client/index.ts';
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { ofKind, type ServerConnection } from './connection.ts';
 import { committedAfter, failureError, notRun, RetryElsewhere, withEffect, type Sent } from './failure.ts';
 import { noteFenced, stateEpoch, type Fencing } from './fencing.ts';
+import { impliedStatus } from './transaction-status.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalCalls } from '../local/local-calls.ts';
 import type { ConnectionUse } from '../pool/connection-state.ts';
@@ -78,6 +80,8 @@ export class LeaderSession {
   readonly #preparing = new Map<Plan, Promise<void>>();
   readonly #toFinalize = new Queue<Plan>();
   #isModern: Promise<boolean> | undefined = undefined;
+  /** The transaction status after the last statement that has ended, or undefined if it takes a probe to find out. */
+  #status: TransactionStatus | undefined = 'idle';
   /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
   inTransaction = false;
   /** The response to the last BEGIN CONCURRENT. */
@@ -132,6 +136,7 @@ export class LeaderSession {
         feature.changesBase |
         feature.receipts |
         feature.provisionalIds |
+        feature.transactionStatus |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
         (options.readsLocally === true ? feature.localReads : 0);
@@ -408,8 +413,11 @@ export class LeaderSession {
     this.onSent?.(plan);
   }
 
-  readonly #over = (call: Call): void => {
+  readonly #over = (call: Call, end: CallEnd): void => {
     const { counters, plan } = call;
+    const isReported = (this.#features & feature.transactionStatus) !== 0;
+    const reported = isReported ? this.connection.transactionStatus : undefined;
+    this.#status = reported ?? impliedStatus(plan, this.#status, end.kind === 'done');
     if (counters !== undefined) this.counters = counters;
     const ids = this.provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
@@ -570,9 +578,13 @@ export class LeaderSession {
   }
 
   /** Rolls the transaction back. If that fails, closes the connection, which also rolls it back. Never rejects. */
-  async rollback(): Promise<void> {
+  rollback(): Promise<void> {
     this.inTransaction = false;
     this.provisionalIds = undefined;
+    return this.#sendRollback();
+  }
+
+  async #sendRollback(): Promise<void> {
     const timer = this.closeLater();
     try {
       await this.execute(ROLLBACK, STORED);
@@ -582,19 +594,38 @@ export class LeaderSession {
     } finally {
       timer.cancel();
     }
+    this.#status ??= 'idle';
+    if (this.#status !== 'idle') this.close();
+  }
+
+  /** Whether the connection is known to be outside a transaction. */
+  get isIdle(): boolean {
+    return this.#status === 'idle';
   }
 
   /**
-   * Returns whether the transaction is still open, because SQLite rolls back automatically after some errors. The probe
-   * is a BEGIN, which fails inside a transaction. If the transaction has ended, the probe opens a new one.
+   * Returns the transaction status after the last statement, which must have ended. A transaction on a broken
+   * connection counts as `aborted`. Never rejects.
    */
-  async isTransactionOpen(cancellation: Cancellation | undefined): Promise<boolean> {
+  async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
+    // BEGIN CONCURRENT is the one statement that callers do not await.
+    await this.#begun.catch(() => {});
+    if (this.isBroken && !this.isIdle) return 'aborted';
+    const status = this.#status ?? (await this.#probeTransaction(cancellation));
+    if (status === 'idle') this.#options.temporaryObjects?.transactionEnded(this);
+    return status;
+  }
+
+  /** Asks a server that has not reported the status, by sending BEGIN: SQLite rejects it inside a transaction. */
+  async #probeTransaction(cancellation: Cancellation | undefined): Promise<TransactionStatus> {
     try {
       await this.execute(BEGIN, STORED, cancellation);
-      return false;
     } catch (error) {
-      return error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      const isOpen = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      return isOpen ? (this.#status = 'open') : 'aborted';
     }
+    await this.#sendRollback();
+    return this.isBroken ? 'aborted' : 'idle';
   }
 }
 

@@ -128,6 +128,8 @@ class KyselyConnection implements MigratingConnection {
   #isReadOnly = false;
   /** Whether the latest transaction is optimistic. */
   #isOptimistic = false;
+  /** Set if an error has ended the latest transaction on the reserved connection. */
+  #rolledBack: DqliteError | undefined = undefined;
 
   constructor(client: Client, plans: Plans) {
     this.#client = client;
@@ -153,6 +155,7 @@ class KyselyConnection implements MigratingConnection {
         },
       };
     } catch (error) {
+      if (error instanceof DqliteError) await this.#examine(error);
       const isStopped = error instanceof DqliteError && error.code === 'ABORTED' && error.committed !== 'unknown';
       throw isStopped ? (signal?.reason ?? error) : error;
     }
@@ -169,10 +172,19 @@ class KyselyConnection implements MigratingConnection {
     if (rows.length > 0) yield { rows };
   }
 
+  /** SQLite rolls back after some errors, and the transaction's later statements would then commit one by one. */
+  async #examine(cause: DqliteError): Promise<void> {
+    if (this.#reserved === undefined || this.scopes.current === undefined) return;
+    if ((await this.#reserved.transactionStatus()) !== 'idle') return;
+    const message = `the transaction was rolled back: ${cause.message}`;
+    this.#rolledBack ??= new DqliteError('SQLITE', message, { cause, committed: false });
+  }
+
   async #executorFor(sql: string): Promise<Client | Transaction> {
     this.lock?.signal.throwIfAborted();
     const transaction = this.scopes.current;
     if (transaction !== undefined) {
+      if (this.#rolledBack !== undefined) throw this.#rolledBack;
       if (this.#isReadOnly) checkRead(this.#plans.of(sql));
       return transaction;
     }
@@ -185,6 +197,7 @@ class KyselyConnection implements MigratingConnection {
   async begin(isReadOnly: boolean, mayBeOptimistic: boolean): Promise<void> {
     const own = this.#reserved;
     this.#isReadOnly = isReadOnly;
+    this.#rolledBack = undefined;
     // Kysely's migrator does not retry a transaction.
     this.#isOptimistic = mayBeOptimistic && !isReadOnly && own === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : this.#isOptimistic ? 'concurrent' : 'immediate';

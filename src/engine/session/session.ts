@@ -8,6 +8,7 @@ import { assert } from '../../lib/assert.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_PERM } from '../../lib/sqlite-codes.ts';
 import { LOCK_NONE, SqliteError, type ClientCounters } from '../../sqlite/index.ts';
 import { shipPages } from './shipped-pages.ts';
+import type { TransactionStatus } from '../../protocol/client/index.ts';
 import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { Execution } from './execution.ts';
@@ -82,6 +83,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   get inTransaction(): boolean {
     return this.client.inTransaction;
+  }
+
+  get transactionStatus(): TransactionStatus {
+    if (this.client.abortCause !== undefined) return 'aborted';
+    return this.client.inTransaction ? 'open' : 'idle';
   }
 
   /** Whether a statement that the client sends now is a transaction of its own. */

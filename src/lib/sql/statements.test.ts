@@ -89,6 +89,8 @@ const VALID: readonly (readonly [sql: string, kind: StatementKind])[] = [
   ['ROLLBACK', 'rollback'],
   ['ROLLBACK TRANSACTION', 'rollback'],
   ['ROLLBACK TO s', 'rollbackTo'],
+  ['ROLLBACK TRANSACTION "to"', 'rollback'],
+  ['ROLLBACK TRANSACTION one TO s', 'rollbackTo'],
   ['ROLLBACK TRANSACTION TO SAVEPOINT s', 'rollbackTo'],
   ['SAVEPOINT s', 'savepoint'],
   ['RELEASE s', 'release'],

@@ -118,6 +118,8 @@ export const feature = {
   live: 32_768,
   /** The server answers MULTIPLEX. */
   multiplex: 65_536,
+  /** The header of each response reports the connection's transaction status. */
+  transactionStatus: 131_072,
   /** The server answers EPOCH and LEASE. */
   fencing: 1_048_576,
 } as const;

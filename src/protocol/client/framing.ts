@@ -7,6 +7,7 @@
 import { assert } from '../../lib/assert.ts';
 import { Reader, WORD_SIZE, type Writer } from '../../lib/bytes.ts';
 import { ByteQueue } from '../../lib/byte-queue.ts';
+import { transactionStatusOf, type TransactionStatus } from './transaction-status.ts';
 
 const HEADER_SIZE = WORD_SIZE;
 
@@ -70,6 +71,7 @@ export function endMessage(writer: Writer, start: number): void {
 export class FrameParser {
   readonly #bytes = new ByteQueue();
   readonly #maxBodySize: number;
+  #statusCode = 0;
 
   /** `maxBodySize`: the limit in bytes. */
   constructor(maxBodySize: number) {
@@ -85,6 +87,11 @@ export class FrameParser {
   get missingBytes(): number {
     const header = this.#header();
     return header === undefined ? 0 : Math.max(0, HEADER_SIZE + header.bodySize - this.#bytes.size);
+  }
+
+  /** The transaction status in the message that `next` returned last, if that message reports one. */
+  get transactionStatus(): TransactionStatus | undefined {
+    return transactionStatusOf(this.#statusCode);
   }
 
   /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
@@ -108,6 +115,7 @@ export class FrameParser {
     const { type, schema, bodySize } = header;
     if (bodySize > this.#maxBodySize) throw new MessageTooLargeError(bodySize, this.#maxBodySize);
     if (!this.#hasArrived(header)) return undefined;
+    this.#statusCode = (this.#bytes.uint32(4) >>> 16) & 0xff;
     this.#bytes.skip(HEADER_SIZE);
     return { type, schema, body: this.#bytes.take(bodySize) };
   }

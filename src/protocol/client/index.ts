@@ -38,4 +38,5 @@ export {
   writeRowsEnd,
 } from './rows.ts';
 export { RowsReader } from './rows-reader.ts';
+export { setTransactionStatus, type TransactionStatus } from './transaction-status.ts';
 export { type WireValue, writeBlob } from './values.ts';

@@ -29,7 +29,7 @@ import {
 import { delayOf } from '../../lib/backoff.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { StatementText } from '../../lib/sql/statements.ts';
-import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../lib/sqlite-codes.ts';
 import { pragmaOf } from '../../lib/sql/pragma.ts';
 import { beginMode } from '../../lib/sql/words.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
@@ -58,8 +58,6 @@ const REPORT_MS = 3000;
 /** How many times a statement's timeout may restart because the leader was lost. */
 const MAX_RECOVERIES = 3;
 const BEGIN = pieceOf('BEGIN IMMEDIATE');
-/** Sent after an error to test whether the transaction is still open. */
-const PROBE = 'BEGIN';
 const COUNTERS = pieceOf('SELECT last_insert_rowid(), changes()');
 
 export class DriverSession {
@@ -555,14 +553,10 @@ export class DriverSession {
 
   async #hasEnded(): Promise<boolean> {
     if (this.#link.connection === undefined) return true;
-    try {
-      await this.#link.call(connection => connection.exec(PROBE));
-    } catch (error) {
-      // SQLite rejects BEGIN inside a transaction.
-      if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return false;
-    }
+    const status = await this.#link.call(connection => connection.transactionStatus()).catch(() => 'aborted');
+    if (status === 'open') return false;
     // A server that has rolled the transaction back still expects a ROLLBACK.
-    await this.#tidy(connection => connection.exec('ROLLBACK'));
+    if (status === 'aborted') await this.#tidy(connection => connection.exec('ROLLBACK'));
     return true;
   }
 }

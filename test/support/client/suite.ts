@@ -19,6 +19,7 @@ import {
 import { ROOT } from '../paths.ts';
 import { freePort } from '../ports.ts';
 import { StoppableProxy } from '../cluster/stoppable-proxy.ts';
+import { KEYS_OFF } from '../spellings.ts';
 import { until, within } from '../wait.ts';
 
 export interface SuiteServer {
@@ -429,6 +430,32 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await client.sql`SELECT count(*) AS n FROM t`, [{ n: 3 }]);
   });
 
+  suiteTest('a script that leaves its transaction open is rejected, and later writes commit', async () => {
+    const insert = (v: string): string => `INSERT INTO t (v) VALUES ('${v}')`;
+    const start = `BEGIN; ${insert('a')}; SAVEPOINT s; ${insert('b')}`;
+    const scripts: [script: string, kept: string[], committed: false | 'unknown' | undefined | 'accepted'][] = [
+      [`${start}; ROLLBACK TO s`, [], undefined],
+      [`${start}; ROLLBACK TRANSACTION one TO s`, [], undefined],
+      [`${start}; COMMIT; SAVEPOINT s; DELETE FROM t`, [], undefined],
+      [`${start}; RELEASE s`, [], false],
+      [`${start}; COMMIT; SAVEPOINT s; SAVEPOINT s; DELETE FROM t; RELEASE s`, ['a', 'b'], 'unknown'],
+      [`${start}; ROLLBACK TRANSACTION one TO s; COMMIT`, ['a'], 'accepted'],
+      [`${start}; COMMIT; SAVEPOINT s; ${insert('c')}; RELEASE "S"`, ['a', 'b', 'c'], 'accepted'],
+    ];
+    await using client = await fresh({ maxConnections: 1 });
+    await using other = await connect({ servers: [server.address], database: `db ${databases - 1}` });
+    for (const [script, kept, committed] of scripts) {
+      await client.exec('DELETE FROM t');
+      if (committed === 'accepted') await client.exec(script);
+      else await rejects(client.exec(script), { code: 'USAGE', message: /needs a single connection/, committed });
+      await client.exec(insert('later'));
+      assert.deepEqual(await values(other), [...kept, 'later'], script);
+    }
+    for (const last of [insert('b'), `/* ends it */ ${insert('b')}`]) {
+      await rejects(client.batch([`${insert('a')} /* open`, last]), { code: 'USAGE', message: /inside a comment/ });
+    }
+  });
+
   suiteTest('prepared statements', async () => {
     await using client = await fresh({ maxConnections: 3 });
     const insert = client.prepare('INSERT INTO t (v) VALUES (?)');
@@ -684,7 +711,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
   suiteTest('a setting of one connection needs a connection of one’s own', async () => {
     await using client = await fresh();
     const refused = ['PRAGMA foreign_keys = OFF', 'pragma main.foreign_keys(0)', 'SELECT 1; PRAGMA query_only=ON'];
-    for (const text of refused) {
+    for (const text of [...refused, ...KEYS_OFF]) {
       const error = await rejects(client.exec(text), { code: 'USAGE' });
       assert.match(error.hint!, /reserve\(\)/);
     }
