@@ -11,14 +11,18 @@ import type { ArchiveProof } from '../client/index.ts';
 import type { ArchiveReport } from '../cluster/index.ts';
 import type { Timer } from '../host/types.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
+import type { Finding } from '../lib/finding.ts';
 import type { Index, Term } from '../raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
 import { MemberFormats } from './member-formats.ts';
 import { Packer } from './packer.ts';
 import { Proofs } from './upkeep/proofs.ts';
 import { Upkeep } from './upkeep/upkeep.ts';
+import { WatchedObjects } from './watched-objects.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { Duty } from './write/duty.ts';
+import { Lag, type Age } from './write/lag.ts';
+import { RestoreCheck } from './write/restore-check.ts';
 import { Stamps } from './write/stamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
@@ -36,6 +40,10 @@ const ALONE_MS = 15 * MINUTE_MS;
 const TURN_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_PAUSE_MS = MINUTE_MS;
+/** The archive is unhealthy if a commit has not been restorable for this long. */
+const MAX_LAG_MS = MINUTE_MS;
+/** A request that the writer has waited for this long is reported as an outage. */
+const HUNG_MS = 30_000;
 /** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
 /** Entries that wait for the archive stay in the log up to this size. Beyond it, the log drops them as usual. */
@@ -43,13 +51,17 @@ const QUEUE_BYTES = 1024 ** 3;
 
 export class Archiver {
   readonly #options: ArchiverOptions;
+  /** The writer's requests are small, so they are watched separately from those of maintenance. */
+  readonly #writerObjects: WatchedObjects;
+  readonly #upkeepObjects: WatchedObjects;
+  readonly #lag: Lag;
   readonly #packer: Packer;
   readonly #stamps: Stamps;
   readonly #formats: MemberFormats;
   readonly #duty: Duty;
   readonly #proofs: Proofs;
   /** Undefined until the cluster has an identity. */
-  #cluster: { readonly writer: ChunkWriter; readonly upkeep: Upkeep } | undefined = undefined;
+  #cluster: Readonly<{ writer: ChunkWriter; upkeep: Upkeep; check: RestoreCheck }> | undefined = undefined;
   #problem: string | undefined = undefined;
   /** The term in which this node has been writing as leader or deputy. */
   #termOnDuty: Term | undefined = undefined;
@@ -67,18 +79,24 @@ export class Archiver {
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
+    this.#writerObjects = new WatchedObjects(options.objects, options.clock);
+    this.#upkeepObjects = new WatchedObjects(options.objects, options.clock);
+    this.#lag = new Lag(options);
     this.#packer = new Packer(options.threads);
     this.#stamps = new Stamps(options.node.log.lastIndex);
     this.#formats = new MemberFormats(options.node);
     this.#duty = new Duty(options, this.#formats, () => this.#wake());
-    this.#proofs = new Proofs(options, {
-      isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
-      onMissing: () => {
-        this.#cluster?.writer.distrust();
-        this.#wake();
+    this.#proofs = new Proofs(
+      { ...options, objects: this.#upkeepObjects },
+      {
+        isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
+        onMissing: () => {
+          this.#cluster?.writer.distrust();
+          this.#wake();
+        },
+        onUnreadable: index => this.#cluster?.upkeep.wantSnapshot(index),
       },
-      onUnreadable: index => this.#cluster?.upkeep.wantSnapshot(index),
-    });
+    );
   }
 
   start(): void {
@@ -112,6 +130,7 @@ export class Archiver {
   applied(index: Index): void {
     const { node, clock } = this.#options;
     this.#stamps.note(index, clock.wallMs());
+    this.#lag.applied(index);
     // A leader without an identity proposes one only after it has asked the members.
     if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#duty.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
@@ -124,13 +143,14 @@ export class Archiver {
     const end = writer?.end;
     const [oldest] =
       end !== undefined && end < node.appliedIndex ? this.#stamps.between(end + 1, node.appliedIndex) : [];
+    const waitedMs = oldest === undefined ? 0 : Math.max(0, clock.wallMs() - oldest.ms);
     return {
       place: objects.name,
       cluster: node.clusterId ?? node.provisionalId,
       restoredFrom: node.restoredFrom,
       entry: end,
-      lagMs: oldest === undefined ? 0 : Math.max(0, clock.wallMs() - oldest.ms),
-      problem: this.#problem,
+      lagMs: this.#isOnDuty ? this.#unprotectedAge.ms : waitedMs,
+      problem: this.#writeProblem,
       gap: writer?.gap,
       proof: this.#proofs.last,
       isDeputy: this.#duty.isDeputy || undefined,
@@ -138,18 +158,65 @@ export class Archiver {
     };
   }
 
+  /** What is wrong with the archive, apart from the failures in `report`. */
+  get findings(): Finding[] {
+    const findings: Finding[] = [];
+    // A write failure is the cause of whatever else the node would report here.
+    const risk = this.#isOnDuty && this.#writeProblem === undefined ? this.#risk : undefined;
+    if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
+    return findings;
+  }
+
+  get #writeProblem(): string | undefined {
+    const isHung = this.#writerObjects.waitingMs >= HUNG_MS;
+    const { name } = this.#options.objects;
+    return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_MS / 1000} s` : undefined);
+  }
+
+  /** The age of the oldest commit that a restore cannot reach. */
+  get #unprotectedAge(): Age {
+    const { writer, check } = this.#cluster ?? {};
+    const shortfall = check?.shortfall;
+    return this.#lag.ageOf(shortfall?.first ?? (writer?.end ?? 0) + 1, shortfall?.sinceMs ?? writer?.floorMs);
+  }
+
+  /** Why a restore may not reach a recent state. Only the node on duty has the evidence. */
+  get #risk(): Omit<Finding, 'severity'> | undefined {
+    const check = this.#cluster?.check;
+    if (check === undefined) return { kind: 'archive-unchecked', message: 'archiving has not started yet' };
+    const { first, last } = check.shortfall ?? {};
+    if (first !== undefined) {
+      const message =
+        first === 1
+          ? 'nothing can be restored until the archive has a complete base snapshot'
+          : `entries ${first} to ${last} are missing from the archive: later commits cannot be restored until it is repaired`;
+      return { kind: 'archive-incomplete', message };
+    }
+    const doubt = check.doubtIn(this.#options.node.term);
+    if (doubt !== undefined) {
+      return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${doubt}` };
+    }
+    const { ms, isKnown } = this.#unprotectedAge;
+    if (isKnown && ms <= MAX_LAG_MS) return undefined;
+    const state = isKnown ? `more than ${MAX_LAG_MS / 1000} s behind` : 'missing entries of unknown age';
+    return { kind: 'archive-behind', message: `the archive is ${state}` };
+  }
+
   /** Archives the remaining entries if this node is responsible for them, then stops. Never rejects. */
   async stop(): Promise<void> {
     const { clock } = this.#options;
     this.#isStopped = true;
     this.#timer?.cancel();
-    await this.#running;
+    this.#cluster?.check.setTerm(undefined);
+    const written = this.#running.then(() => this.#writeLast()).catch(() => {});
     let limit: Timer | undefined;
     await Promise.race([
-      Promise.all([this.#writeLast().catch(() => {}), this.#cluster?.upkeep.stop(), this.#proofs.stop()]),
+      Promise.all([written, this.#cluster?.upkeep.stop(), this.#proofs.stop()]),
       new Promise<void>(resolve => (limit = clock.setTimer(LAST_WRITES_MS, resolve, true))),
     ]);
     limit?.cancel();
+    this.#writerObjects.abandon();
+    this.#upkeepObjects.abandon();
     this.#packer.close();
   }
 
@@ -187,6 +254,8 @@ export class Archiver {
       this.#failed(error);
     }
     if (this.#isStopped) return;
+    this.#lag.archived(this.#cluster?.writer.end ?? 0);
+    this.#cluster?.check.tick();
     // Maintenance continues while writes fail, because it frees space on a full disk.
     const dueMs = Math.min(this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
     const earliestMs = this.#roundMs + INTERVAL_MS;
@@ -235,7 +304,11 @@ export class Archiver {
     // Another node may have written in the meantime.
     const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
     if (isCheckDue || (term !== undefined && term !== this.#termOnDuty)) writer.distrust();
-    if (term !== this.#termOnDuty) this.#aheadSinceMs = undefined;
+    if (term !== this.#termOnDuty) {
+      this.#aheadSinceMs = undefined;
+      this.#lag.dutyBegan();
+    }
+    this.#cluster!.check.setTerm(term);
     this.#termOnDuty = term;
     if (term === undefined && !writer.isStale) return;
     // Start the worker thread while the first requests are in flight.
@@ -274,15 +347,30 @@ export class Archiver {
   #writerOf(cluster: string | undefined): ChunkWriter | undefined {
     if (cluster !== undefined && cluster !== this.#cluster?.writer.cluster) {
       void this.#cluster?.upkeep.stop();
-      const writer = new ChunkWriter(this.#options, cluster, this.#stamps, this.#packer.runPromptly, index =>
-        upkeep.wantSnapshot(index),
-      );
-      const upkeep = new Upkeep(this.#options, writer, {
+      this.#cluster?.check.setTerm(undefined);
+      const options = { ...this.#options, objects: this.#writerObjects };
+      const run = this.#packer.runPromptly;
+      const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#stamps, run, index => {
+        check.skipped({ first: writer.end! + 1, last: index, sinceMs: writer.floorMs });
+        upkeep.wantSnapshot(index);
+      });
+      const check: RestoreCheck = new RestoreCheck(options, writer, {
+        run,
+        isSnapshotWanted: () => upkeep.isSnapshotWanted,
+        wantSnapshot: index => upkeep.wantSnapshot(index),
+        distrust: suspect => {
+          writer.distrust(suspect);
+          this.#wake();
+        },
+        onLoss: () => upkeep.checkRecord(),
+      });
+      const upkeep: Upkeep = new Upkeep({ ...this.#options, objects: this.#upkeepObjects }, writer, {
+        onSnapshot: () => check.again(),
         formats: this.#formats,
         isOnDuty: () => this.#isOnDuty || this.#alone?.isLasting === true,
         wake: () => this.#wake(),
       });
-      this.#cluster = { writer, upkeep };
+      this.#cluster = { writer, upkeep, check };
     }
     return this.#cluster?.writer;
   }

@@ -81,6 +81,13 @@ export class Timeline {
     }
   }
 
+  /** Writes this timeline's record again if it was lost. Without it, a restore would read an earlier timeline. */
+  async ensureRecord(): Promise<void> {
+    const path = recordPath(this.cluster, this.number);
+    const record = await this.objects.read(path);
+    if ((record?.length ?? 0) === 0) await this.objects.write(path, encodeUtf8(JSON.stringify(this.start)));
+  }
+
   /** Begins the next timeline. */
   async branch(start: TimelineStart): Promise<Timeline> {
     const { objects, cluster, number } = this;

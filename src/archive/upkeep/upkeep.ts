@@ -41,6 +41,7 @@ export interface UpkeepLinks {
   readonly formats: MemberFormats;
   /** Requests that `tick` be called soon. */
   readonly wake: () => void;
+  readonly onSnapshot: () => void;
 }
 
 interface Cycle {
@@ -86,6 +87,15 @@ export class Upkeep {
     const { message, sinceMs = Infinity } = this.#failure ?? {};
     const isLasting = this.#options.clock.monotonicMs() - sinceMs >= PATIENCE_MS;
     return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#waitsFor };
+  }
+
+  get isSnapshotWanted(): boolean {
+    return this.#wanted !== undefined;
+  }
+
+  /** Writes the cluster record soon, if it is missing. */
+  checkRecord(): void {
+    this.#recordedAddresses = undefined;
   }
 
   /** Any node may call this, whether it is on duty or not. */
@@ -257,6 +267,7 @@ export class Upkeep {
     const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
     const { index } = await uploadSnapshot(this.#options, { timeline, format, run, key });
     if (index >= this.#wanted! && timeline === this.#writer.timeline) this.#wanted = undefined;
+    this.#links.onSnapshot();
   }
 
   #merge({ timeline, reader, key }: Cycle): ReturnType<Merger['run']> {

@@ -37,6 +37,8 @@ export class ChunkWriter {
   readonly timelines: Timeline[];
   /** The last archived entry; undefined until the first `findEnd`. */
   end: Index | undefined = undefined;
+  /** A wall-clock time at or before the commits of all entries after `end`, if one is known. */
+  floorMs: number | undefined = undefined;
   /** Whether `findEnd` must run before the next `write`. */
   isStale = true;
   gap: ArchiveReport['gap'] = undefined;
@@ -112,6 +114,7 @@ export class ChunkWriter {
     const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
     const suspect = later.length === 0 ? this.#suspect : undefined;
     this.timelines.push(...later);
+    this.floorMs = tail.findLast(({ object }) => !object.isLate && object.last <= (end?.last ?? 0))?.object.toMs;
     this.#unchecked = [head && landmarkOf(head), snapshot, suspect].filter(landmark => landmark !== undefined);
     [this.end, this.#endTerm, this.#hint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
     [this.isStale, this.#suspect] = [false, undefined];
@@ -183,8 +186,8 @@ export class ChunkWriter {
       this.gap = { first: this.end! + 1, last: index };
       logger.warn(this.gap, 'log entries were compacted before they were archived: writing a new base snapshot');
     }
-    [this.end, this.#endTerm] = [index, term];
     this.#needsSnapshot(index);
+    [this.end, this.#endTerm] = [index, term];
   }
 
   async #writeChunk(first: Index): Promise<void> {

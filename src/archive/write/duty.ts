@@ -9,12 +9,14 @@
 
 import { encodeHex } from '../../lib/bytes.ts';
 import { messageOf } from '../../lib/errors.ts';
-import type { ServerId } from '../../raft/index.ts';
+import type { ServerId, Term } from '../../raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
+/** The interval while the leader is not known to archive, because its deputy may stop at any time. */
+const DEPUTY_INTERVAL_MS = MINUTE_MS;
 /** Under a dqlite-node leader, a follower learns the real identity well within this time. */
 const IDENTITY_MS = 5000;
 const ID_BYTES = 16;
@@ -25,6 +27,7 @@ export class Duty {
   readonly #changed: () => void;
   /** The leader under which `#isDeputy` was determined. */
   #leaderId: ServerId | undefined = undefined;
+  #term: Term | undefined = undefined;
   #isDeputy = false;
   #askedUnder: ServerId | undefined = undefined;
   #nextMs = 0;
@@ -58,6 +61,8 @@ export class Duty {
       [this.#leaderId, this.#isDeputy] = [node.leaderId, false];
       [this.#nextMs, this.#createMs] = [nowMs, nowMs + IDENTITY_MS];
     }
+    // The same leader may have restarted with other options.
+    if (node.term !== this.#term) [this.#term, this.#nextMs] = [node.term, nowMs];
     if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
     if (node.leaderId === node.id && hasId) return Infinity;
     if (nowMs >= this.#nextMs && !this.#isAsking) {
@@ -78,6 +83,7 @@ export class Duty {
       const leader = members.find(({ id }) => id === leaderId);
       const isReplaced = leader !== undefined && leader.format !== 'unknown' && !leader.canArchive;
       if (leaderId === this.#leaderId) this.#isDeputy = isFirst && isReplaced;
+      if (leader?.canArchive !== true) this.#nextMs = Math.min(this.#nextMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
       if (node.clusterId === undefined)
         await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#createMs);
     } catch (error) {

@@ -14,5 +14,6 @@ interface Inspected extends Parts {
 export function findingsOf(node: Inspected): Finding[] {
   const findings: Finding[] = [];
   findings.push(...node.replica.storageFindings);
+  findings.push(...(node.archiver?.findings ?? []));
   return findings;
 }
