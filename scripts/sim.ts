@@ -9,6 +9,7 @@ import { appendFileSync } from 'node:fs';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { DEFAULT_HAPPENINGS, simulateCluster } from '../test/simulation/cluster-simulation.ts';
 import { DEFAULT_FAULTS, simulateCoordination, simulateLive } from '../test/simulation/coordination/simulation.ts';
+import { DEFAULT_ACCIDENTS, simulateHealth } from '../test/simulation/health/simulation.ts';
 import { DEFAULT_LOSSES, simulateRecovery } from '../test/simulation/recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from '../test/simulation/simulation.ts';
 import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from '../test/simulation/supervision/simulation.ts';
@@ -23,9 +24,9 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --runs N               at least so many seeds, however long they take
   --seed N               the first seed (default: from the clock)
   --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), recovery (all disks lost),
-                         live (notifications and live queries), or supervision (dqlite-node run)
+                         live (notifications and live queries), supervision (dqlite-node run), or health (operators' accidents)
   --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination and live: ${DEFAULT_FAULTS};
-                         recovery: ${DEFAULT_LOSSES} losses; supervision: ${DEFAULT_SUPERVISION_FAULTS})
+                         recovery: ${DEFAULT_LOSSES} losses; supervision: ${DEFAULT_SUPERVISION_FAULTS}; health: ${DEFAULT_ACCIDENTS} accidents)
   --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
   --paged                nodes use the page file from a few pages on, and it has faults (default: in every third seed)
   --bail                 stop after the first run that fails
@@ -35,6 +36,7 @@ const KINDS = {
   node: { run: simulate, steps: DEFAULT_STEPS },
   cluster: { run: simulateCluster, steps: DEFAULT_HAPPENINGS },
   coordination: { run: simulateCoordination, steps: DEFAULT_FAULTS },
+  health: { run: simulateHealth, steps: DEFAULT_ACCIDENTS },
   live: { run: simulateLive, steps: DEFAULT_FAULTS },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES },
   supervision: { run: simulateSupervision, steps: DEFAULT_SUPERVISION_FAULTS },

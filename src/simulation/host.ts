@@ -19,6 +19,7 @@ import {
 } from '../host/index.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import { SimulatedClock } from './clock.ts';
+import { Disk } from './disk.ts';
 import { SimulatedFiles } from './files.ts';
 import { SimulatedNetwork } from './network.ts';
 import { SimulatedObjects } from './objects.ts';
@@ -37,13 +38,14 @@ export interface SimulatedHostOptions {
   readonly machine?: string;
   /** What `objectsAt` opens, whatever the location: machines can share it. By default it is the machine's own. */
   readonly objects?: SimulatedObjects;
+  /** The disk of the machine, such as a copy of another one. By default it is empty. */
+  readonly disk?: Disk | undefined;
   /** Returns the time that a file operation takes. */
   readonly fileLatencyMs?: (random: SeededRandom) => number;
 }
 
 const DEFAULT_MACHINE = 'machine';
 
-/** Returns a machine with an empty disk. */
 export function simulatedHost(options: SimulatedHostOptions): SimulatedHost {
   const { seed, machine = DEFAULT_MACHINE, scheduler = new Scheduler() } = options;
   const network = options.network ?? new SimulatedNetwork({ scheduler, random: streamOf(seed, 'network') });
@@ -52,7 +54,7 @@ export function simulatedHost(options: SimulatedHostOptions): SimulatedHost {
   const latencyMs = options.fileLatencyMs ?? ((source): number => 0.05 + source.float() * 0.3);
   const processor = new Processor(scheduler);
   const files = new SimulatedFiles({
-    ...{ scheduler, processor, random: diskRandom },
+    ...{ scheduler, processor, random: diskRandom, disk: options.disk ?? new Disk() },
     latencyMs: () => latencyMs(diskRandom),
   });
   const objects = options.objects ?? new SimulatedObjects(streamOf(seed, `objects of ${machine}`));

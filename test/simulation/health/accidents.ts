@@ -1,0 +1,280 @@
+/** What operators and their scripts do by mistake. An accident knows nothing about how the cluster detects it. */
+
+import { createHash } from 'node:crypto';
+import { DqliteError } from '../../../src/lib/errors.ts';
+import type { SeededRandom } from '../../../src/lib/random.ts';
+import { resolvePath } from '../../../src/simulation/disk.ts';
+import type { Folder } from '../../../src/simulation/folder.ts';
+import type { Disk } from '../../../src/simulation/index.ts';
+import { Violation } from '../history.ts';
+import { DIRECTORY } from '../node-world.ts';
+import type { Machine, Site } from './site.ts';
+
+const HOUR_MS = 3_600_000;
+export const DAY_MS: number = 24 * HOUR_MS;
+const YEAR_MS = 365 * DAY_MS;
+/** How long faults may go unnoticed, as docs/operations/monitoring.md states it. */
+const FILE_NOTICE_MS = 15_000;
+const ARCHIVE_NOTICE_MS = 90_000;
+const SECRET_NOTICE_MS = 15_000;
+
+export interface Scene {
+  readonly site: Site;
+  readonly random: SeededRandom;
+  /** The disks of all machines at an earlier time. */
+  readonly image: readonly Disk[];
+  /** Tries to write a few rows. */
+  write(): Promise<void>;
+  /** Waits out the time for which the fault may go unnoticed. Then tests the cluster if it says that it is healthy. */
+  observe(noticeMs?: number): Promise<void>;
+  /** Lets time pass at once. */
+  skip(ms: number): Promise<void>;
+  /** Rows that are not in the image may be missing from now on. */
+  revertToImage(): void;
+  /** Earlier restore points may be missing from now on. */
+  forgetHistory(): void;
+}
+
+export interface Accident {
+  readonly needs?: 'archive' | 'secret';
+  /** Whether the cluster may stay unhealthy afterwards, until an operator repairs it. */
+  readonly isLasting?: boolean;
+  happen(scene: Scene): Promise<void>;
+}
+
+export function secretFrom(random: SeededRandom): string {
+  const bytes = new Uint8Array(32);
+  random.fill(bytes);
+  return `dqlite-secret-${Buffer.from(bytes).toString('base64url')}`;
+}
+
+const folderOf = ({ host }: Machine): Folder => host.files.disk.folder(resolvePath(DIRECTORY))!;
+
+/** Moves files out of the data directory. Returns a function that puts them back, over any new files. */
+function moveAside(machine: Machine, names: readonly string[]): () => void {
+  const change = (files: Parameters<Folder['change']>[0]): void => {
+    const folder = folderOf(machine);
+    folder.change(files);
+    folder.synced(folder.lastChange);
+  };
+  const files = names.map(name => [name, folderOf(machine).get(name)] as const);
+  change(names.map(name => [name, undefined]));
+  return () => change(files);
+}
+
+/** One file, all files of its kind, or all empty files. */
+function someFiles(machine: Machine, random: SeededRandom): string[] {
+  const folder = folderOf(machine);
+  const names = folder.names.toSorted();
+  const one = random.pick(names);
+  const kindOf = (name: string): string => name.replaceAll(/\d+/g, '');
+  const empty = names.filter(name => folder.get(name)!.size === 0);
+  return random.pick([[one], [one], names.filter(name => kindOf(name) === kindOf(one)), empty]);
+}
+
+function digestOf(machine: Machine): string {
+  const folder = folderOf(machine);
+  const digests = folder.names.toSorted().map(name => {
+    const bytes = new Uint8Array(folder.get(name)!.size);
+    folder.get(name)!.read(bytes, 0);
+    return `${name} ${bytes.length} ${createHash('sha256').update(bytes).digest('hex').slice(0, 8)}`;
+  });
+  return digests.join(', ');
+}
+
+async function restart(machine: Machine, random: SeededRandom): Promise<void> {
+  if (random.chance(0.5)) machine.kill();
+  else await machine.stop();
+  await machine.start();
+}
+
+async function rotateSecret({ site, random, write }: Scene): Promise<void> {
+  const [old, fresh] = [site.secret!, secretFrom(random)];
+  for (const lines of [[old, fresh], [fresh, old], [fresh]]) {
+    site.setSecret(lines.join('\n'));
+    if (random.chance(0.3)) await write();
+    await site.world.sleep(random.pick([1000, 20_000]));
+  }
+}
+
+const anyError = (random: SeededRandom): number => random.pick([-1, 1]) * random.pick([40 * DAY_MS, 3 * YEAR_MS]);
+
+export const ACCIDENTS: Readonly<Record<string, Accident>> = {
+  'a node restarts': {
+    happen: ({ site, random }) => restart(random.pick(site.machines), random),
+  },
+  'files are removed': {
+    isLasting: true,
+    async happen({ site, random, write, observe }) {
+      const machine = random.pick(site.machines);
+      const names = someFiles(machine, random);
+      site.world.trace(`${machine.name} loses ${names.join()}`);
+      moveAside(machine, names);
+      if (random.chance(0.7)) await write();
+      await observe(FILE_NOTICE_MS);
+    },
+  },
+  'files are moved aside and put back': {
+    isLasting: true,
+    async happen({ site, random, write, observe }) {
+      const machine = random.pick(site.machines);
+      const names = someFiles(machine, random);
+      site.world.trace(`${machine.name} loses ${names.join()} for a while`);
+      const putBack = moveAside(machine, names);
+      if (random.chance(0.7)) await write();
+      if (random.chance(0.5)) await observe(FILE_NOTICE_MS);
+      putBack();
+      await observe(FILE_NOTICE_MS);
+    },
+  },
+  'a node is started without its snapshots': {
+    isLasting: true,
+    async happen({ site, random }) {
+      const machine = random.pick(site.machines);
+      await machine.stop();
+      const names = folderOf(machine).names.filter(name => name.startsWith('snapshot-'));
+      const putBack = moveAside(machine, names);
+      const before = digestOf(machine);
+      try {
+        await machine.start();
+      } catch (error) {
+        if (!(error instanceof DqliteError)) throw error;
+        const after = digestOf(machine);
+        if (after !== before) throw new Violation(`a refused start has changed [${before}] into [${after}]`);
+        putBack();
+        await machine.start();
+      }
+    },
+  },
+  'a disk hangs': {
+    async happen({ site, random, write, observe }) {
+      const machine = random.pick(site.machines);
+      machine.diskDelayMs = 40_000;
+      await write();
+      await observe();
+      machine.diskDelayMs = 0;
+    },
+  },
+  'a clock jumps': {
+    async happen({ site, random, write, observe, skip }) {
+      const machines = random.chance(0.5) ? site.machines : [random.pick(site.machines)];
+      const errorMs = anyError(random);
+      site.world.trace(`the clocks of ${machines.length} machines are off by ${errorMs / DAY_MS} days`);
+      for (const machine of machines) machine.setClockError(errorMs);
+      if (random.chance(0.5)) await restart(random.pick(machines), random);
+      for (let hours = random.pick([0, 2]); hours > 0; hours--) await skip(HOUR_MS);
+      await write();
+      await observe();
+      for (const machine of machines) machine.setClockError(0);
+    },
+  },
+  'an old image is started': {
+    isLasting: true,
+    async happen({ site, random, image, write, skip, revertToImage }) {
+      const machines = random.chance(0.5) ? site.machines : [random.pick(site.machines)];
+      if (machines.length === site.machines.length) revertToImage();
+      for (const machine of machines) {
+        machine.mount(image[site.machines.indexOf(machine)]!.clone().disk);
+        machine.setClockError(random.pick([0, -40 * DAY_MS]));
+      }
+      await Promise.all(machines.map(machine => machine.start()));
+      await write();
+      await site.world.sleep(random.pick([5000, 150_000]));
+      for (const machine of machines) machine.setClockError(0);
+      await skip(HOUR_MS);
+    },
+  },
+  'a clone runs with the same settings': {
+    needs: 'archive',
+    async happen({ site, random, write }) {
+      const clone = site.another('clone', site.options.store, {
+        settings: { ...site.options.settings, archive: { to: 'archive', autoRestore: true } },
+      });
+      for (const machine of clone.machines) machine.setClockError(random.pick([0, DAY_MS]));
+      try {
+        await Promise.all(clone.machines.map(machine => machine.start()));
+        if (random.chance(0.5)) await write();
+        await site.world.sleep(5000);
+        await clone.withClient(db => db.exec('INSERT OR IGNORE INTO t VALUES (-1, NULL)'), 30_000);
+        await site.world.sleep(random.pick([5000, 100_000]));
+      } catch (error) {
+        // An earlier clone makes this one refuse.
+        if (!(error instanceof DqliteError)) throw error;
+      }
+      clone.destroy();
+    },
+    isLasting: true,
+  },
+  'the secret is rotated': {
+    needs: 'secret',
+    // An operator who does not wait for `status` may remove the old secret too early.
+    isLasting: true,
+    async happen(scene) {
+      const { site, random, observe } = scene;
+      const { store } = site.options;
+      if (random.chance(0.4)) store.denied = ['list', 'read', 'write', 'remove'];
+      await rotateSecret(scene);
+      if (random.chance(0.5)) await Promise.all(site.machines.map(machine => restart(machine, random)));
+      store.denied = [];
+      await observe(SECRET_NOTICE_MS);
+    },
+  },
+  'a node runs with other flags': {
+    needs: 'archive',
+    async happen({ site, random, write, observe, skip }) {
+      const machine = random.pick(site.machines);
+      // A single node's flags are the cluster's.
+      if (site.machines.length === 1) return;
+      machine.flags = { archive: random.pick([undefined, { to: 'archive', days: 1 }]) };
+      await restart(machine, random);
+      for (let days = 3; days > 0; days--) {
+        const leader = site.machines.find(({ node }) => node?.isLeader === true);
+        if (leader !== undefined && leader !== machine) await restart(leader, random);
+        await write();
+        await skip(DAY_MS);
+      }
+      await observe();
+      machine.flags = {};
+      await restart(machine, random);
+    },
+  },
+  'a permission is missing': {
+    needs: 'archive',
+    async happen({ site, random, write, observe }) {
+      const { store } = site.options;
+      store.denied = random.pick([['write'], ['remove'], ['list'], ['read'], ['list', 'read', 'write', 'remove']]);
+      await write();
+      if (random.chance(0.5)) await restart(random.pick(site.machines), random);
+      await observe();
+      store.denied = [];
+    },
+  },
+  'the archive hangs': {
+    needs: 'archive',
+    async happen({ site, random, write, observe }) {
+      const { store } = site.options;
+      const hangMs = random.pick([20_000, 200_000]);
+      const hang = (store.hang = site.world.sleep(hangMs));
+      await write();
+      if (random.chance(0.3)) await restart(random.pick(site.machines), random);
+      await site.world.sleep(hangMs / 2);
+      await observe();
+      await hang;
+    },
+  },
+  'archived objects are removed': {
+    needs: 'archive',
+    async happen({ site, random, write, observe, forgetHistory }) {
+      const { stored } = site.options.store;
+      const earlier = new Set(stored.keys());
+      if (random.chance(0.5)) await write();
+      await site.world.sleep(2000);
+      const names = [...stored.keys()];
+      const lost = random.pick([[random.pick(names)], names, names.filter(name => !earlier.has(name))]);
+      site.world.trace(`the archive loses ${lost.join()}`);
+      for (const name of lost) stored.delete(name);
+      forgetHistory();
+      await observe(ARCHIVE_NOTICE_MS);
+    },
+  },
+};
