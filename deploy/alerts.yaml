@@ -19,6 +19,22 @@ groups:
           summary: '{{ $labels.job }} has no leader. All writes are failing.'
           description: 'A majority of the voters must be running and able to reach each other. Run `dqlite-node status` to see the state of each node.'
 
+      - alert: DqliteUnhealthy
+        expr: min by (job) (dqlite_cluster_healthy) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.job }} is not healthy.'
+          description: 'Its data may be unprotected. Run `dqlite-node status` to see why.'
+
+      - alert: DqliteRestartUnsafe
+        expr: dqlite_finding{severity="unsafe-restart"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'A restart of {{ $labels.instance }} is not safe ({{ $labels.kind }}).'
+          description: 'Do not stop this node. Run `dqlite-node status` to see what to do.'
+
       - alert: DqliteCutOff
         expr: dqlite_leader_known == 0 and on (job) max by (job) (dqlite_leader) == 1
         for: 1m

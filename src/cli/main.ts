@@ -3,9 +3,9 @@
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
 
-if (major < 20 || (major === 20 && minor < 19) || major === 21 || (major === 22 && minor < 12)) {
+if (major < 20 || (major === 20 && minor < 19)) {
   console.error(
-    `dqlite-node: Node 20.19 or newer is required (not 21 to 22.11), but this is Node ${process.versions.node} (https://nodejs.org)`,
+    `dqlite-node: Node 20.19 or newer is required, but this is Node ${process.versions.node} (https://nodejs.org)`,
   );
   process.exitCode = 1;
 } else {

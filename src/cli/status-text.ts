@@ -78,9 +78,6 @@ function applicationLines({ name, isEverywhere, epoch, active, movingTo, machine
   return [
     `application ${name}: ${isEverywhere ? 'on every machine' : `${place}, epoch ${epoch}${move}`}`,
     ...aligned([['address', 'state', 'listens on', 'last failure'], ...rows]),
-    ...machines.flatMap(({ address, concerns = [] }) =>
-      concerns.flatMap(({ severity, message }) => (severity === 'warning' ? `warning: on ${address}, ${message}` : [])),
-    ),
   ];
 }
 
@@ -92,13 +89,14 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
   return [[address, ...[pageFileBytes, diskBytes, diskFreeBytes].map(bytes => bytesText(bytes)), rate]];
 }
 
-export function restartCheckText({ problems, restartBlockers, writes }: ClusterStatus): string {
+export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
   return ended([
     restartBlockers.length === 0
       ? `ready for the next restart (${reworded(writes)})`
       : 'not ready for the next restart:',
     ...restartBlockers.map(problem => `- ${reworded(problem)}`),
     ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${reworded(problem)}`),
+    ...warnings.map(warning => `warning: ${warning}`),
   ]);
 }
 

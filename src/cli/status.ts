@@ -18,8 +18,8 @@ servers and all members in parallel, for up to 2s each, and works even if some a
 ${CONNECTION_USAGE}
 
 Exit codes:
-  0  healthy: there is a leader, every member is reachable and up to date, no role change is pending, and every listed
-     server belongs to the cluster
+  0  healthy: there is a leader, every member is up to date and could restart with all its data, the archive (if any)
+     can be restored, no role change is pending, and every listed server belongs to the cluster. Warnings are allowed
   1  not healthy: the first lines of the output ("problems" in JSON) give the reasons
   2  usage error`;
 

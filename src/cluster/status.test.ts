@@ -212,3 +212,43 @@ test('merging is not reported as paused for a member that responds again', () =>
   assert.equal(statusOf([leader, down(2)]).archive!.mergeWaitsFor, mergeWaitsFor);
   assert.equal(statusOf([leader, ours(2, {})]).archive!.mergeWaitsFor, undefined);
 });
+
+const upToDate = { 2: 'upToDate', 3: 'upToDate' } as const;
+const checking = (id: number, report: Partial<NodeReport> = {}): Answer => ours(id, { findings: [], ...report });
+const checkingLeader = (report: Partial<NodeReport> = {}): Answer =>
+  checking(1, { state: 'leader', members: members(3, upToDate), ...report });
+
+test('the severity of a finding decides about health and restarts', () => {
+  const findings = (['warning', 'problem', 'unsafe-restart'] as const).map(severity => ({
+    kind: 'test',
+    severity,
+    message: severity,
+  }));
+  const status = statusOf([checkingLeader(), checking(2, { findings }), checking(3)]);
+  assert.deepEqual(status.warnings, ['n2:1: warning']);
+  assert.deepEqual(status.problems, ['n2:1: problem', 'n2:1: unsafe-restart']);
+  assert.deepEqual(status.restartBlockers, ['n2:1: unsafe-restart']);
+  assert.equal(
+    statusOf([checkingLeader(), checking(2, { findings: findings.slice(0, 1) }), checking(3)]).isHealthy,
+    true,
+  );
+});
+
+test('a member that is too old to give evidence is a warning', () => {
+  const { isHealthy, warnings } = statusOf([checkingLeader(), checking(2), ours(3, {})]);
+  assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs version 1, which does not check that it could restart']]);
+});
+
+test("a clock in the future does not hide another member's failed verification", () => {
+  const verified = (entry: number, at: string, defect?: string): Partial<NodeReport> => ({
+    archive: { place: 'archive', entry: 9, lagMs: 0, proof: { entry, at, defect } },
+  });
+  const problemsAt = (entry: number): readonly string[] =>
+    statusOf([
+      checkingLeader(),
+      checking(2, verified(entry, '2030-01-01T00:00:00Z')),
+      checking(3, verified(5, '2026-01-01T00:00:00Z', 'a page differs')),
+    ]).problems;
+  const defect = ['the databases cannot be restored: a page differs'];
+  assert.deepEqual([4, 5, 6].map(problemsAt), [defect, defect, []]);
+});

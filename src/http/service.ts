@@ -45,7 +45,7 @@ export interface HttpNode extends OperatedNode {
   /** Undefined if the node has no archive. */
   readonly past: PastReader | undefined;
   /** Returns the metrics of this node in Prometheus' text format. */
-  metrics(process: ProcessFigures): string;
+  metrics(process: ProcessFigures): Promise<string>;
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
   readonly replica: ReplicaState;
@@ -221,7 +221,7 @@ export class HttpService {
         });
       }
       case 'metrics':
-        return send(this.#node.metrics(processFigures()), 'text/plain; version=0.0.4');
+        return this.#node.metrics(processFigures()).then(text => send(text, 'text/plain; version=0.0.4'));
       case 'status':
         return this.#status().then(status => send(status, 'application/json'));
       default:

@@ -103,7 +103,11 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
       ...{ id: raft.id, engine, clock: host.clock, net: host.net, logger, feeds },
       leader: () => raft.leader,
       addressOf: id => findServer(raft.configuration, id)?.address,
-      metrics: process => exposition(reporter.report(), observations, process),
+      metrics: async process => {
+        const report = reporter.report();
+        const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
+        return exposition(report, isHealthy, observations, process);
+      },
       status: async () => toJson(await reporter.status()),
       history: after => history?.after(after) ?? '{"columns":[],"rows":[]}',
       events: after => journal?.after(after) ?? '[]',

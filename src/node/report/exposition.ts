@@ -48,7 +48,13 @@ class Exposition {
   }
 }
 
-export function exposition(report: NodeReport, observed: Observations, process: ProcessFigures): string {
+/** `isHealthy` is the verdict of `status`, which only the leader exports. */
+export function exposition(
+  report: NodeReport,
+  isHealthy: boolean | undefined,
+  observed: Observations,
+  process: ProcessFigures,
+): string {
   const to = new Exposition();
   const { metrics, members, version, id, address } = report;
   to.metric('dqlite_node_info', 'gauge', 'The version, id and address of this node.', [
@@ -60,6 +66,7 @@ export function exposition(report: NodeReport, observed: Observations, process: 
   to.gauge('dqlite_log_last_index', "Index of the last entry in this node's log.", metrics.lastIndex);
   to.gauge('dqlite_commit_index', 'Index of the last committed entry known to this node.', metrics.commitIndex);
   to.gauge('dqlite_applied_index', "Index of the last entry applied to this node's databases.", metrics.appliedIndex);
+  writeHealth(to, report, isHealthy);
   writeMembers(to, members);
   to.gauge(
     'dqlite_connections',
@@ -103,6 +110,13 @@ export function exposition(report: NodeReport, observed: Observations, process: 
     [process.cpuSeconds],
   ]);
   return to.text;
+}
+
+function writeHealth(to: Exposition, { findings = [] }: NodeReport, isHealthy: boolean | undefined): void {
+  if (isHealthy !== undefined) to.gauge('dqlite_cluster_healthy', 'Whether the cluster is healthy.', isHealthy ? 1 : 0);
+  const distinct = new Map(findings.map(({ kind, severity }) => [`${kind} ${severity}`, { kind, severity }]));
+  const samples = [...distinct.values()].map(labels => [1, labels] as const);
+  to.metric('dqlite_finding', 'gauge', 'What this node has found to be wrong.', samples);
 }
 
 function writeStorage(to: Exposition, { metrics, pageDamage }: NodeReport): void {

@@ -47,9 +47,13 @@ function view(status, page) {
 
 /** `brakes`: one sentence for each cause of slow writes. `isBlocked`: a client is blocking other writers. */
 function headline(status, brakes, isBlocked) {
-  const { canWrite, mayFail, isHealthy, problems } = status;
+  const { canWrite, mayFail, isHealthy, problems, warnings = [] } = status;
   // The headline already reports that there is no leader.
-  const others = [...problems.filter(problem => !problem.startsWith('no server leads;')), ...brakes];
+  const others = [
+    ...problems.filter(problem => !problem.startsWith('no server leads;')),
+    ...brakes,
+    ...warnings.map(warning => `warning: ${warning}`),
+  ];
   const isWell = isHealthy && mayFail > 0 && brakes.length === 0;
   const level = canWrite ? (isWell ? 'good' : 'warn') : 'bad';
   return h(

@@ -1,0 +1,148 @@
+/** Decides whether a cluster is healthy, for `status`, the metrics, the alerts and the console (design rules, "Health"). */
+
+import type { ApplicationStatus } from '../lease/index.ts';
+import type { Finding } from '../lib/finding.ts';
+import type { ArchiveReport } from './report.ts';
+import { nextRoleChange } from './roles.ts';
+import type { ClusterStatus, MemberStatus } from './status-report.ts';
+import type { Answer } from './survey.ts';
+
+interface Evidence extends Pick<
+  ClusterStatus,
+  'members' | 'others' | 'writes' | 'rights' | 'archive' | 'applications'
+> {
+  readonly answers: readonly Answer[];
+  /** The leader's answer. */
+  readonly leading: Answer | undefined;
+  /** Whether any responding server belongs to a cluster. */
+  readonly isAnyMember: boolean;
+}
+
+type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings'>;
+type Verdict = Omit<Finding, 'kind'>;
+
+const rated = (severity: Finding['severity'], messages: readonly string[]): Verdict[] =>
+  messages.map(message => ({ severity, message }));
+
+export function healthOf(evidence: Evidence): Health {
+  const { answers, leading, members, others, isAnyMember, writes, rights, archive, applications = [] } = evidence;
+  const verdicts = [
+    ...rated(
+      'unsafe-restart',
+      leading === undefined
+        ? withoutLeader(answers, members, writes)
+        : [...members.flatMap(problemOf), ...dueChange(members, leading)],
+    ),
+    ...members.flatMap(member => selfReported(member, answers)),
+    ...rated(
+      'problem',
+      rights.isOn
+        ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
+        : [],
+    ),
+    ...rated('problem', [...archiveProblems(archive), ...unarchived(members, answers)]),
+    ...applications.flatMap(applicationVerdicts),
+    ...rated(
+      'unsafe-restart',
+      others.map(({ address, reason }) => `${address}${isAnyMember ? ' is not a member' : ''}: ${reason}`),
+    ),
+  ];
+  const messages = (...severities: Finding['severity'][]): string[] =>
+    verdicts.filter(({ severity }) => severities.includes(severity)).map(({ message }) => message);
+  const problems = messages('unsafe-restart', 'problem');
+  return {
+    isHealthy: problems.length === 0,
+    problems,
+    restartBlockers: messages('unsafe-restart'),
+    warnings: messages('warning'),
+  };
+}
+
+/** Returns what a member has found wrong with itself. A member that does not check cannot be vouched for. */
+function selfReported({ id, address, hasAnswered }: MemberStatus, answers: readonly Answer[]): Verdict[] {
+  const report = answers.find(answer => answer.report?.id === id)?.report;
+  const { pageDamage, findings } = report ?? {};
+  const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
+  return [
+    ...rated('unsafe-restart', pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`]),
+    ...(findings ?? []).map(({ severity, message }) => ({ severity, message: `${address}: ${message}` })),
+    ...rated(
+      'warning',
+      hasAnswered && findings === undefined
+        ? [`${address} runs ${software}, which does not check that it could restart`]
+        : [],
+    ),
+  ];
+}
+
+/** Returns the problems of a cluster without a leader: each member's response. */
+function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
+  if (members.length === 0) {
+    const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
+    const next = isWaiting
+      ? ': run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost'
+      : '';
+    return [`no responding server belongs to a cluster${next}`];
+  }
+  return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];
+}
+
+function problemOf(member: MemberStatus): string[] {
+  const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
+  if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
+  if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
+  // The leader's report may predate a crash.
+  if (!hasAnswered) return [`${address} is not responding: ${answer}`];
+  // C dqlite names the leader only if it is a voter.
+  const namesLeader = role === 'voter' || (role === 'standby' && version !== undefined);
+  if (!isFollowing && namesLeader) return [`${address} is not following the leader: it ${answer}`];
+  return [];
+}
+
+/** Returns the leader's next role change, if it manages roles. */
+function dueChange(members: readonly MemberStatus[], { report, leader }: Answer): string[] {
+  if (report?.roles === undefined) return [];
+  const all = members.map(({ id, role, state }, position) => {
+    // Reports do not include failure domains. Give each member a distinct one, so that domains trigger no change.
+    return { id, role, isUp: state !== 'gone', isAway: false, failureDomain: BigInt(position), weight: 0n };
+  });
+  const change = nextRoleChange(all, members.find(({ address }) => address === leader)?.id, report.roles);
+  const member = members.find(({ id }) => id === change?.id);
+  if (change?.role === undefined || member === undefined) return [];
+  return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
+}
+
+function archiveProblems(archive: ArchiveReport | undefined): string[] {
+  const { problem, upkeepProblem, proof } = archive ?? {};
+  return [
+    ...(problem === undefined ? [] : [`the archive cannot be written: ${problem}`]),
+    ...(upkeepProblem === undefined ? [] : [`archive maintenance is failing: ${upkeepProblem}`]),
+    ...(proof?.defect === undefined ? [] : [`the databases cannot be restored: ${proof.defect}`]),
+  ];
+}
+
+/** A spare does not receive the log, so it cannot archive it. */
+function unarchived(members: readonly MemberStatus[], answers: readonly Answer[]): string[] {
+  const archiving = members.filter(({ id }) => answers.some(({ report }) => report?.id === id && report.archive));
+  const [spare] = archiving;
+  const isUnknown = members.some(({ hasAnswered }) => !hasAnswered);
+  if (spare === undefined || isUnknown || archiving.some(({ role }) => role !== 'spare')) return [];
+  return [
+    `nothing is being archived, because only spares have an archive configured: make ${spare.address} a standby or a voter`,
+  ];
+}
+
+function applicationVerdicts({ name, obstacle, machines }: ApplicationStatus): Verdict[] {
+  if (obstacle !== undefined) return rated('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
+  const concerns = machines.flatMap(({ address, concerns: all = [] }) =>
+    all.flatMap(({ severity, message }) =>
+      rated(severity === 'warning' ? severity : 'problem', [`the application "${name}" on ${address}: ${message}`]),
+    ),
+  );
+  const isExplained = concerns.some(({ severity }) => severity !== 'warning');
+  if (isExplained || machines.some(({ state }) => state === 'running')) return concerns;
+  const failures = machines.flatMap(({ address, failure }) =>
+    failure === undefined ? [] : `; on ${address} it ${failure}`,
+  );
+  return [...concerns, ...rated('problem', [`the application "${name}" is not running${failures.join('')}`])];
+}
