@@ -109,6 +109,11 @@ function parse(args: string[]): { readonly values: RunValues; readonly command: 
     throw new UsageError('run does not support certificates: use --secret-file');
   }
   if (process.platform === 'win32') throw new UsageError('run requires process groups, which Windows does not have');
+  if (values.replicate !== undefined && !process.features.require_module) {
+    throw new UsageError(
+      `--replicate needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
+    );
+  }
   const { env } = process;
   try {
     const hasSecret = optional(env, 'DQLITE_SECRET') !== undefined;
