@@ -8,6 +8,7 @@ import {
   LOG_LEVELS,
   parseAddress,
   stderrLogger,
+  terminate,
   type Logger,
   type Protection,
 } from '../host/index.ts';
@@ -145,6 +146,7 @@ export const OPTIONS: typeof OWN_OPTIONS &
 const MAX_MS = 3_600_000;
 /** How often certificate and token files are reloaded. */
 const RENEWAL_MS = 10_000;
+const SHUTDOWN_MS = 60_000;
 
 export async function run(args: string[]): Promise<number> {
   const values = readOptions(args, OPTIONS);
@@ -154,14 +156,22 @@ export async function run(args: string[]): Promise<number> {
     logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
   }
   const stopped = stopSignal();
+  void stopped.then(limitShutdown);
   const { node, failed, close } = await startNode(values, options, logger);
   if (node.httpAddress !== undefined) console.log(`http ${node.httpAddress}`);
   console.log(`ready ${node.boundAddress}`);
   const outcome = await Promise.race([stopped, failed]);
+  if (outcome !== 'stopped') limitShutdown();
   await close();
   if (outcome === 'stopped') return 0;
   if (outcome instanceof DqliteError) throw outcome;
   return 1;
+}
+
+/** Kills the process if it does not exit in time. `process.exit` would wait for a hung file system call. */
+function limitShutdown(): void {
+  const message = `dqlite-node: the node did not stop within ${SHUTDOWN_MS / 1000} s, and is killed. Acknowledged writes are safe`;
+  setTimeout(() => terminate(message), SHUTDOWN_MS).unref();
 }
 
 export interface StartedNode {

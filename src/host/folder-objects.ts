@@ -1,4 +1,4 @@
-/** An object store in a directory. */
+/** An object store in a directory. Nodes use it through `isolated-folder.ts`, because a directory can hang. */
 
 import { opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
@@ -29,24 +29,33 @@ export type DiskSpace = (folder: string) => Promise<Space>;
 export class FolderObjects implements Objects {
   readonly name: string;
   readonly #files: Files;
-  readonly #random: Random;
+  readonly #random: Pick<Random, 'uint32'>;
   readonly #space: DiskSpace;
+  readonly #progressed: () => void;
   /** Temporary files that listings have seen. `remove` deletes the abandoned ones, so a reader changes nothing. */
   readonly #temporaries = new Set<string>();
 
-  constructor(files: Files, random: Random, space: DiskSpace, folder: string) {
+  /** `progressed` is called at each step of a listing or removal, which can take arbitrarily long. */
+  constructor(
+    files: Files,
+    random: Pick<Random, 'uint32'>,
+    space: DiskSpace,
+    folder: string,
+    progressed = (): void => {},
+  ) {
     this.name = folder;
     this.#files = files;
     this.#random = random;
     this.#space = space;
+    this.#progressed = progressed;
   }
 
   async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
     const listed: ListedObject[] = [];
-    // One at a time: the log's writes share Node's thread pool with these calls.
     for (const name of await this.#firstNames(folder, after, limit)) {
       const stats = name.endsWith('/') ? undefined : await stat(this.#path(folder + name)).catch(() => undefined);
       listed.push({ name, size: stats?.size ?? 0 });
+      this.#progressed();
     }
     return listed;
   }
@@ -58,6 +67,7 @@ export class FolderObjects implements Objects {
     let bound: string | undefined;
     try {
       for await (const entry of await opendir(path, { bufferSize: DIRECTORY_BUFFER_ENTRIES })) {
+        this.#progressed();
         if (entry.name.includes(TEMPORARY)) {
           if (this.#temporaries.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaries.add(folder + entry.name);
           continue;
@@ -139,6 +149,7 @@ export class FolderObjects implements Objects {
   async remove(names: readonly string[]): Promise<void> {
     const all = [...names, ...(await this.#abandonedTemporaries())];
     for (const name of all) {
+      this.#progressed();
       try {
         await this.#files.remove(this.#path(name));
       } catch (error) {

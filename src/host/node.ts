@@ -59,11 +59,11 @@ export function nodeHost(): Host {
     accepts,
     serversAt,
     sameBytes,
-    objectsAt: location => objectsAt(own, location),
+    objectsAt: location => objectsAt(own.clock, location),
     temporaryFile: directory => new NodeTemporaryFile(directory),
     blockingFile: handle => new NodeBlockingFile(handle),
     net: new NodeNet(),
-    threads: new NodeThreads(),
+    threads: new NodeThreads(folder => objectsAt(own.clock, folder)),
     memory: new NodeMemory(),
     computedMs: () => processorMs(ownNumber()),
   };

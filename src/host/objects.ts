@@ -1,14 +1,20 @@
-/** Opens a place for objects: a folder, or a bucket of S3. */
+/** Opens an archive location: a directory or an S3 bucket. */
 
-import { space } from './disk-space.ts';
-import { FolderObjects } from './folder-objects.ts';
 import { absolutePath } from './node-files.ts';
-import type { Host, Objects, ObjectsLocation } from './types.ts';
+import type { Clock, Objects, ObjectsLocation } from './types.ts';
 
-type Parts = Pick<Host, 'clock' | 'files' | 'random'>;
+let openBorrowed: ((folder: string) => Objects) | undefined;
 
-export async function objectsAt({ clock, files, random }: Parts, location: ObjectsLocation): Promise<Objects> {
-  if (typeof location === 'string') return new FolderObjects(files, random, space, absolutePath(location));
+/** Replaces how this thread opens directories: see `lent-folders.ts`. */
+export function openFoldersWith(open: (folder: string) => Objects): void {
+  openBorrowed = open;
+}
+
+export async function objectsAt(clock: Clock, location: ObjectsLocation): Promise<Objects> {
+  if (typeof location === 'string') {
+    const folder = absolutePath(location);
+    return openBorrowed?.(folder) ?? new (await import('./isolated-folder.ts')).IsolatedFolder(folder, clock);
+  }
   const { S3Objects } = await import('./s3-objects.ts');
   return new S3Objects(location, clock);
 }

@@ -4,7 +4,9 @@ import os from 'node:os';
 import { parentPort, workerData } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
+import { borrowFolders } from './lent-folders.ts';
 import { nodeHost } from './node.ts';
+import { openFoldersWith } from './objects.ts';
 import { NO_THREAD, ownNumber } from './processor-time.ts';
 import type { ThreadStart } from './threads.ts';
 import type { ThreadMain } from './types.ts';
@@ -16,6 +18,9 @@ import type { ThreadMain } from './types.ts';
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
   if (port === null) {
+    const { HELPER_ARGUMENT, serveFolder } = await import('./folder-helper.ts');
+    const [, , role, folder] = process.argv;
+    if (role === HELPER_ARGUMENT && folder !== undefined) return serveFolder(folder);
     throw new DqliteError(
       'USAGE',
       "this file is the entry point of dqlite-node's worker threads and cannot be run directly",
@@ -24,7 +29,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { module, isBackground, number } = workerData as ThreadStart;
+  const { module, isBackground, number, folders } = workerData as ThreadStart;
+  if (folders !== undefined) openFoldersWith(borrowFolders(folders));
   const thread = ownNumber();
   if (isBackground && thread !== NO_THREAD) yieldProcessor(thread);
   Atomics.store(number, 0, thread);

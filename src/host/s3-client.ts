@@ -1,6 +1,7 @@
 /** Signs requests to one bucket, retries what may succeed later, and explains what will not. */
 
 import { createHash } from 'node:crypto';
+import { setMaxListeners } from 'node:events';
 import aws4 from 'aws4';
 import { DqliteError } from '../lib/errors.ts';
 import { addressOf, encodeSegment, type S3Address } from './s3-address.ts';
@@ -99,6 +100,7 @@ export class S3Client {
   readonly #name: string;
   readonly #keys: KeyCache;
   readonly #clock: Clock;
+  readonly #closing = new AbortController();
 
   /** Throws DqliteError CONFIGURATION. */
   constructor(location: S3Location, clock: Clock) {
@@ -106,23 +108,32 @@ export class S3Client {
     this.#name = location.url;
     this.#keys = new KeyCache(location.keys, clock);
     this.#clock = clock;
+    setMaxListeners(0, this.#closing.signal);
+  }
+
+  /** Aborts all requests. One that is pausing between attempts fails after the pause. */
+  close(): void {
+    this.#closing.abort(new DqliteError('CLOSED', `the archive ${this.#name} was closed`));
   }
 
   /** Every request can be repeated, because a name always has the same content. Rejects with DqliteError. */
   async run<T>(operation: Operation<T>): Promise<T> {
     const { done, parse, body } = operation;
     const digests = await digestsOf(body, this.#clock);
+    const { signal } = this.#closing;
     let hasRenewed = false;
     for (let attempt = 0; ; attempt++) {
+      signal.throwIfAborted();
       const keys = await this.#keys.get();
       let response: HttpResponse | undefined;
       let failure: DqliteError;
       try {
-        response = await send(signedRequest(this.address, operation, digests, keys));
+        response = await send(signedRequest(this.address, operation, digests, keys), signal);
         const result = parse(response);
         if (result !== undefined) return result;
         failure = this.failure(done, errorText(response), hintFor(response, this.address.region));
       } catch (error) {
+        signal.throwIfAborted();
         response = undefined;
         const hint = /CERT|SIGNATURE/.test(codeOf(error))
           ? 'to trust a private CA, set NODE_EXTRA_CA_CERTS'

@@ -1,7 +1,9 @@
 /** HTTP and XML as S3 and STS use them. Redirects are never followed, so only the configured hosts are contacted. */
 
+import { lookup, type LookupAddress } from 'node:dns';
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
+import type { LookupFunction } from 'node:net';
 
 /** A request fails if no byte moves for this long. */
 const SILENCE_MS = 20_000;
@@ -23,9 +25,35 @@ export interface HttpResponse {
   readonly body: Buffer;
 }
 
-export function send({ origin, method, path, headers, body }: HttpRequest): Promise<HttpResponse> {
+type Resolved = (error: NodeJS.ErrnoException | null, address: string | LookupAddress[], family?: number) => void;
+
+const lookups = new Map<string, Resolved[]>();
+
+/**
+ * Joins a lookup of the same name that is already running. A lookup cannot be canceled, and Node.js runs only two at a
+ * time. While a name server hangs, retries would otherwise queue up ahead of the lookups for cluster members.
+ */
+const sharedLookup: LookupFunction = (hostname, options, resolved) => {
+  const key = JSON.stringify([hostname, options]);
+  const waiting = lookups.get(key);
+  if (waiting !== undefined) return void waiting.push(resolved);
+  const all = [resolved];
+  lookup(hostname, options, (...result) => {
+    lookups.delete(key);
+    for (const callback of all) callback(...result);
+  });
+  lookups.set(key, all);
+};
+
+export function send(
+  { origin, method, path, headers, body }: HttpRequest,
+  signal?: AbortSignal,
+): Promise<HttpResponse> {
   const { protocol, hostname, port } = origin;
-  const options = { method, path, headers, port, hostname: hostname.replace(/^\[|\]$/g, ''), timeout: SILENCE_MS };
+  const options = {
+    ...{ method, path, headers, port, hostname: hostname.replace(/^\[|\]$/g, '') },
+    ...{ timeout: SILENCE_MS, lookup: sharedLookup, signal },
+  };
   return new Promise((resolve, reject) => {
     const read = async (response: IncomingMessage): Promise<HttpResponse> => {
       const pieces = (await response.toArray()) as Buffer[];

@@ -29,6 +29,10 @@ export class S3Objects implements Objects {
     this.#prefix = this.#client.address.prefix;
   }
 
+  close(): Promise<void> {
+    return Promise.resolve(this.#client.close());
+  }
+
   /** Rejects rather than return an incomplete listing, which would look like an older archive. */
   async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
     const prefix = this.#prefix + folder;

@@ -2,12 +2,19 @@
 
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { Worker, type TransferListItem, type WorkerOptions } from 'node:worker_threads';
+import {
+  MessageChannel,
+  Worker,
+  type MessagePort,
+  type TransferListItem,
+  type WorkerOptions,
+} from 'node:worker_threads';
 import { DqliteError, messageOf } from '../lib/errors.ts';
+import { lendFolders } from './lent-folders.ts';
 import { processorMs } from './processor-time.ts';
 import { codeOf } from './system-text.ts';
 import { threadOptions, withoutRefused } from './thread-options.ts';
-import type { Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
+import type { Objects, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
 
 /** What a new worker needs to start. */
 export interface ThreadStart {
@@ -15,6 +22,8 @@ export interface ThreadStart {
   readonly isBackground: boolean;
   /** Shared memory for the system's number of the thread. */
   readonly number: Int32Array;
+  /** See `ThreadProgram.borrowsFolders`. */
+  readonly folders: MessagePort | undefined;
 }
 
 /**
@@ -30,33 +39,50 @@ const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 const FIRST_MODULE = './dqlite-node-thread.js';
 
 export class NodeThreads implements Threads {
+  readonly #openFolder: ((folder: string) => Promise<Objects>) | undefined;
+
+  constructor(openFolder?: (folder: string) => Promise<Objects>) {
+    this.#openFolder = openFolder;
+  }
+
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
     const { module, isBackground = false, hasSmallHeap = false, keepsProcess = false } = program;
     const number = new Int32Array(new SharedArrayBuffer(4));
-    const workerData: ThreadStart = { module, isBackground, number };
+    const open = program.borrowsFolders === true ? this.#openFolder : undefined;
+    const channel = open && new MessageChannel();
+    const workerData: ThreadStart = { module, isBackground, number, folders: channel?.port2 };
     const worker = newWorker({
       name: 'dqlite-node',
       workerData,
+      transferList: channel && [channel.port2],
       resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP) },
     });
+    const stopLending = open && lendFolders(channel!.port1, open);
     let failure: Error | undefined;
     worker.on('message', (message: unknown) => handlers.received(message));
     worker.on('error', error => {
       failure = error instanceof Error ? error : new Error(String(error));
     });
-    worker.on('exit', () => handlers.ended(failure));
+    worker.on('exit', () => {
+      stopLending?.();
+      handlers.ended(failure);
+    });
     // Adding a message listener calls `ref()` on the worker, so `unref()` must come last.
     if (!keepsProcess) worker.unref();
     return {
       id: worker.threadId,
       post: (message, transferred) => worker.postMessage(message, transferred as readonly TransferListItem[]),
-      stop: () => void worker.terminate(),
+      stop: () => {
+        stopLending?.();
+        void worker.terminate();
+      },
       computedMs: () => processorMs(Atomics.load(number, 0)),
     };
   }
 }
 
-function newWorker(options: WorkerOptions): Worker {
+/** Returns the entry point of threads and helper processes. Throws DqliteError CONFIGURATION if it is missing. */
+export function firstModule(): URL {
   const first = new URL(FIRST_MODULE, import.meta.url);
   if (!existsSync(first)) {
     throw new DqliteError(
@@ -67,6 +93,11 @@ function newWorker(options: WorkerOptions): Worker {
       },
     );
   }
+  return first;
+}
+
+function newWorker(options: WorkerOptions): Worker {
+  const first = firstModule();
   let inherited = threadOptions(process);
   for (;;) {
     try {

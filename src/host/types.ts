@@ -212,6 +212,8 @@ export interface Objects {
   write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void>;
   /** Removes any number of objects, in any order. Missing ones are ignored. After a failure, some may be removed. */
   remove(names: readonly string[]): Promise<void>;
+  /** Rejects all pending and later requests, so that none keeps the process alive. Never rejects. */
+  close?(): Promise<void>;
 }
 
 /** One end of a byte stream. Its handlers are never called from within a call of its methods. */
@@ -396,6 +398,8 @@ export interface ThreadProgram {
   readonly hasSmallHeap?: boolean;
   /** The process stays alive until the thread ends. By default it may end before. */
   readonly keepsProcess?: boolean;
+  /** The thread accesses archive directories through the thread that starts it. Needed if `stop` ends it. */
+  readonly borrowsFolders?: boolean;
 }
 
 export interface ThreadHandlers {

@@ -21,7 +21,11 @@ import type { ClusterIdentity } from '../replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 
 /** Referenced by URL instead of imported, because that module imports the node's code. */
-const PROGRAM = { module: new URL('../point-in-time/past-program.js', import.meta.url).href, isBackground: true };
+const PROGRAM = {
+  module: new URL('../point-in-time/past-program.js', import.meta.url).href,
+  isBackground: true,
+  borrowsFolders: true,
+};
 
 const IDLE_MS = 60_000;
 const MAX_JOBS = 100;

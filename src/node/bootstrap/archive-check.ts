@@ -4,7 +4,7 @@
  */
 
 import { clustersIn, listClusters, openPlace, type ArchivedCluster, type ArchiveOptions } from '../../archive/index.ts';
-import { within, type Host, type Logger } from '../../host/index.ts';
+import { within, type Host, type Logger, type Objects } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 
 /** An archive location is considered unreachable if the first list request takes longer than this. */
@@ -21,11 +21,21 @@ export interface CheckContext {
  * CONFIGURATION, or IO if a retry may succeed. `addresses` contains this node's address and its join list.
  */
 export async function checkArchive(
-  { host, logger, archive }: CheckContext,
+  context: CheckContext,
   addresses: readonly string[],
   reachMs: number = REACH_MS,
 ): Promise<ArchivedCluster | undefined> {
-  const objects = await openPlace(host, archive);
+  const objects = await openPlace(context.host, context.archive);
+  // A request that has timed out would keep the process alive.
+  return checkObjects(context, objects, addresses, reachMs).finally(() => objects.close?.());
+}
+
+async function checkObjects(
+  { host, logger, archive }: CheckContext,
+  objects: Objects,
+  addresses: readonly string[],
+  reachMs: number,
+): Promise<ArchivedCluster | undefined> {
   const unreadable = (error: unknown): DqliteError =>
     new DqliteError('IO', `cannot determine whether ${objects.name} has this cluster's data: ${messageOf(error)}`, {
       cause: error,

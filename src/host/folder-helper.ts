@@ -1,0 +1,63 @@
+/** The helper process that accesses an archive directory for `isolated-folder.ts`. It uses stdin and stdout. */
+
+import { randomInt } from 'node:crypto';
+import { space } from './disk-space.ts';
+import { FolderObjects } from './folder-objects.ts';
+import { frameReader, writeFrame } from './frames.ts';
+import { NodeFiles } from './node-files.ts';
+import { failureOf, perform, type Failure, type Request } from './object-requests.ts';
+import type { ListedObject } from './types.ts';
+
+/** The first argument of a helper process. The second is the directory. */
+export const HELPER_ARGUMENT = 'archive-helper';
+
+const HEARTBEAT_MS = 1000;
+/** V8 would let 64 MiB of dead buffers pile up, which no memory budget accounts for. */
+const COLLECT_BYTES = 8 * 1024 ** 2;
+
+/** A response without `id` is a heartbeat: the helper has started, or a long request has made progress. */
+export interface Response {
+  readonly id?: number;
+  readonly listed?: ListedObject[] | undefined;
+  readonly hasBytes?: boolean;
+  readonly failure?: Failure;
+}
+
+export function openFolder(folder: string, progressed: () => void): FolderObjects {
+  return new FolderObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, space, folder, progressed);
+}
+
+export function serveFolder(folder: string): void {
+  const { stdin, stdout } = process;
+  // A normal exit would wait for hung calls.
+  const die = (): void => void process.kill(process.pid, 'SIGKILL');
+  stdin.on('close', die).on('error', die);
+  stdout.on('error', die);
+  // Terminals and systemd signal all processes of a node, which then still needs this one for its last entries.
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
+  let heartbeatMs = -Infinity;
+  const heartbeat = (): void => {
+    if (performance.now() - heartbeatMs < HEARTBEAT_MS) return;
+    heartbeatMs = performance.now();
+    writeFrame(stdout, {});
+  };
+  const objects = openFolder(folder, heartbeat);
+  let garbageBytes = 0;
+  const respond = async (id: number, request: Request, body: Uint8Array): Promise<void> => {
+    try {
+      const { listed, bytes } = await perform(objects, request, body);
+      writeFrame(stdout, { id, listed, hasBytes: bytes !== undefined } satisfies Response, bytes);
+      garbageBytes += body.length + (bytes?.length ?? 0);
+    } catch (error) {
+      writeFrame(stdout, { id, failure: failureOf(error) } satisfies Response);
+    }
+    if (garbageBytes < COLLECT_BYTES) return;
+    garbageBytes = 0;
+    setImmediate(() => globalThis.gc?.());
+  };
+  stdin.on(
+    'data',
+    frameReader<Request & { id: number }>((request, body) => void respond(request.id, request, body)),
+  );
+  heartbeat();
+}

@@ -1,0 +1,204 @@
+/**
+ * An object store in a directory that may hang, like an NFS mount without its server. A helper process makes the file
+ * system calls. In this process, a hung call would occupy the thread pool that the log needs, or a worker thread, and
+ * Node.js waits for both when it exits. A process can be killed.
+ */
+
+import { spawn, type ChildProcessByStdio } from 'node:child_process';
+import type { Socket } from 'node:net';
+import { fileURLToPath } from 'node:url';
+import { DqliteError } from '../lib/errors.ts';
+import { HELPER_ARGUMENT, openFolder, type Response } from './folder-helper.ts';
+import type { FolderObjects } from './folder-objects.ts';
+import { frameReader, writeFrame } from './frames.ts';
+import { errorOf, perform, RequestedObjects, type Request, type Result } from './object-requests.ts';
+import { firstModule } from './threads.ts';
+import { within } from './timers.ts';
+import type { Clock, Timer } from './types.ts';
+
+/** Requests fail if none makes progress for this long. An idle helper exits after the same time. */
+const SILENCE_MS = 60_000;
+/** How long `close` waits for a killed helper. The kernel cannot interrupt every call. */
+const EXIT_MS = 500;
+const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
+/** What Node.js may need to start. The helper inherits no secrets and none of the application's preloaded modules. */
+const INHERITED = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
+
+interface Call {
+  readonly owner: IsolatedFolder;
+  readonly request: Request;
+  readonly body: Uint8Array | undefined;
+  readonly resolve: (result: Result) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** The stores of a thread share one helper for each directory. */
+const helpers = new Map<string, Helper>();
+
+export class IsolatedFolder extends RequestedObjects {
+  readonly #clock: Clock;
+  #isClosed = false;
+
+  constructor(folder: string, clock: Clock) {
+    super(folder, (request, body) => this.#call(request, body));
+    this.#clock = clock;
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await helpers.get(this.name)?.release(this, closed(this.name));
+  }
+
+  #call(request: Request, body?: Uint8Array): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      if (this.#isClosed) return reject(closed(this.name));
+      if (!helpers.has(this.name)) helpers.set(this.name, new Helper(this.name, this.#clock));
+      helpers.get(this.name)!.add({ owner: this, request, body, resolve, reject });
+    });
+  }
+}
+
+const closed = (folder: string): DqliteError => new DqliteError('CLOSED', `the archive ${folder} was closed`);
+
+/**
+ * One run of a helper process. If the process cannot start, the calls run here instead, one at a time, so that they
+ * occupy only one thread of the pool.
+ */
+class Helper {
+  readonly #folder: string;
+  readonly #clock: Clock;
+  readonly #calls = new Map<number, Call>();
+  #child: Child | undefined;
+  #state: 'starting' | 'running' | 'in-process' = 'starting';
+  /** Set after a timeout. The helper rejects calls until its hung ones have ended, so that those do not pile up. */
+  #hung: DqliteError | undefined = undefined;
+  /** Resolves when the process has exited, and all calls that run in this process have returned. */
+  #ended: Promise<void> = Promise.resolve();
+  #timer: Timer | undefined = undefined;
+  #local: FolderObjects | undefined = undefined;
+  #lastId = 0;
+
+  constructor(folder: string, clock: Clock) {
+    this.#folder = folder;
+    this.#clock = clock;
+    const child = (this.#child = startChild(folder));
+    if (child === undefined) {
+      this.#state = 'in-process';
+      return;
+    }
+    child.stdout.on(
+      'data',
+      frameReader<Response>((response, body) => this.#received(response, body)),
+    );
+    this.#ended = new Promise(resolve => child.once('exit', () => resolve(this.#exited())));
+  }
+
+  add(call: Call): void {
+    if (this.#hung !== undefined) return call.reject(this.#hung);
+    this.#calls.set(++this.#lastId, call);
+    if (this.#calls.size === 1) this.#restartTimer();
+    if (this.#state !== 'starting') this.#send(this.#lastId, call);
+  }
+
+  /** Rejects the calls of one store, and stops unless another store is waiting. */
+  async release(owner: IsolatedFolder, error: Error): Promise<void> {
+    for (const [id, call] of this.#calls) if (call.owner === owner) this.#take(id)!.reject(error);
+    if (this.#calls.size > 0) return;
+    this.#stop(error);
+    this.#forget();
+    // A thread that ends before its child leaves a zombie process.
+    await within(this.#clock, EXIT_MS, this.#ended);
+  }
+
+  #send(id: number, { request, body }: Call): void {
+    if (this.#child !== undefined) return writeFrame(this.#child.stdin, { id, ...request }, body);
+    const objects = (this.#local ??= openFolder(this.#folder, () => this.#restartTimer()));
+    this.#ended = this.#ended.then(async () => {
+      if (!this.#calls.has(id)) return;
+      await perform(objects, request, body).then(
+        result => this.#take(id)?.resolve(result),
+        (error: unknown) => this.#take(id)?.reject(error),
+      );
+    });
+  }
+
+  #received({ id, listed, hasBytes, failure }: Response, body: Uint8Array): void {
+    if (this.#state === 'starting') this.#begin('running');
+    if (id === undefined) this.#restartTimer();
+    else if (failure !== undefined) this.#take(id)?.reject(errorOf(failure));
+    else this.#take(id)?.resolve({ listed, bytes: hasBytes === true ? body : undefined });
+  }
+
+  #begin(state: 'running' | 'in-process'): void {
+    this.#state = state;
+    for (const [id, call] of this.#calls) this.#send(id, call);
+  }
+
+  #exited(): void {
+    this.#child = undefined;
+    if (this.#state === 'starting' && this.#calls.size > 0) return this.#begin('in-process');
+    this.#stop(new DqliteError('IO', `the helper process for ${this.#folder} was terminated`));
+    this.#forget();
+  }
+
+  #take(id: number): Call | undefined {
+    const call = this.#calls.get(id);
+    if (this.#calls.delete(id)) this.#restartTimer();
+    return call;
+  }
+
+  /** Only this timer keeps the process alive, and only while calls wait. */
+  #restartTimer(): void {
+    this.#timer?.cancel();
+    this.#timer = this.#clock.setTimer(SILENCE_MS, () => this.#timedOut(), this.#calls.size > 0);
+  }
+
+  #timedOut(): void {
+    const error = new DqliteError('IO', `${this.#folder}: no response within ${SILENCE_MS / 1000} s`, {
+      hint: 'check the mount and its file server',
+    });
+    if (this.#calls.size === 0) this.#forget();
+    this.#hung = error;
+    this.#stop(error);
+    void this.#ended.then(() => this.#forget());
+  }
+
+  #stop(error: Error): void {
+    this.#timer?.cancel();
+    for (const call of this.#calls.values()) call.reject(error);
+    this.#calls.clear();
+    this.#child?.kill('SIGKILL');
+    // An unfinished write to the pipe would keep this process alive.
+    this.#child?.stdin.destroy();
+    this.#child?.stdout.destroy();
+  }
+
+  #forget(): void {
+    if (helpers.get(this.#folder) === this) helpers.delete(this.#folder);
+  }
+}
+
+type Child = ChildProcessByStdio<Socket, Socket, null>;
+
+/** Returns undefined if this process cannot or may not start Node.js. */
+function startChild(folder: string): Child | undefined {
+  try {
+    // In these cases, `execPath` is not Node.js, and may start the application again.
+    const isOther = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
+    if (isOther || process.getBuiltinModule('node:sea').isSea()) return undefined;
+    const script = fileURLToPath(firstModule());
+    const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, folder], {
+      env: Object.fromEntries(Object.entries(process.env).filter(([name]) => INHERITED.test(name))),
+      stdio: ['pipe', 'pipe', 'ignore'],
+      windowsHide: true,
+    }) as Child;
+    // A missing `pid` or the `exit` event reports each failure.
+    child.on('error', () => {});
+    if (child.pid === undefined) return undefined;
+    for (const pipe of [child.stdin, child.stdout]) pipe.on('error', () => {}).unref();
+    child.unref();
+    return child;
+  } catch {
+    return undefined;
+  }
+}

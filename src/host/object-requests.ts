@@ -1,0 +1,81 @@
+/** The methods of `Objects` and their errors as plain data, for another process or thread. */
+
+import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
+import {
+  FileError,
+  type ByteRange,
+  type FileErrorCode,
+  type ListedObject,
+  type ListOptions,
+  type Objects,
+  type WriteOptions,
+} from './types.ts';
+
+export type Request =
+  | { readonly kind: 'list'; readonly folder: string; readonly options: ListOptions }
+  | { readonly kind: 'read'; readonly name: string; readonly range: ByteRange | undefined }
+  | { readonly kind: 'write'; readonly name: string; readonly options: WriteOptions | undefined }
+  | { readonly kind: 'remove'; readonly names: readonly string[] };
+
+export interface Result {
+  readonly listed?: ListedObject[] | undefined;
+  /** The content of an object that was read. */
+  readonly bytes?: Uint8Array | undefined;
+}
+
+export type Failure =
+  | { readonly code: FileErrorCode; readonly message: string; readonly path: string }
+  | { readonly code: ErrorCode; readonly message: string; readonly hint: string | undefined };
+
+/** `body` is the content of an object to write. */
+type Send = (request: Request, body?: Uint8Array) => Promise<Result>;
+
+/** JSON has no Infinity. */
+const finite = (number: number): number => Math.min(number, Number.MAX_SAFE_INTEGER);
+
+export class RequestedObjects implements Objects {
+  readonly name: string;
+  readonly #send: Send;
+
+  constructor(name: string, send: Send) {
+    this.name = name;
+    this.#send = send;
+  }
+
+  async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
+    return (await this.#send({ kind: 'list', folder, options: { after, limit: finite(limit) } })).listed!;
+  }
+
+  async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
+    const finiteRange = range && { offset: range.offset, size: finite(range.size) };
+    return (await this.#send({ kind: 'read', name, range: finiteRange })).bytes;
+  }
+
+  async write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void> {
+    await this.#send({ kind: 'write', name, options }, bytes);
+  }
+
+  async remove(names: readonly string[]): Promise<void> {
+    await this.#send({ kind: 'remove', names });
+  }
+}
+
+export async function perform(objects: Objects, request: Request, body: Uint8Array | undefined): Promise<Result> {
+  if (request.kind === 'list') return { listed: await objects.list(request.folder, request.options) };
+  if (request.kind === 'read') return { bytes: await objects.read(request.name, request.range) };
+  if (request.kind === 'write') await objects.write(request.name, body!, request.options);
+  else await objects.remove(request.names);
+  return {};
+}
+
+export function failureOf(error: unknown): Failure {
+  const message = messageOf(error);
+  if (error instanceof FileError) return { message, code: error.code, path: error.path };
+  const { code = 'IO', hint } = error instanceof DqliteError ? error : {};
+  return { message, code, hint };
+}
+
+export const errorOf = (failure: Failure): Error =>
+  'path' in failure
+    ? new FileError(failure.code, failure.path, failure.message)
+    : new DqliteError(failure.code, failure.message, { hint: failure.hint });
