@@ -6,6 +6,7 @@
 import { pack, unpack } from '../host/index.ts';
 import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { PAGE_SIZE } from '../pages/index.ts';
 import type { Entry, Index, Term } from '../raft/index.ts';
 import { commitTimes, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
 import { joined, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
@@ -13,6 +14,7 @@ import { MergedContent } from './format/merged-content.ts';
 import { termIn, type Terms } from './format/merged-index.ts';
 import type { ChunkName, MergedName } from './format/names.ts';
 import { BLOCK_SLOTS, blockRanges, packPart, pagesOfBlock, PART_SLOTS } from './format/snapshot.ts';
+import { commandSums, sumOf, type CommandSums } from './page-sums.ts';
 
 export interface Packed {
   /** The origin of the bytes, for error messages. */
@@ -28,11 +30,11 @@ export interface Wanted {
   readonly last: Index;
 }
 
-export interface Replayed {
+export interface Replayed<Entries = Entry[]> {
   /** The term of the entry before the requested range. `term` is the term of the last entry in the range. */
   readonly previousTerm: Term | undefined;
   readonly term: Term | undefined;
-  readonly entries: Entry[];
+  readonly entries: Entries;
 }
 
 export class Jobs {
@@ -52,30 +54,40 @@ export class Jobs {
 
   /** Returns the pages of a snapshot part. */
   unpackPart(packed: Packed, number: number): Uint8Array {
+    return decoding(packed.source, () => joined([...this.#blocks(packed, number)]));
+  }
+
+  /** Returns the checksums of a snapshot part, holding one block at a time. `pages`: the page number of each slot. */
+  sumPart(packed: Packed, number: number, pages: readonly number[]): number[] {
     return decoding(packed.source, () => {
-      const blocks = blockRanges(packed.bytes).map(({ offset, size }, block) => {
-        const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
-        return pagesOfBlock(content, (number - 1) * PART_SLOTS + block * BLOCK_SLOTS);
-      });
-      return joined(blocks);
+      const sums: number[] = [];
+      for (const block of this.#blocks(packed, number)) {
+        for (let offset = 0; offset < block.length; offset += PAGE_SIZE)
+          sums.push(sumOf(pages[sums.length] ?? 0, block.subarray(offset, offset + PAGE_SIZE)));
+      }
+      if (sums.length === pages.length) return sums;
+      throw new DecodeError(`it has ${sums.length} pages instead of ${pages.length}`, 0);
     });
   }
 
   /** Returns entries that have the same effect on the databases as the requested range. */
-  replay(packed: Packed, { object, first, last }: Wanted): Replayed {
+  replay(packed: Packed, wanted: Wanted): Replayed {
     return decoding(packed.source, () => {
-      if (object.kind === 'merged') {
-        const content = this.#merged(packed, object);
-        const { terms } = content.index;
-        return {
-          previousTerm: termIn(terms, first - 1),
-          term: termIn(terms, last),
-          entries: content.combined(first, last),
-        };
+      const { entries, ...terms } = this.#replay(packed, wanted);
+      return { ...terms, entries: [...entries] };
+    });
+  }
+
+  /** Like `replay`, but returns checksums instead of pages, which can be thousands of times the size of the object. */
+  sumLog(packed: Packed, wanted: Wanted): Replayed<CommandSums[]> {
+    return decoding(packed.source, () => {
+      const { entries, ...terms } = this.#replay(packed, wanted);
+      const commands: CommandSums[] = [];
+      for (const { type, term, data } of entries) {
+        const command = type === 'command' ? commandSums(term, data) : undefined;
+        if (command !== undefined) commands.push(command);
       }
-      const chunk = checkedChunk(object, this.unpack(packed));
-      const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
-      return { previousTerm: termInChunk(chunk, first - 1), term: termInChunk(chunk, last), entries };
+      return { ...terms, entries: commands };
     });
   }
 
@@ -109,6 +121,25 @@ export class Jobs {
     const builder = this.#builder;
     this.#builder = undefined;
     return builder?.finish(key);
+  }
+
+  *#blocks(packed: Packed, number: number): Generator<Uint8Array> {
+    for (const [block, { offset, size }] of blockRanges(packed.bytes).entries()) {
+      const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
+      yield pagesOfBlock(content, (number - 1) * PART_SLOTS + block * BLOCK_SLOTS);
+    }
+  }
+
+  #replay(packed: Packed, { object, first, last }: Wanted): Replayed<Iterable<Entry>> {
+    if (object.kind === 'merged') {
+      const content = this.#merged(packed, object);
+      const { terms } = content.index;
+      const entries = content.combined(first, last);
+      return { previousTerm: termIn(terms, first - 1), term: termIn(terms, last), entries };
+    }
+    const chunk = checkedChunk(object, this.unpack(packed));
+    const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
+    return { previousTerm: termInChunk(chunk, first - 1), term: termInChunk(chunk, last), entries };
   }
 
   #exactEntries(

@@ -20,8 +20,22 @@ const OWN_BYTES: readonly (readonly [start: number, end: number])[] = [
 ];
 
 const ZERO_SUM = crc32(new Uint8Array(PAGE_SIZE));
+/** Stands for a page that a sample has left out. One page in 2^32 has this checksum, and is not compared either. */
+export const UNREAD = 0;
 
-function sumOf(page: number, bytes: Uint8Array): number {
+/** A command with checksums in place of its pages. It is plain data, so another thread can compute it. */
+export interface CommandSums extends Pick<FramesCommand, 'part'> {
+  readonly term: Term;
+  readonly key: string;
+  readonly sourceKey: string | undefined;
+  readonly numbers: readonly number[];
+  readonly sums: readonly number[];
+  /** Set if the command writes page 1. */
+  readonly header: { readonly stated: number | undefined; readonly isZero: boolean } | undefined;
+}
+
+export function sumOf(page: number, bytes: Uint8Array): number {
+  if (page === LOCK_BYTE_PAGE) return ZERO_SUM;
   if (page !== 1) return crc32(bytes);
   const first = new Uint8Array(bytes);
   for (const [start, end] of OWN_BYTES) first.fill(0, start, end);
@@ -74,8 +88,12 @@ export class PageSums implements SnapshotSink {
   }
 
   page(page: number, bytes: Uint8Array): void {
+    this.pageSum(page, sumOf(page, bytes));
+  }
+
+  pageSum(page: number, sum: number): void {
     if (page > this.#reading.pageCount) this.#reading.resize(page);
-    this.#reading.set(page, page === LOCK_BYTE_PAGE ? ZERO_SUM : sumOf(page, bytes));
+    this.#reading.set(page, sum);
   }
 
   endDatabase(pageCount: number): void {
@@ -84,14 +102,18 @@ export class PageSums implements SnapshotSink {
 
   /** Applies the data of a command, as `Database.apply` does. Throws DecodeError. */
   apply(term: Term, data: Uint8Array): void {
+    const command = commandSums(term, data);
+    if (command !== undefined) this.applySums(command);
+  }
+
+  /** Throws DecodeError. */
+  applySums(command: CommandSums): void {
+    const { term, key, sourceKey } = command;
     // A new leader does not finish the transactions of the one before.
     if (term !== this.#term) for (const database of this.#databases.values()) database.unfinished = undefined;
     this.#term = term;
-    const command = decodeCommand(data);
-    if (command.kind !== 'frames') return;
-    const key = keyOf(command.name);
     const database =
-      command.source === undefined ? (this.#databases.get(key) ?? new DatabaseSums()) : this.#copyOf(command.source);
+      sourceKey === undefined ? (this.#databases.get(key) ?? new DatabaseSums()) : this.#copyOf(sourceKey);
     this.#databases.set(key, database);
     const { part } = command;
     if (part === undefined || part.pagesBefore === 0) database.unfinished = undefined;
@@ -117,8 +139,8 @@ export class PageSums implements SnapshotSink {
     }
   }
 
-  #copyOf(name: Uint8Array): DatabaseSums {
-    const source = this.#databases.get(keyOf(name));
+  #copyOf(key: string): DatabaseSums {
+    const source = this.#databases.get(key);
     if (source === undefined) throw new DecodeError('the source of a fork is missing', 0);
     const copy = new DatabaseSums();
     [copy.sums, copy.pageCount] = [source.sums.slice(), source.pageCount];
@@ -136,25 +158,41 @@ export class PageSums implements SnapshotSink {
       }
       if (mine.pageCount !== others.pageCount)
         return `the page count of ${name} differs: ${mine.pageCount} on this node, ${others.pageCount} in the archive`;
-      const place = mine.sums.subarray(0, mine.pageCount).findIndex((sum, position) => sum !== others.sums[position]);
+      const place = others.sums
+        .subarray(0, mine.pageCount)
+        .findIndex((sum, position) => sum !== UNREAD && sum !== mine.sums[position]);
       if (place !== -1) return `page ${place + 1} of ${name} differs`;
     }
     return undefined;
   }
 }
 
-function gather(pages: Unfinished, command: FramesCommand): void {
+/** Returns undefined for a command that changes no page. Throws DecodeError. */
+export function commandSums(term: Term, data: Uint8Array): CommandSums | undefined {
+  const command = decodeCommand(data);
+  if (command.kind !== 'frames') return undefined;
+  const numbers: number[] = [];
+  const sums: number[] = [];
+  let header: CommandSums['header'];
   for (let i = 0; i < command.count; i++) {
     const page = command.pageNumber(i);
     if (page === LOCK_BYTE_PAGE) continue;
     const bytes = command.pageData(i);
-    pages.numbers.set(pages.numbers.length, page);
-    pages.sums.set(pages.sums.length, sumOf(page, bytes));
-    pages.highest = Math.max(pages.highest, page);
-    if (page !== 1) continue;
-    pages.stated = statedSize(bytes);
-    pages.isZero = sizeField(bytes) === 0;
+    numbers.push(page);
+    sums.push(sumOf(page, bytes));
+    if (page === 1) header = { stated: statedSize(bytes), isZero: sizeField(bytes) === 0 };
   }
+  const { name, source, part } = command;
+  return { term, key: keyOf(name), sourceKey: source && keyOf(source), part, numbers, sums, header };
+}
+
+function gather(pages: Unfinished, { numbers, sums, header }: CommandSums): void {
+  for (const [i, page] of numbers.entries()) {
+    pages.numbers.set(pages.numbers.length, page);
+    pages.sums.set(pages.sums.length, sums[i]!);
+    pages.highest = Math.max(pages.highest, page);
+  }
+  Object.assign(pages, header);
 }
 
 /** Names are bytes, in practice text. */

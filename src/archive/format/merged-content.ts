@@ -84,30 +84,28 @@ export class MergedContent {
    * Returns commands that have the same effect on the databases as the entries from `first` to `last`. Overwritten page
    * versions are skipped, so restore time depends on the amount of changed data, not on the number of commits.
    */
-  combined(first: Index, last: Index): Entry[] {
-    const entries: Entry[] = [];
+  *combined(first: Index, last: Index): Generator<Entry> {
     const changed = new Map<DatabaseState, Set<number>>();
     let term = 0;
     for (const step of this.#steps(first, last)) {
       const { index, database } = step;
       ({ term } = step);
       if (database === undefined) {
-        if (step.entry.type === 'command') entries.push(step.entry);
+        if (step.entry.type === 'command') yield step.entry;
       } else if (database.boundaries.has(index)) {
         // A fork also depends on the pages of its source.
         for (const due of database.boundaries.get(index)!.source === undefined ? [database] : [...changed.keys()]) {
-          entries.push(...newestVersions(due, changed.get(due) ?? [], term));
+          yield* newestVersions(due, changed.get(due) ?? [], term);
           changed.delete(due);
         }
-        entries.push(entryOf(step));
+        yield entryOf(step);
       } else {
         advance(step);
         if (!changed.has(database)) changed.set(database, new Set());
         for (const page of step.pages) changed.get(database)!.add(page);
       }
     }
-    for (const [database, pages] of changed) entries.push(...newestVersions(database, pages, term));
-    return entries;
+    for (const [database, pages] of changed) yield* newestVersions(database, pages, term);
   }
 
   *#steps(first: Index, last: Index): Generator<Step> {

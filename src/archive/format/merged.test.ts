@@ -81,7 +81,7 @@ test('combined entries leave the engine with the same databases as the original 
       number,
       number,
     ];
-    const combined = contentOf(merged(entries.slice(start - 1), start)).combined(first, last);
+    const combined = [...contentOf(merged(entries.slice(start - 1), start)).combined(first, last)];
     const expected = await applied(entries.slice(0, last));
     assert.equal((await applied([...entries.slice(0, first - 1), ...combined])).digest(), expected.digest());
     // Other tests trust the model.
@@ -96,7 +96,7 @@ test('small changes take a few bytes each, and combine into one command for each
   const entries = Array.from({ length: 5000 }, () => workload.next(1));
   const object = merged(entries);
   assert.ok(object.bytes.length < 20 * entries.length, `${object.bytes.length} bytes`);
-  assert.equal(contentOf(object).combined(100, 5000).length, 3);
+  assert.equal([...contentOf(object).combined(100, 5000)].length, 3);
 });
 
 test('an object is full after a bounded number of distinct pages', () => {

@@ -7,6 +7,7 @@
 import { DqliteError } from '../../lib/errors.ts';
 import type { SnapshotSink } from '../../protocol/disk/index.ts';
 import type { Entry, Index, Term } from '../../raft/index.ts';
+import type { Packed, Replayed } from '../jobs.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import { chainOf, clipped, gapsIn, type Gap, type Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
@@ -145,13 +146,16 @@ export class ArchivedLog {
       onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
     if (snapshot !== undefined) await readSnapshot(this.reader, snapshot, sink(), bytes => report(base, bytes));
     let done = snapshot?.size ?? 0;
-    for await (const [slice, entries] of this.#entries()) {
+    for await (const [slice, entries] of this.decoded((packed, range) => this.reader.run('replay', packed, range))) {
       for (const entry of entries) await apply(entry);
       await report(slice.last, slice.last === lastIndex ? total : (done += sizeOf(slice)));
     }
   }
 
-  async *#entries(): AsyncGenerator<[Slice, readonly Entry[]]> {
+  /** Yields what `decode` returns for each object after the snapshot. It decodes one object at a time, on demand. */
+  async *decoded<Entries>(
+    decode: (packed: Packed, slice: Slice) => Promise<Replayed<Entries>>,
+  ): AsyncGenerator<[Slice, Entries]> {
     const reader = this.reader;
     let next = this.chain[0]?.first ?? this.lastIndex + 1;
     let term: Term | undefined = this.snapshot?.term;
@@ -164,7 +168,7 @@ export class ArchivedLog {
         for (const [slice, fetched] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
           const replayed = await reader.using(slice.object.path, async () => {
             const packed = await fetched;
-            const result = await reader.run('replay', packed, slice);
+            const result = await decode(packed, slice);
             if (term === undefined || result.previousTerm === term) return result;
             throw new DqliteError('DAMAGED', `${packed.source} belongs to a different history than entry ${next - 1}`);
           });

@@ -1,19 +1,24 @@
 /**
  * Verifies the archive: replays it up to an entry, and compares each page's checksum with this node's databases at the
  * same entry. This needs no disk space and, unlike an integrity check, proves that the archive matches the live data.
+ *
+ * A scheduled verification lists every object that a restore needs, but reads only the log since the base snapshot and
+ * a sample of that snapshot. It keeps no state, so a restart does not make it more expensive.
  */
 
 import type { Clock } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SnapshotContentReader } from '../../protocol/disk/index.ts';
-import type { Entry, Index } from '../../raft/index.ts';
+import type { Index } from '../../raft/index.ts';
 import type { PinnedDatabases } from '../archived-node.ts';
 import { readRecord } from '../cluster-record.ts';
+import { decoding } from '../jobs.ts';
 import { PageSums } from '../page-sums.ts';
 import { ArchivedLog } from '../read/archived-log.ts';
+import { sumSnapshot } from '../read/base-snapshot.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
-import { readTimelines, type Timeline } from '../read/timeline.ts';
+import { readTimelines, type BaseSnapshot, type SnapshotPart, type Timeline } from '../read/timeline.ts';
 
 /** Checksum this many bytes at a time (about a millisecond of work), then pause for `PAUSE_MS`. */
 const SLICE_BYTES = 1024 * 1024;
@@ -22,11 +27,16 @@ const PAUSE_MS = 10;
 const ARCHIVED_MS = 120_000;
 const MIN_POLL_MS = 500;
 const MAX_POLL_MS = 8000;
+/** A sample is about this many stored bytes, or more if `MAX_SAMPLES` of them would not cover the snapshot. */
+const SAMPLE_BYTES = 32 * 1024 * 1024;
+const MAX_SAMPLES = 30;
 
 export interface TrialOptions {
   readonly reader: ArchiveReader;
   readonly cluster: string;
   readonly clock: Clock;
+  /** Consecutive numbers select different samples of the base snapshot. If undefined, all of it is read. */
+  readonly sample: number | undefined;
   /** Whether the node is being stopped. */
   readonly isStopped: () => boolean;
   readonly isOnTimeline: () => boolean;
@@ -61,18 +71,28 @@ export async function tryRestore(options: TrialOptions, pinned: PinnedDatabases)
   } finally {
     pinned.release();
   }
-  const archived = new PageSums();
-  const apply = ({ term, type, data }: Entry): Promise<void> | void => {
-    if (type === 'command') archived.apply(term, data);
-    return paced(data.length);
-  };
-  const log = await openLog(options.reader, await timelineWith(options, index), index);
-  await log.replay(
-    () => archived,
-    apply,
-    () => pause(options, 0),
-  );
+  const archived = await sumArchive(options, index);
   return { index, pages: own.pageCount, difference: own.difference(archived) };
+}
+
+/** The worker thread computes the checksums of one object at a time, so a starved thread accumulates no pages. */
+async function sumArchive(options: TrialOptions, index: Index): Promise<PageSums> {
+  const { reader, sample } = options;
+  const sums = new PageSums();
+  const log = await openLog(reader, await timelineWith(options, index), index);
+  const { snapshot } = log;
+  if (snapshot !== undefined)
+    await sumSnapshot(reader, snapshot, sums, sampleOf(snapshot, sample), () => pause(options, 1));
+  for await (const [{ object }, commands] of log.decoded((packed, slice) => reader.run('sumLog', packed, slice))) {
+    decoding(`${reader.objects.name}/${object.path}`, () => commands.forEach(command => sums.applySums(command)));
+    await pause(options, 0);
+  }
+  return sums;
+}
+
+function sampleOf({ size, parts }: BaseSnapshot, sample: number | undefined): (part: SnapshotPart) => boolean {
+  const count = Math.min(MAX_SAMPLES, parts.length, Math.ceil(size / SAMPLE_BYTES));
+  return ({ number }) => sample === undefined || (number + sample) % count === 0;
 }
 
 function pause({ clock, isStopped }: TrialOptions, ms: number): Promise<void> {

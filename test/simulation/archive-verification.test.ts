@@ -1,0 +1,92 @@
+/** What daily verification downloads, what it finds, and what a node reports about it. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
+import { PART_SLOTS } from '../../src/archive/format/snapshot.ts';
+import { framesEntry, headerPage } from '../support/archive/model.ts';
+import { ArchiveWorld, type ModelNode } from './archive-world.ts';
+
+function findings({ archiver }: ModelNode): string[] {
+  return archiver!.findings
+    .filter(({ kind }) => kind.includes('verif'))
+    .map(({ kind, severity }) => `${severity} ${kind}`);
+}
+
+test('daily verification reads a sample of a large snapshot, and the samples cover all of it', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0, hasInlineThreads: true });
+  const [leader, follower] = [world.nodes[0]!, world.nodes[1]!];
+  const pageCount = 2 * PART_SLOTS + 100;
+  const pages = Array.from({ length: pageCount }, (_, i) => {
+    const image = new Uint8Array(4096);
+    world.random.fill(image);
+    return [i + 1, i === 0 ? headerPage(pageCount) : image] as const;
+  });
+  const read: string[] = [];
+  world.objects.served = ({ kind, caller, names: [path] }) => {
+    if (kind === 'read' && caller === follower.name && path!.endsWith('.pages')) read.push(path!);
+  };
+  const partsReadIn = async (ms: number): Promise<string[]> => {
+    read.length = 0;
+    await world.sleep(ms);
+    return read.toSorted();
+  };
+  await world.run(async () => {
+    // The log has dropped the entry, so the archive begins with a base snapshot.
+    const entry = framesEntry(1, 'large', pages);
+    world.workload.model.apply(entry);
+    world.commit(entry);
+    for (const node of world.nodes) node.takeSnapshot(world.lastIndex + 1);
+    const first = await partsReadIn(HOUR_MS);
+    const parts = world.paths('state').filter(path => path.endsWith('.pages'));
+    assert.equal(parts.length, 3);
+    for (let i = 0; i < 20; i++) world.commit();
+    follower.kill();
+    await world.sleep(DAY_MS - HOUR_MS);
+    follower.start();
+    const second = await partsReadIn(HOUR_MS);
+    assert.ok(first.length > 0 && second.length > 0);
+    assert.deepEqual([...first, ...second].toSorted(), parts);
+    assert.deepEqual(follower.archiver!.report.proof?.entry, world.lastIndex);
+    assert.deepEqual(findings(follower), []);
+
+    world.damage(second[0]!);
+    assert.deepEqual(await partsReadIn(DAY_MS), first);
+    assert.deepEqual(findings(follower), []);
+    assert.match((await leader.archiver!.prove()).defect ?? '', /checksum mismatch/, 'a manual run reads everything');
+  });
+});
+
+test('a failed verification is a problem until a new base snapshot has been verified', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  const node = world.nodes[0]!;
+  await world.run(async () => {
+    world.commit();
+    await world.sleep(HOUR_MS);
+    for (const path of [...world.paths('merged'), ...world.paths('log')]) world.damage(path);
+    const { delayMs } = world.objects;
+    world.objects.delayMs = request => (request.kind === 'write' ? 30 * MINUTE_MS : delayMs(request));
+    await world.sleep(DAY_MS - 40 * MINUTE_MS);
+    assert.deepEqual(findings(node), ['problem archive-verification-failed']);
+    world.objects.delayMs = delayMs;
+    await world.sleep(HOUR_MS);
+    assert.deepEqual(findings(node), []);
+    await world.assertRestores(world.checkpoint(), undefined);
+  });
+});
+
+test('a verification that cannot run is a warning, and a problem after a day', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
+  const node = world.nodes[0]!;
+  await world.run(async () => {
+    await world.sleep(MINUTE_MS);
+    world.objects.faults = { failures: 1, listLagMs: 0 };
+    await world.sleep(HOUR_MS);
+    assert.deepEqual(findings(node), ['warning archive-unverified']);
+    await world.sleep(DAY_MS);
+    assert.deepEqual(findings(node), ['problem archive-unverified']);
+    world.objects.faults = { failures: 0, listLagMs: 0 };
+    await world.sleep(2 * HOUR_MS);
+    assert.deepEqual(findings(node), []);
+  });
+});
