@@ -16,6 +16,7 @@ import type { Index, Term } from '../raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
 import { MemberFormats } from './member-formats.ts';
 import { Packer } from './packer.ts';
+import { KeyCheck } from './upkeep/key-check.ts';
 import { Proofs } from './upkeep/proofs.ts';
 import { Upkeep } from './upkeep/upkeep.ts';
 import { WatchedObjects } from './watched-objects.ts';
@@ -62,6 +63,7 @@ export class Archiver {
   readonly #proofs: Proofs;
   /** Undefined until the cluster has an identity. */
   #cluster: Readonly<{ writer: ChunkWriter; upkeep: Upkeep; check: RestoreCheck }> | undefined = undefined;
+  #keyCheck: KeyCheck | undefined = undefined;
   #problem: string | undefined = undefined;
   /** The term in which this node has been writing as leader or deputy. */
   #termOnDuty: Term | undefined = undefined;
@@ -126,6 +128,11 @@ export class Archiver {
     return this.#proofs.prove();
   }
 
+  /** Must be called when the node has loaded other secrets. */
+  secretsChanged(): void {
+    this.#keyCheck?.secretsChanged();
+  }
+
   /** Must be called when entries were applied. */
   applied(index: Index): void {
     const { node, clock } = this.#options;
@@ -160,7 +167,7 @@ export class Archiver {
 
   /** What is wrong with the archive, apart from the failures in `report`. */
   get findings(): Finding[] {
-    const findings: Finding[] = [];
+    const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#proofs.findings];
     // A write failure is the cause of whatever else the node would report here.
     const risk = this.#isOnDuty && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
@@ -256,8 +263,9 @@ export class Archiver {
     if (this.#isStopped) return;
     this.#lag.archived(this.#cluster?.writer.end ?? 0);
     this.#cluster?.check.tick();
+    const keysMs = this.#keyCheck?.tick() ?? Infinity;
     // Maintenance continues while writes fail, because it frees space on a full disk.
-    const dueMs = Math.min(this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
+    const dueMs = Math.min(keysMs, this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
     const earliestMs = this.#roundMs + INTERVAL_MS;
     const nowMs = clock.monotonicMs();
     if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#pauseMs, 'leadership');
@@ -371,6 +379,7 @@ export class Archiver {
         wake: () => this.#wake(),
       });
       this.#cluster = { writer, upkeep, check };
+      this.#keyCheck = new KeyCheck(this.#options, writer, () => this.#wake());
     }
     return this.#cluster?.writer;
   }

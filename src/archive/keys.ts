@@ -12,15 +12,28 @@ const ID_BYTES = 8;
 
 const keyFolder = (cluster: string): string => `${cluster}/keys/`;
 
-async function keyNames(objects: Objects, cluster: string): Promise<string[]> {
-  return (await objects.list(keyFolder(cluster))).map(({ name }) => name);
+const keyName = (id: string, secret: Uint8Array): string => `${id}-${secretName(secret)}.key`;
+
+/** The keys in the archive of one cluster. */
+export interface Keyring {
+  readonly byId: ReadonlyMap<string, Uint8Array>;
+  /** The IDs of the stored keys that none of the secrets decrypts. */
+  readonly unreadable: readonly string[];
 }
 
 /** The key to encrypt with, and all keys to decrypt with. */
-export interface Keys {
+export interface Keys extends Keyring {
   readonly current: Uint8Array | undefined;
   readonly all: readonly Uint8Array[];
-  readonly byId: ReadonlyMap<string, Uint8Array>;
+}
+
+interface StoredKeys {
+  readonly ids: ReadonlySet<string>;
+  readonly byId: Map<string, Uint8Array>;
+  /** The names of the objects that were decrypted. */
+  readonly intact: ReadonlySet<string>;
+  /** The location of an object that the secret in its name does not decrypt. */
+  readonly damaged: string | undefined;
 }
 
 /**
@@ -32,34 +45,70 @@ export async function decryptionKeys(
   cluster: string,
   secrets: readonly Uint8Array[],
 ): Promise<Uint8Array[]> {
-  const keys = [...(await readKeys(objects, cluster, secrets)).values()];
-  return keys.length === 0 && secrets.length > 0 ? [new Uint8Array(KEY_BYTES)] : keys;
+  if (secrets.length === 0) return [];
+  const { byId, damaged } = await readKeys(objects, cluster, secrets);
+  if (byId.size > 0) return [...byId.values()];
+  if (damaged === undefined) return [new Uint8Array(KEY_BYTES)];
+  throw new DqliteError('DAMAGED', `${damaged} is damaged: its secret does not decrypt it`, {
+    hint: 'pass an earlier secret of the cluster with --secret-file, or restore this object from a copy',
+  });
 }
 
-/** Returns all keys of a cluster's archive that these secrets can read. */
-async function readKeys(
-  objects: Objects,
-  cluster: string,
-  secrets: readonly Uint8Array[],
-): Promise<Map<string, Uint8Array>> {
-  const keys = new Map<string, Uint8Array>();
-  const names = secrets.length === 0 ? [] : await keyNames(objects, cluster);
-  for (const secret of secrets) {
-    const suffix = `-${secretName(secret)}.key`;
-    for (const name of names.filter(candidate => candidate.endsWith(suffix))) {
-      const id = name.slice(0, -suffix.length);
-      const stored = keys.has(id) ? undefined : await objects.read(keyFolder(cluster) + name);
-      if (stored !== undefined)
-        keys.set(id, decrypted(stored, `${objects.name}/${keyFolder(cluster)}${name}`, [secret]));
+/** Reads each key under each secret, because the name of an object does not prove that it can be decrypted. */
+async function readKeys(objects: Objects, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
+  const folder = keyFolder(cluster);
+  const names = new Set((await objects.list(folder)).map(({ name }) => name));
+  const ids = new Set([...names].flatMap(name => /^([\da-f]+)-[\da-f]+\.key$/.exec(name)?.[1] ?? []));
+  const [byId, intact] = [new Map<string, Uint8Array>(), new Set<string>()];
+  let damaged: string | undefined;
+  for (const id of ids) {
+    for (const secret of secrets) {
+      const name = keyName(id, secret);
+      const stored = names.has(name) ? await objects.read(folder + name) : undefined;
+      if (stored === undefined) continue;
+      try {
+        byId.set(id, decrypted(stored, name, [secret]));
+        intact.add(name);
+      } catch {
+        damaged = `${objects.name}/${folder}${name}`;
+      }
     }
   }
-  return keys;
+  return { ids, byId, intact, damaged };
 }
 
 /**
- * Creates a key if these secrets cannot decrypt any existing one, and stores every key under each secret that does not
- * have it yet. `known` keys are kept even if the listing lags or their objects were lost. Without secrets, there are no
- * keys.
+ * Stores every readable key under each secret that does not have an intact copy of it. `known` keys are kept even if
+ * the listing lags or their objects were lost. With `random`, creates a key if none is readable.
+ */
+export async function storeKeys(
+  objects: Objects,
+  cluster: string,
+  secrets: readonly Uint8Array[],
+  known: Keyring | undefined,
+  random?: Random,
+): Promise<Keyring> {
+  const { ids, byId, intact } = await readKeys(objects, cluster, secrets);
+  for (const [id, key] of known?.byId ?? []) byId.set(id, key);
+  if (byId.size === 0 && random !== undefined) {
+    const key = new Uint8Array(KEY_BYTES);
+    const id = new Uint8Array(ID_BYTES);
+    random.fill(key);
+    random.fill(id);
+    byId.set(encodeHex(id), key);
+  }
+  for (const [id, key] of byId) {
+    for (const secret of secrets) {
+      const name = keyName(id, secret);
+      if (!intact.has(name)) await objects.write(keyFolder(cluster) + name, encrypted(key, secret));
+    }
+  }
+  return { byId, unreadable: [...ids].filter(id => !byId.has(id)) };
+}
+
+/**
+ * Returns the keys of a cluster that writes to its archive: see `storeKeys`. Without secrets, there are none. If the
+ * stored keys are unreadable, a new one protects new commits, and `KeyCheck` reports the others.
  */
 export async function ensureKeys(
   objects: Objects,
@@ -68,23 +117,8 @@ export async function ensureKeys(
   random: Random,
   known: Keys | undefined,
 ): Promise<Keys> {
-  if (secrets.length === 0) return { current: undefined, all: [], byId: new Map() };
-  const keys = new Map([...(known?.byId ?? []), ...(await readKeys(objects, cluster, secrets))]);
-  if (keys.size === 0) {
-    const key = new Uint8Array(KEY_BYTES);
-    const id = new Uint8Array(ID_BYTES);
-    random.fill(key);
-    random.fill(id);
-    keys.set(encodeHex(id), key);
-  }
-  const names = await keyNames(objects, cluster);
-  for (const [id, key] of keys) {
-    for (const secret of secrets) {
-      const name = `${id}-${secretName(secret)}.key`;
-      if (!names.includes(name)) await objects.write(keyFolder(cluster) + name, encrypted(key, secret));
-    }
-  }
-  const [first] = [...keys].toSorted(([a], [b]) => (a < b ? -1 : 1));
-  if (first === undefined) throw new DqliteError('IO', `${objects.name}: the archive has no encryption key`);
-  return { current: first[1], all: [...keys.values()], byId: keys };
+  if (secrets.length === 0) return { current: undefined, all: [], byId: new Map(), unreadable: [] };
+  const { byId, unreadable } = await storeKeys(objects, cluster, secrets, known, random);
+  const [first] = [...byId.keys()].toSorted();
+  return { current: byId.get(first!)!, all: [...byId.values()], byId, unreadable };
 }

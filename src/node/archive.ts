@@ -26,6 +26,7 @@ export async function startArchiver(
   replica.whenApplied(index => archiver.applied(index));
   replica.archiveNeeds = () => archiver.neededFrom;
   replica.identity.mayCreate = () => archiver.hasAskedMembers;
+  encryption.onRenewed = () => archiver.secretsChanged();
   archiver.start();
   return archiver;
 }

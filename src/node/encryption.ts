@@ -43,6 +43,8 @@ export class Encryption {
   readonly host: Host;
   /** Accepts streams from the application: from its own clients, and with the option `dial` all others. */
   readonly channels: ChannelNet;
+  /** Called after the secret or the certificates have been replaced. */
+  onRenewed: () => void = () => {};
   readonly #hasDial: boolean;
   readonly #net: EncryptedNet | undefined;
   readonly #plainTextUntilMs: number;
@@ -165,6 +167,7 @@ export class Encryption {
     this.#checkName();
     this.#watchExpiry();
     this.#watchSecret(file);
+    this.onRenewed();
   }
 
   /** Polls `file` for changes, and stops polling the previous file. */
@@ -185,6 +188,7 @@ export class Encryption {
       this.#net!.renew(credentials);
       this.#credentials = credentials;
       this.#logger.info({}, 'the secret has changed: new connections use it');
+      this.onRenewed();
     } catch (error) {
       this.#logger.error({ error: messageOf(error) }, 'the secret file has changed, but cannot be used');
     }
