@@ -14,6 +14,8 @@ const QUICK = [
   'test/client/types',
   'test/cluster/membership',
   'test/docs.',
+  'test/engine/answers',
+  'test/engine/locking',
   'test/headline-figures.',
   'test/http/tls',
   'test/layers.',
@@ -22,6 +24,7 @@ const QUICK = [
   'test/page-file/slots',
   'test/protocol/golden',
   'test/raft/scenarios',
+  'test/sample.',
   'test/sync/node-sqlite',
   'test/sync/pragmas',
 ];

@@ -9,13 +9,14 @@
  * has its databases in the page file.
  */
 
-import { appendFileSync, readFileSync } from 'node:fs';
+import { appendFileSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
 import { survey } from '../../src/cluster/survey.ts';
 import { DqliteError, type Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
+import { ARCHIVE_NOTICE_MS, FILE_NOTICE_MS } from '../simulation/health/accidents.ts';
 import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
@@ -178,6 +179,7 @@ export class Chaos extends AnyCluster {
       await this.#verify(history);
       this.#report(history);
     }
+    if (!losesWrites && !hasCMember) await this.#haveAccidents(writer);
     this.#note('everything is read once more');
     for (const history of this.#histories) await this.#verify(history);
     await writer.stop();
@@ -335,6 +337,30 @@ export class Chaos extends AnyCluster {
         await sleep(POLL_MS);
       }
     }
+  }
+
+  /**
+   * A running node loses a file. If the cluster then says that it is healthy, that node must restart as the same member.
+   * In a long run the archive is emptied too, so that the final restore depends on its repair.
+   */
+  async #haveAccidents(writer: SteadyWriter): Promise<void> {
+    const machine = this.#machines[0]!;
+    const { id } = machine;
+    const losesArchive = this.#options.seconds * 1000 > ARCHIVE_NOTICE_MS;
+    // Without its lock file a node stops, by design.
+    const name = machine.removeFile(names => this.#random.pick(names.filter(one => one !== 'dqlite-node-lock')));
+    this.#note(`${machine.name}: ${name} is removed`);
+    if (losesArchive) rmSync(this.#archive, { recursive: true, maxRetries: 10 });
+    await writer.more(10);
+    await sleep(losesArchive ? ARCHIVE_NOTICE_MS : FILE_NOTICE_MS);
+    const { restartBlockers } = await clusterStatus(nodeHost(), this.servers);
+    const isSafe = restartBlockers.length === 0;
+    this.#count(isSafe ? 'restarts after a removed file' : 'removed files reported');
+    await machine.kill();
+    if (!isSafe) machine.wipe();
+    await machine.start();
+    await this.#whole();
+    if (isSafe && machine.id !== id) throw new Violation(`healthy, but ${machine.name} needed ${name} for a restart`);
   }
 
   async #loseWrites(writer: SteadyWriter): Promise<void> {

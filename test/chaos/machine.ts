@@ -1,7 +1,7 @@
 /** A machine with a node on it, started with the same command at every start, as the README says. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
-import { closeSync, cpSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
+import { closeSync, cpSync, existsSync, openSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { within } from '../support/wait.ts';
 import type { Lan } from './lan.ts';
@@ -108,6 +108,13 @@ export class Machine {
   /** The node must not run. */
   wipe(): void {
     rmSync(this.directory, { recursive: true, force: true });
+  }
+
+  /** Removes one file from the directory of the running node, as a cleanup job could. Returns its name. */
+  removeFile(choose: (names: string[]) => string): string {
+    const name = choose(readdirSync(this.directory).toSorted());
+    rmSync(path.join(this.directory, name), { recursive: true, force: true });
+    return name;
   }
 
   /** Copies the directory. The node must not run. */

@@ -11,11 +11,11 @@ import { DIRECTORY } from '../node-world.ts';
 import type { Machine, Site } from './site.ts';
 
 const HOUR_MS = 3_600_000;
-export const DAY_MS: number = 24 * HOUR_MS;
+const DAY_MS = 24 * HOUR_MS;
 const YEAR_MS = 365 * DAY_MS;
 /** How long faults may go unnoticed, as docs/operations/monitoring.md states it. */
-const FILE_NOTICE_MS = 15_000;
-const ARCHIVE_NOTICE_MS = 90_000;
+export const FILE_NOTICE_MS = 15_000;
+export const ARCHIVE_NOTICE_MS = 90_000;
 const SECRET_NOTICE_MS = 15_000;
 
 export interface Scene {
