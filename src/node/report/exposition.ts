@@ -100,6 +100,11 @@ export function exposition(
   );
   to.histogram('dqlite_commit_duration_seconds', 'Time from proposing an entry until a majority commits it.', commits);
   to.histogram('dqlite_log_write_duration_seconds', 'Time to write log entries durably to disk.', logWrites);
+  writeProcess(to, process);
+  return to.text;
+}
+
+function writeProcess(to: Exposition, process: ProcessFigures): void {
   to.gauge('process_resident_memory_bytes', 'Resident memory size in bytes.', process.residentBytes);
   to.gauge(
     'process_start_time_seconds',
@@ -109,7 +114,6 @@ export function exposition(
   to.metric('process_cpu_seconds_total', 'counter', 'Total user and system CPU time spent in seconds.', [
     [process.cpuSeconds],
   ]);
-  return to.text;
 }
 
 function writeHealth(to: Exposition, { findings = [] }: NodeReport, isHealthy: boolean | undefined): void {
