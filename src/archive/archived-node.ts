@@ -27,6 +27,8 @@ export interface MemberAnswer {
   readonly format: number | 'unknown' | 'other';
   /** Whether the member receives the log, has an archive configured, and can write to it. */
   readonly canArchive: boolean;
+  /** The member's retention period. Undefined if it has no archive, or runs version 0.6.0 or earlier. */
+  readonly days?: number | undefined;
   readonly clusterId: string | undefined;
   /** The ID under which the member archives a cluster that has no identity yet. */
   readonly provisionalId: string | undefined;
@@ -72,7 +74,7 @@ export interface ArchiverOptions {
   readonly logger: Logger;
   /** The cluster secrets that encrypt the archive's key. Without any, the archive is not encrypted. */
   readonly secrets: () => readonly Uint8Array[];
-  /** The retention period, in days. */
+  /** This node's retention period, in days. The longest among the members applies. */
   readonly days: number;
 }
 

@@ -155,6 +155,7 @@ export class Archiver {
       place: objects.name,
       cluster: node.clusterId ?? node.provisionalId,
       restoredFrom: node.restoredFrom,
+      days: this.#options.days,
       entry: end,
       lagMs: this.#isOnDuty ? this.#unprotectedAge.ms : waitedMs,
       problem: this.#writeProblem,
@@ -168,6 +169,7 @@ export class Archiver {
   /** What is wrong with the archive, apart from the failures in `report`. */
   get findings(): Finding[] {
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#proofs.findings];
+    findings.push(...(this.#cluster?.upkeep.findings ?? []));
     // A write failure is the cause of whatever else the node would report here.
     const risk = this.#isOnDuty && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });

@@ -52,6 +52,8 @@ export interface ArchiveReport {
   readonly restoredFrom?:
     | { readonly cluster: string; readonly entry: number; readonly timeline?: number | undefined }
     | undefined;
+  /** This node's retention period. The longest among the members applies. */
+  readonly days?: number | undefined;
   /** Whether this node writes the archive because the leader does not. */
   readonly isDeputy?: boolean | undefined;
   /** The last entry that is known to be archived; undefined until the node has looked. */

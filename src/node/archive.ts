@@ -98,6 +98,7 @@ async function askMembers({ encryption }: Parts, own: NodeReport): Promise<Membe
       ...{ id, address, clusterId: cluster, restoredFrom: archive?.restoredFrom },
       format: report === undefined ? (isC ? 'other' : 'unknown') : (report.archiveFormat ?? 1),
       canArchive: role !== 'spare' && archive !== undefined && archive.problem === undefined,
+      days: archive?.days,
       provisionalId: cluster === undefined ? archive?.cluster : undefined,
     };
   });

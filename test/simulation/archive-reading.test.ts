@@ -369,7 +369,7 @@ test('an archive stays in format 1 while a member is old or silent, but not for 
       }
       assert.equal(leader.archiver!.report.mergeWaitsFor, reason);
     }
-    const formatOne = /\/(about\/.*json|state\/.*\.last|log\/\d{16}-0\d{15}-.*)$/;
+    const formatOne = /\/((about|retention)\/.*json|state\/.*\.last|log\/\d{16}-0\d{15}-.*)$/;
     assert.deepEqual(
       [...world.objects.stored.keys()].filter(path => !formatOne.test(path)),
       [],

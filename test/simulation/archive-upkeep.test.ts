@@ -8,11 +8,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
 import { parseChunk, parseMerged, parseSnapshot } from '../../src/archive/format/names.ts';
+import { advance, retentionRecords } from '../../src/archive/upkeep/retention-record.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
 import type { ObjectRequest } from '../../src/simulation/objects.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
-import { ArchiveWorld, type Checkpoint } from './archive-world.ts';
+import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
 
 const FIRST_SEED = process.env['SEED'];
 const SEEDS =
@@ -173,6 +174,19 @@ function disturb(world: ArchiveWorld, checker: Checker): void {
   checker.checkpoints.push(world.checkpoint());
 }
 
+/** Retention does not count downtime, so this keeps its record as a running leader would. */
+async function sleepAsIfRunning(world: ArchiveWorld, ms: number): Promise<void> {
+  const { clock } = world;
+  const newest = Math.max(0, ...world.paths('state').map(path => parseSnapshot(`${path.split('/')[2]}/`)!.index));
+  for (const pauseMs of [0, ms]) {
+    await world.sleep(pauseMs);
+    const now = { process: 'test', monotonicMs: clock.monotonicMs(), wallMs: clock.wallMs() };
+    await retentionRecords(world.objects.at('test', clock), CLUSTER).update(record =>
+      advance(record, now, record!.days, [0, newest]),
+    );
+  }
+}
+
 /** Returns a world, with its nodes down, in which every kind of upkeep is overdue. */
 async function overdueWorld(): Promise<{ world: ArchiveWorld; checker: Checker }> {
   const world = new ArchiveWorld({ seed: 7, nodes: 2, days: 1, oddities: 0, hasInlineThreads: true });
@@ -185,7 +199,7 @@ async function overdueWorld(): Promise<{ world: ArchiveWorld; checker: Checker }
         await world.sleep(1000);
       }
       for (const node of world.nodes) node.kill();
-      await world.sleep(pauseMs);
+      await sleepAsIfRunning(world, pauseMs);
       for (const node of world.nodes) node.start();
       world.elect(world.nodes[0]!);
       checker.checkpoints.push(world.checkpoint());
@@ -362,17 +376,6 @@ test('retention keeps what precedes a damaged base snapshot', async () => {
     }
     assert.ok(checker.damaged.size > 0);
     await assert.rejects(world.restore(2), /is not in the archive/);
-  });
-});
-
-test('a clock that jumps a year ahead costs one day of history per hour', async () => {
-  const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
-  await world.run(async () => {
-    const checkpoints = await commitEach(world, 20, 12 * HOUR_MS);
-    world.nodes[0]!.clock.moveWall(365 * DAY_MS);
-    await world.sleep(2.5 * HOUR_MS);
-    await assert.rejects(world.restore(checkpoints[0]!.index), /is not in the archive/);
-    await world.assertRestores(checkpoints[12]!);
   });
 });
 

@@ -74,6 +74,9 @@ export class ModelNode implements ArchivedNode {
   term = 0;
   leaderId: bigint | undefined = undefined;
   firstIndex = 1;
+  /** These two take effect at the next start. */
+  days: number | undefined = undefined;
+  wallOffsetMs = 0;
   /** Set if the node has an archive location that the others do not use. */
   objects: SimulatedObjects | undefined = undefined;
   snapshot: (Snapshot & { readonly content: Uint8Array }) | undefined = undefined;
@@ -102,8 +105,10 @@ export class ModelNode implements ArchivedNode {
 
   start(): void {
     const world = this.#world;
-    const { days = 30, hasInlineThreads = false } = world.options;
+    const { hasInlineThreads = false } = world.options;
+    const days = this.days ?? world.options.days ?? 30;
     const clock = (this.clock = world.newClock());
+    clock.moveWall(this.wallOffsetMs);
     const record = (fields: object, message: string): void => void world.logged.set(message, fields);
     const logger: Logger = { ...silentLogger, warn: record, error: record };
     const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);
@@ -162,6 +167,7 @@ export class ModelNode implements ArchivedNode {
       return {
         ...{ id: node.id, address: node.name, clusterId: CLUSTER, provisionalId: undefined, restoredFrom: undefined },
         format: isReached ? node.format : 'unknown',
+        days: isReached ? node.archiver?.report.days : undefined,
         canArchive: isReached && node.archiver?.report.problem === undefined,
       };
     });

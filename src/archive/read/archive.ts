@@ -16,6 +16,7 @@ import { entryAt } from './moments.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader } from './reader.ts';
 import { oldestObjects, spansOf, type Span } from './spans.ts';
+import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 import { stepsOf, type DatabaseLog, type VersionStep } from './versions.ts';
 
@@ -90,7 +91,7 @@ export class Archive {
 
   /** Returns the log up to a restore point, without consulting the cluster's predecessors. */
   async logAt(moment: Moment): Promise<ArchivedLog> {
-    const timeline = this.#timelineOf(moment);
+    const timeline = await this.#timelineAt(moment);
     return ArchivedLog.open(this.reader, timeline, await this.#entryOf(timeline, moment));
   }
 
@@ -256,14 +257,17 @@ export class Archive {
     if (from?.timeline !== undefined && typeof moment === 'number' && moment < from.entry) {
       return (await this.#archiveOf(from)).#locate(moment, from.timeline);
     }
-    return [this, this.#timelineOf(moment, lastTimeline)];
+    return [this, await this.#timelineAt(moment, lastTimeline)];
   }
 
   /** A log index refers to the current history. A time refers to the history that was current at that time. */
-  #timelineOf(moment: Moment, lastTimeline = Infinity): Timeline {
-    const includes = ({ start }: Timeline): boolean =>
-      moment instanceof Date ? start.beganMs <= moment.getTime() : start.firstEntry <= (moment ?? Infinity);
-    return this.#timelines.slice(0, lastTimeline + 1).findLast(includes)!;
+  async #timelineAt(moment: Moment, lastTimeline?: number): Promise<Timeline> {
+    if (!(moment instanceof Date)) return this.#timelineOf(moment ?? Infinity, lastTimeline);
+    return timelineAt(this.reader, this.#timelines, moment.getTime(), this.#opening.clock.wallMs());
+  }
+
+  #timelineOf(index: Index, lastTimeline = Infinity): Timeline {
+    return this.#timelines.slice(0, lastTimeline + 1).findLast(({ start }) => start.firstEntry <= index)!;
   }
 
   /** Returns the predecessor cluster if this timeline starts directly after the entry that was restored from it. */

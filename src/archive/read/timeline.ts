@@ -26,7 +26,7 @@ import { chainOf, type LogObject, type Slice } from './chain.ts';
 import { SortedFolder, type Stored } from './sorted-folder.ts';
 
 export interface TimelineStart {
-  /** Restore points before this time belong to the previous timeline. */
+  /** Restore points before this time belong to the previous timeline, unless a clock was wrong (`timelineAt`). */
   readonly beganMs: number;
   /** Entries before this index exist only in previous timelines. */
   readonly firstEntry: Index;
@@ -66,6 +66,10 @@ export class Timeline {
     this.chunkIndexes = new SortedFolder(objects, `${folder}log-index/`, parseChunk);
     this.merged = new SortedFolder(objects, `${folder}merged/`, parseMerged);
     this.snapshots = new SortedFolder(objects, `${folder}state/`, parseSnapshot);
+  }
+
+  get recordPath(): string {
+    return recordPath(this.cluster, this.number);
   }
 
   /** Returns the timelines after this one. Reads their records directly by name, because a listing could lag. */

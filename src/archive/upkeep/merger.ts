@@ -17,6 +17,7 @@ import { isDamage, isMissing, type ArchiveReader } from '../read/reader.ts';
 import type { Stored } from '../read/sorted-folder.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { planMerges, replacedBy } from './merge-plan.ts';
+import { Remover } from './remover.ts';
 
 /** Gives listings on other machines time to catch up, and most running restores time to finish reading the sources. */
 export const GRACE_MS = 30_000;
@@ -39,6 +40,7 @@ export type MergeOutcome = 'done' | 'waiting' | 'interrupted';
 export class Merger {
   readonly timeline: Timeline;
   readonly #options: ArchiverOptions;
+  readonly #remover: Remover;
   /** Where an interrupted pass continues. */
   #resumeAt: string | 0 = 0;
   #recentFrom: Index = 0;
@@ -48,9 +50,11 @@ export class Merger {
   constructor(options: ArchiverOptions, timeline: Timeline) {
     this.timeline = timeline;
     this.#options = options;
+    this.#remover = new Remover(options.objects);
   }
 
   async run(pass: MergePass): Promise<MergeOutcome> {
+    await this.#remover.retry();
     let firstWaiting: string | 0 | undefined;
     for (let start = this.#resumeAt; ;) {
       const { items: chunks, next } = await this.timeline.chunks.page(start, WINDOW_CHUNKS);
@@ -152,7 +156,7 @@ export class Merger {
     }
     if (removable.length === 0) return;
     const indexes = await this.timeline.indexesOf(removable);
-    await this.#options.objects.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
+    await this.#remover.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
   }
 
   async #verify(reader: ArchiveReader, object: Stored<MergedName>): Promise<Terms | undefined> {

@@ -6,6 +6,7 @@
 
 import type { ArchiveReport } from '../../cluster/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { Finding } from '../../lib/finding.ts';
 import type { Index } from '../../raft/index.ts';
 import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { updateRecord, type Origin } from '../cluster-record.ts';
@@ -74,7 +75,6 @@ export class Upkeep {
   #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
   /** Why the archive cannot use format 2 yet. */
   #waitsFor: string | undefined = undefined;
-  #isMarked = false;
 
   constructor(options: ArchiverOptions, writer: ChunkWriter, links: UpkeepLinks) {
     this.#options = options;
@@ -96,6 +96,10 @@ export class Upkeep {
   /** Writes the cluster record soon, if it is missing. */
   checkRecord(): void {
     this.#recordedAddresses = undefined;
+  }
+
+  get findings(): Finding[] {
+    return [...this.#links.formats.findings, ...(this.#links.isOnDuty() ? this.#retention.findings : [])];
   }
 
   /** Any node may call this, whether it is on duty or not. */
@@ -204,13 +208,13 @@ export class Upkeep {
     // The writer may have begun a new timeline during this cycle.
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
     await step(this.#hasWantedSnapshot && isCurrent, () => this.#snapshot(cycle));
-    await step(isOnDuty() && isHourly, async () => {
-      await this.#retention.run(reader, this.#writer.timelines);
+    await step(isOnDuty() && isRecordDue, async () => {
+      // The answers also count if a member is down when the first merge or base snapshot is due.
+      const { members } = await this.#links.formats.ask();
+      await this.#retention.run(reader, this.#writer.timelines, members);
       this.#hourlyMs = clock.monotonicMs() + HOUR_MS;
     });
     const outcome = await step(isOnDuty(), () => this.#merge(cycle));
-    // A member may be down when the first merge or base snapshot is due.
-    await step(isOnDuty() && isRecordDue && !this.#isMarked, () => this.#links.formats.ask());
     if (errors.length > 0) throw errors[0];
     const nowMs = clock.monotonicMs();
     if (outcome === 'interrupted') return nowMs;
@@ -285,7 +289,7 @@ export class Upkeep {
   async #mayUseNewFormat(): Promise<boolean> {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
-    const isMarked = (this.#isMarked = await hasFormatMarker(objects, cluster));
+    const isMarked = await hasFormatMarker(objects, cluster);
     const behind = isMarked ? undefined : (await this.#links.formats.ask()).behind;
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;

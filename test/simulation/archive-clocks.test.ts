@@ -1,0 +1,189 @@
+/** Retention and restores by time under wrong clocks, members with different periods, and a store that denies deletes. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
+import { DqliteError } from '../../src/lib/errors.ts';
+import { streamOf } from '../../src/simulation/index.ts';
+import { Workload } from '../support/archive/model.ts';
+import { ArchiveWorld, type Checkpoint, type ModelNode } from './archive-world.ts';
+
+const YEAR_MS = 365 * DAY_MS;
+const EXPIRED = /is not in the archive/;
+
+const newWorld = (nodes: number, days: number): ArchiveWorld =>
+  new ArchiveWorld({ seed: 1, nodes, days, oddities: 0, hasInlineThreads: true });
+
+/** Commits every six hours. */
+async function writeFor(world: ArchiveWorld, days: number): Promise<Checkpoint[]> {
+  const checkpoints: Checkpoint[] = [];
+  for (let i = 0; i < 4 * days; i++) {
+    world.commit();
+    checkpoints.push(world.checkpoint());
+    await world.sleep(6 * HOUR_MS);
+  }
+  return checkpoints;
+}
+
+function restart(node: ModelNode, settings: Partial<Pick<ModelNode, 'days' | 'wallOffsetMs'>>): void {
+  node.kill();
+  Object.assign(node, settings).start();
+}
+
+const warnings = ({ nodes }: ArchiveWorld): string =>
+  nodes.flatMap(({ archiver }) => archiver?.findings.map(({ message }) => message) ?? []).join('\n');
+
+/** Returns a function that replaces the only node with a copy of its current state. */
+function takeImage(world: ArchiveWorld): (wallOffsetMs: number) => Promise<Checkpoint> {
+  const [node, { lastIndex, term }] = [world.nodes[0]!, world];
+  const [databases, entries] = [new Map(world.workload.model.databases), new Map(world.entries)];
+  return async wallOffsetMs => {
+    node.kill();
+    Object.assign(world, { lastIndex, term, workload: new Workload(streamOf(2, 'image'), 0) });
+    for (const [database, pages] of databases) world.workload.model.databases.set(database, pages);
+    for (const [index, entry] of entries) world.entries.set(index, entry);
+    Object.assign(node, { appliedIndex: lastIndex, firstIndex: 1, snapshot: undefined, wallOffsetMs }).start();
+    world.elect(node);
+    await world.sleep(MINUTE_MS);
+    return world.checkpoint();
+  };
+}
+
+for (const years of [1, -1]) {
+  test(`a clock that is off by ${years} year neither shortens nor stops retention`, async () => {
+    const world = newWorld(1, 3);
+    await world.run(async () => {
+      const [oldest] = await writeFor(world, 2);
+      world.nodes[0]!.clock.moveWall(years * YEAR_MS);
+      await writeFor(world, 0.75);
+      await world.assertRestores(oldest!);
+      assert.match(warnings(world), years > 0 ? /jumped forward by 8760 hours/ : /jumped back by 8760 hours/);
+      const later = await writeFor(world, 3);
+      await assert.rejects(world.restore(oldest!.index), EXPIRED);
+      await world.assertRestores(later[0]!);
+      assert.equal(warnings(world), '');
+    });
+  });
+}
+
+test('restarts and leader changes with ever later clocks expire nothing', async () => {
+  const world = newWorld(2, 2);
+  await world.run(async () => {
+    const [oldest] = await writeFor(world, 1.75);
+    for (let i = 1; i <= 40; i++) {
+      const node = world.nodes[i % 2]!;
+      restart(node, { wallOffsetMs: i * YEAR_MS });
+      world.elect(node);
+      await world.sleep(MINUTE_MS);
+    }
+    await world.assertRestores(oldest!);
+  });
+});
+
+test('an old image with its old clock neither hides nor expires the history that it abandons', async () => {
+  const world = newWorld(1, 3);
+  await world.run(async () => {
+    await writeFor(world, 0.25);
+    const [startImage, imageMs] = [takeImage(world), world.clock.wallMs()];
+    const real = (await writeFor(world, 6)).slice(-3);
+    const offsetMs = imageMs - world.clock.wallMs();
+    await startImage(offsetMs);
+    await world.assertRestores(real[0]!, new Date(real[0]!.timeMs + 1000));
+    await world.assertRestores(real[2]!, new Date(real[2]!.timeMs));
+    await assert.rejects(world.restore(new Date(world.clock.wallMs())), /is ambiguous, because a clock was wrong/);
+    world.nodes[0]!.clock.moveWall(-offsetMs);
+    const [current] = await writeFor(world, 2);
+    for (const point of [...real, current!]) await world.assertRestores(point, new Date(point.timeMs + 1000));
+    await writeFor(world, 3);
+    assert.deepEqual(world.paths('merged'), []);
+  });
+});
+
+test('a time at which two timelines both have commits is rejected', async () => {
+  const world = newWorld(1, 30);
+  await world.run(async () => {
+    await writeFor(world, 0.25);
+    const startImage = takeImage(world);
+    const real = await writeFor(world, 2);
+    await startImage(-DAY_MS);
+    await writeFor(world, 2);
+    await assert.rejects(world.restore(new Date(real[5]!.timeMs + HOUR_MS)), { hint: /timelines\/00001.json/ });
+    for (const point of [real[1]!, real[7]!]) await world.assertRestores(point, new Date(point.timeMs));
+  });
+});
+
+test('a timeline that began under a clock a year ahead is not mistaken for the one that it replaced', async () => {
+  const world = newWorld(1, 30);
+  await world.run(async () => {
+    await writeFor(world, 0.25);
+    const startImage = takeImage(world);
+    const real = await writeFor(world, 1);
+    await startImage(YEAR_MS);
+    await assert.rejects(world.restore(new Date(world.clock.wallMs())), /is ambiguous/);
+    world.nodes[0]!.clock.moveWall(-YEAR_MS);
+    const current = (await writeFor(world, 1)).at(-1)!;
+    for (const point of [real[1]!, current]) await world.assertRestores(point, new Date(point.timeMs + 1000));
+  });
+});
+
+test('the longest period among the members applies, also while that member is down', async () => {
+  const world = newWorld(3, 1);
+  const careful = world.nodes[2]!;
+  await world.run(async () => {
+    restart(careful, { days: 9 });
+    const [oldest] = await writeFor(world, 3);
+    assert.match(warnings(world), /^the members disagree on --archive-days \(n1 has 1, n2 has 1, n3 has 9\).*$/);
+    for (const node of world.nodes) node.kill();
+    for (const node of world.nodes.slice(0, 2)) node.start();
+    world.elect(world.nodes[1]!);
+    await writeFor(world, 0.5);
+    await world.assertRestores(oldest!);
+    assert.match(warnings(world), /^retention keeps 9 days instead of 1, because n3 last ran with/);
+    restart(careful, { days: 1 });
+    await writeFor(world, 0.5);
+    await assert.rejects(world.restore(oldest!.index), EXPIRED);
+    assert.equal(warnings(world), '');
+  });
+});
+
+test('retention waits for a member whose period is not known', async () => {
+  const world = newWorld(3, 1);
+  world.nodes[2]!.kill();
+  await world.run(async () => {
+    const [oldest] = await writeFor(world, 3);
+    await world.assertRestores(oldest!);
+    assert.match(warnings(world), /retention is paused until n3 responds/);
+  });
+});
+
+for (const folder of ['state', 'merged']) {
+  test(`without permission to delete, maintenance reads no object in ${folder}/ again and again`, async () => {
+    const world = newWorld(1, 1);
+    const at = world.objects.at.bind(world.objects);
+    let isDenied = false;
+    world.objects.at = (...caller) => {
+      const objects = at(...caller);
+      const remove = async (names: readonly string[]): Promise<void> => {
+        if (isDenied) throw new DqliteError('IO', 'access denied');
+        await objects.remove(names);
+      };
+      return { ...objects, remove };
+    };
+    restart(world.nodes[0]!, {});
+    world.elect(world.nodes[0]!);
+    await world.run(async () => {
+      const [oldest] = await writeFor(world, 1.5);
+      isDenied = true;
+      await writeFor(world, 1);
+      let reads = 0;
+      world.objects.served = ({ kind, names }) =>
+        void (kind === 'read' && new RegExp(`/${folder}/.*\\.(pages|log)$`).test(names[0]!) && reads++);
+      await world.sleep(3 * HOUR_MS);
+      assert.equal(reads, 0);
+      assert.equal(world.leader!.archiver!.report.upkeepProblem, 'access denied');
+      isDenied = false;
+      await world.sleep(2 * HOUR_MS);
+      await assert.rejects(world.restore(oldest!.index), EXPIRED);
+    });
+  });
+}
