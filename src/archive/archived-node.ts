@@ -72,6 +72,8 @@ export interface ArchiverOptions {
   readonly random: Random;
   readonly threads: Threads;
   readonly logger: Logger;
+  /** Measures the free space of the disk that holds the log, if the host can. */
+  readonly freeBytes?: (() => Promise<number>) | undefined;
   /** The cluster secrets that encrypt the archive's key. Without any, the archive is not encrypted. */
   readonly secrets: () => readonly Uint8Array[];
   /** This node's retention period, in days. The longest among the members applies. */

@@ -23,6 +23,7 @@ import { WatchedObjects } from './watched-objects.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
 import { Duty } from './write/duty.ts';
 import { Lag, type Age } from './write/lag.ts';
+import { Queue } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
 import { Stamps } from './write/stamps.ts';
 
@@ -47,8 +48,6 @@ const MAX_LAG_MS = MINUTE_MS;
 const HUNG_MS = 30_000;
 /** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
-/** Entries that wait for the archive stay in the log up to this size. Beyond it, the log drops them as usual. */
-const QUEUE_BYTES = 1024 ** 3;
 
 export class Archiver {
   readonly #options: ArchiverOptions;
@@ -56,6 +55,7 @@ export class Archiver {
   readonly #writerObjects: WatchedObjects;
   readonly #upkeepObjects: WatchedObjects;
   readonly #lag: Lag;
+  readonly #queue: Queue;
   readonly #packer: Packer;
   readonly #stamps: Stamps;
   readonly #formats: MemberFormats;
@@ -77,6 +77,8 @@ export class Archiver {
   /** Which events start the next round early: any event, only becoming leader, or none. */
   #wakesOn: 'anything' | 'leadership' | 'nothing' = 'nothing';
   #isStopped = false;
+  /** Whether `stop` has left nothing to archive. */
+  #isDrained = false;
   #running: Promise<void> = Promise.resolve();
 
   constructor(options: ArchiverOptions) {
@@ -84,6 +86,7 @@ export class Archiver {
     this.#writerObjects = new WatchedObjects(options.objects, options.clock);
     this.#upkeepObjects = new WatchedObjects(options.objects, options.clock);
     this.#lag = new Lag(options);
+    this.#queue = new Queue(options);
     this.#packer = new Packer(options.threads);
     this.#stamps = new Stamps(options.node.log.lastIndex);
     this.#formats = new MemberFormats(options.node);
@@ -108,8 +111,7 @@ export class Archiver {
 
   /** The first entry that the log must keep for the archive. */
   get neededFrom(): Index | undefined {
-    const end = this.#cluster?.writer.end ?? 0;
-    return this.#options.node.log.bytesAfter(end) > QUEUE_BYTES ? undefined : end + 1;
+    return this.#isDrained ? undefined : this.#queue.firstKept(this.#cluster?.writer.end ?? 0);
   }
 
   /** See `Duty.hasAsked`. */
@@ -138,6 +140,7 @@ export class Archiver {
     const { node, clock } = this.#options;
     this.#stamps.note(index, clock.wallMs());
     this.#lag.applied(index);
+    this.#queue.measure();
     // A leader without an identity proposes one only after it has asked the members.
     if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#duty.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
@@ -173,6 +176,7 @@ export class Archiver {
     // A write failure is the cause of whatever else the node would report here.
     const risk = this.#isOnDuty && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
+    if (this.#writeProblem !== undefined) findings.push(...this.#queue.outageFindings);
     return findings;
   }
 
@@ -211,7 +215,7 @@ export class Archiver {
     return { kind: 'archive-behind', message: `the archive is ${state}` };
   }
 
-  /** Archives the remaining entries if this node is responsible for them, then stops. Never rejects. */
+  /** Archives the remaining entries, then stops. Never rejects. */
   async stop(): Promise<void> {
     const { clock } = this.#options;
     this.#isStopped = true;
@@ -229,12 +233,16 @@ export class Archiver {
     this.#packer.close();
   }
 
+  /** A follower does this too, because its log may drop entries at shutdown only if they are archived. */
   async #writeLast(): Promise<void> {
-    const writer = this.#cluster?.writer;
+    const { node } = this.#options;
+    const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
+    if (writer === undefined || this.#problem !== undefined) return;
     const wasOnDuty = this.#termOnDuty !== undefined;
-    if (writer === undefined || this.#problem !== undefined || (!wasOnDuty && !this.#isOnDuty)) return;
-    if (writer.isStale || !wasOnDuty) await writer.findEnd();
-    await writer.write();
+    if (writer.isStale || (!wasOnDuty && writer.end! < node.appliedIndex)) await writer.findEnd();
+    // A follower would leave a gap that the leader may be about to fill.
+    if (!wasOnDuty && !this.#isOnDuty && writer.end! < node.log.firstIndex - 1) return;
+    this.#isDrained = (writer.isOnTimeline && writer.end! >= node.appliedIndex) || (await writer.write());
   }
 
   #wake(): void {

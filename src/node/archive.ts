@@ -18,6 +18,7 @@ export async function startArchiver(
   const { host, logger, encryption } = parts;
   const archiver = new Archiver({
     ...{ clock: host.clock, random: host.random, threads: host.threads, logger },
+    freeBytes: host.files.freeBytes?.bind(host.files, parts.options.directory),
     objects: await openPlace(host, options),
     days: options.days ?? DEFAULT_DAYS,
     secrets: () => encryption.archiveSecrets,

@@ -27,9 +27,15 @@ const OBSTACLE_PAUSE_MS = 10_000;
 const FAILURE_PAUSE_MS = 10_000;
 const OBSTACLE_PAUSE_RATIO = 20;
 
+/** The pause between removals of entries that waited for the archive. */
+const RELEASE_PAUSE_MS = 1000;
+
 /** How long a node that is being stopped waits for the rest of a large transaction. */
 const PARTS_MS = 2000;
 const POLL_MS = 10;
+const UNARCHIVED =
+  'the log keeps entries for the archive that other dqlite versions may be unable to apply: before using the ' +
+  'directory with another version, start and stop the node once more while the archive works';
 const UNFINISHED =
   'the node is stopping in the middle of a large transaction: start and stop it once more before using the ' +
   'directory with another dqlite version';
@@ -66,6 +72,9 @@ export class Snapshots {
   #pausedUntilMs = 0;
   /** The number of snapshots to take even if nothing is written. */
   #replacements = 0;
+  /** The first entry that the archive needed when entries were last removed. */
+  #archiveNeeded: Index = 0;
+  #releasePausedUntilMs = 0;
 
   constructor(loop: CoreLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
     this.#loop = loop;
@@ -103,7 +112,19 @@ export class Snapshots {
 
   /** Whether a snapshot may become due without any new entry. */
   get hasChore(): boolean {
-    return this.hasObstacle || this.#replacements > 0 || this.#isRepairDue;
+    return this.hasObstacle || this.#replacements > 0 || this.#isRepairDue || this.#isReleaseDue;
+  }
+
+  /**
+   * Whether the log has excess entries that the archive has stopped needing. Their removal cannot wait for the next
+   * snapshot: that takes new writes, which fail if these entries have filled the disk.
+   */
+  get #isReleaseDue(): boolean {
+    const { clock, log } = this.#loop;
+    const index = log.snapshot?.index ?? -1;
+    if (this.#archiveNeeded > index || clock.monotonicMs() < this.#releasePausedUntilMs) return false;
+    if ((this.#loop.archiveNeeds() ?? 0) <= this.#archiveNeeded) return false;
+    return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * LOG_BYTES;
   }
 
   /** Whether a snapshot taken now would replace a file that another program has removed or changed. */
@@ -123,7 +144,7 @@ export class Snapshots {
     const { clock, engine, log, raft, isStopped } = this.#loop;
     const { lastIndex } = this.#applier;
     if (isStopped || this.#writer.snapshotTaken !== undefined || !this.#writer.allowsSnapshot) return;
-    if (this.#isObstacleDue && log.isRemovable(this.#obstacleIndex)) {
+    if ((this.#isObstacleDue && log.isRemovable(this.#obstacleIndex)) || this.#isReleaseDue) {
       this.#writer.snapshotTaken = this.#removeEntries();
       return;
     }
@@ -178,7 +199,9 @@ export class Snapshots {
     this.#replacements = Math.max(0, this.#replacements - 1);
     try {
       const snapshot = { index, term, configuration, configurationIndex };
+      const needed = this.#loop.archiveNeeds() ?? 0;
       await log.writeSnapshot(snapshot, content, this.#retention);
+      this.#archiveNeeded = needed;
       this.#lastIndex = index;
       this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
       this.#logBytes -= logBytesBefore;
@@ -201,7 +224,7 @@ export class Snapshots {
       entries: this.#options.snapshotTrailing,
       bytes: RETAINED_RATIO * LOG_BYTES,
       after: this.#isObstacleNeeded ? 0 : this.#obstacleIndex,
-      from: this.#loop.isStopped ? undefined : this.#oldestNeeded,
+      from: this.#loop.isStopped ? this.#loop.archiveNeeds() : this.#oldestNeeded,
     };
   }
 
@@ -228,27 +251,30 @@ export class Snapshots {
     this.#obstaclePausedUntilMs = nowMs + Math.max(OBSTACLE_PAUSE_MS, OBSTACLE_PAUSE_RATIO * (nowMs - startMs));
   }
 
-  /** Removes that entry, which the last snapshot has. Does not reject. */
+  /** Removes the entries before the last snapshot that are not needed, such as that entry. Does not reject. */
   async #removeEntries(): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
     try {
+      const needed = this.#loop.archiveNeeds() ?? 0;
       await log.removeEntries(this.#retention);
+      this.#archiveNeeded = needed;
       this.#loop.step({ kind: 'snapshotTaken', snapshot: log.snapshot!, firstIndex: log.firstIndex });
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     } finally {
       this.#writer.snapshotTaken = undefined;
+      this.#releasePausedUntilMs = clock.monotonicMs() + RELEASE_PAUSE_MS;
       this.#pauseForObstacle(startMs);
     }
   }
 
   /**
-   * Whether a member or the archive may still need that entry, as far as this node knows. When the node stops, this does
-   * not matter any more.
+   * Whether a member or the archive may still need that entry, as far as this node knows. When the node stops, only
+   * the archive counts, because a member can catch up from a snapshot.
    */
   get #isObstacleNeeded(): boolean {
-    if (!this.#loop.isStopped && (this.#loop.archiveNeeds() ?? Infinity) <= this.#obstacleIndex) return true;
+    if ((this.#loop.archiveNeeds() ?? Infinity) <= this.#obstacleIndex) return true;
     const members = [...(this.#loop.raft.progress?.values() ?? [])];
     return !this.#loop.isStopped && members.some(({ match }) => match < this.#obstacleIndex);
   }
@@ -285,6 +311,7 @@ export class Snapshots {
       );
     }
     if (!this.hasObstacle) return;
+    if (this.#isObstacleNeeded) return logger.warn({}, UNARCHIVED);
     if (log.isRemovable(this.#obstacleIndex)) return this.#removeEntries();
     if (raft.committedConfigurationIndex > this.#applier.lastIndex) return;
     if (engine.unfinished.size > 0) {

@@ -170,6 +170,10 @@ export class SimulatedFiles implements Files, Performer {
     return new SimulatedFile(this, path, content, mode !== 'read', durable);
   }
 
+  async freeBytes(): Promise<number> {
+    return Math.max(0, this.disk.capacity - this.disk.usedBytes);
+  }
+
   list(path: string): Promise<string[]> {
     return this.perform({
       kind: 'list',
