@@ -7,6 +7,7 @@ export { clusterListText, shortId } from './restore/cluster-list.ts';
 export { convert } from './directory/convert.ts';
 export { dumpDatabase, type DumpOptions } from './directory/dump.ts';
 export { exportDatabase } from './transfer/export-database.ts';
+export { fts5Obstacle, indexedRows } from './transfer/fts5-rows.ts';
 export {
   importDatabase,
   MARKER as UNFINISHED_IMPORT,

@@ -1,5 +1,6 @@
 /** `dqlite-node import`: loads an SQLite file into a database of a running server. */
 
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import {
   importDatabase,
@@ -40,16 +41,19 @@ Normally the file is uploaded as is, and the database becomes visible once the l
 "owner" permission and SQLite's default page size of 4096 bytes. While a member runs a version before 0.5.0,
 --replace is limited to 1GiB.
 
-Other page sizes, C dqlite servers and --add use SQL statements instead, which is much slower. A file of up to ${ONE_TRANSACTION_BYTES / 1024 / 1024}MiB is
-then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can write in
-between and can see partial data. After an error or Ctrl-C, the partial data is removed. After kill -9, the partial
-data and a marker table remain until you import again with --restart.
+Other page sizes, auto_vacuum, C dqlite servers and --add use SQL statements instead, which is much slower. A file of up
+to ${ONE_TRANSACTION_BYTES / 1024 / 1024}MiB is then loaded in one transaction. A larger file is loaded in transactions of about 4MiB, so other clients can
+write in between and can see partial data. After an error or Ctrl-C, the partial data is removed. After kill -9, the
+partial data and a marker table remain until you import again with --restart.
+
+If SQL cannot reproduce the file, or --replace would need more than one transaction, a converted copy is written to
+TMPDIR and uploaded. With --add or a C dqlite server, such an import is rejected.
 
 Imported: tables (including WITHOUT ROWID, STRICT and generated columns) with their rowids, indexes, views, triggers,
-AUTOINCREMENT counters, ANALYZE statistics, FTS5 and R*Tree tables, user_version and application_id.
-Skipped with a note: auto_vacuum.
-Rejected: other virtual tables, contentless FTS5 tables, UTF-16 databases, and files with an unfinished transaction.
-Foreign keys are not checked, as when loading an sqlite3 dump.`;
+AUTOINCREMENT counters, ANALYZE statistics, FTS5, fts5vocab, R*Tree and dbstat tables, user_version and application_id.
+Skipped with a note: auto_vacuum, unless the file replaces a database that has it.
+Rejected: other virtual tables and tokenizers, UTF-16 databases, and files with an unfinished transaction.
+Foreign keys and CHECK constraints are not checked.`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
@@ -105,6 +109,7 @@ async function load(files: SourceFiles, options: Omit<ImportOptions, 'source'>):
       importDatabase({
         ...options,
         source,
+        temporaryDirectory: tmpdir(),
         isStopped: () => isStopped,
         checkSource: () => files.check(),
         onProgress: ({ bytes, table, rows }) => {

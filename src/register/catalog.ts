@@ -198,7 +198,13 @@ export class Catalog {
         report(`dqlite-node is importing ${file} as the database ${database}`);
         const { notes } = await importDatabase({
           ...{ source, target: targetOf(this.#options, database), sourceName: path.basename(file) },
-          ...{ add: false, restart: true, replace: false, keepsAutoVacuum: true },
+          ...{
+            add: false,
+            restart: true,
+            replace: false,
+            keepsAutoVacuum: true,
+            temporaryDirectory: path.dirname(file),
+          },
           isStopped: () => lost.aborted || signal?.aborted === true,
           checkSource: () => files.check(),
         });

@@ -31,6 +31,7 @@ export {
   VALUE_TEXT,
   type ValueLayout,
 } from './internals/value-layout.ts';
+export { withStandIns } from './stand-ins.ts';
 export { SharedBudget } from './temp-file.ts';
 export { TRAFFIC } from './traffic.ts';
 export type { CallbackName, Environment, Moment } from './vfs.ts';

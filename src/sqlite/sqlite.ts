@@ -125,6 +125,8 @@ export class Sqlite {
   readonly mainSchema: Pointer;
   /** Pointers to the names of the virtual tables that connections must not have. */
   readonly unwantedModules: readonly Pointer[];
+  /** An SQL function that returns NULL. */
+  readonly nullCallback: Pointer;
   /** The connection whose statement is compiling or running. */
   active: OpenConnection | undefined = undefined;
   /** When the running statement must end, on the monotonic clock. */
@@ -173,6 +175,7 @@ export class Sqlite {
     this.out = instance.out;
     this.mainSchema = instance.text('main');
     this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
+    this.nullCallback = instance.install(() => {}, 'v(pip)');
     this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
     // SQLite may have ignored a failure that the time limit caused. Such a change must not commit.
     this.commitCallback = instance.install((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');

@@ -213,13 +213,36 @@ test('a server that goes away in the middle and comes back: what was loaded is r
   await again.stop();
 });
 
+test('a C leader gets a partial FTS5 index through SQL and dumps it, and a contentless one is rejected', async t => {
+  const address = await node(t, 'theirs');
+  const [partial, contentless, loaded] = ['partial', 'contentless', 'loaded'].map(name =>
+    path.join(temporaryDirectory(t), name),
+  ) as [string, string, string];
+  await sqlite3(
+    t,
+    partial,
+    `CREATE TABLE post (body); INSERT INTO post (rowid, body) VALUES (3, 'tea'), (5, 'tea');
+    CREATE VIRTUAL TABLE s USING fts5 (body, content = post); INSERT INTO s (rowid, body) VALUES (5, 'tea');`,
+  );
+  ok(await dqliteNode(t, 'import', '-s', address, 'x.db', partial));
+  await sqlite3(t, loaded, ok(await dqliteNode(t, 'sql', '-s', address, 'x.db', '.dump')));
+  assert.equal(await sqlite3(t, loaded, "SELECT rowid, body FROM s('tea');"), '5|tea\n');
+  await sqlite3(t, contentless, "CREATE VIRTUAL TABLE c USING fts5 (v, content = '');");
+  const { code, stderr } = await dqliteNode(t, 'import', '-s', address, 'y.db', contentless);
+  assert.equal(code, 1);
+  assert.match(stderr, /"c" is contentless.*nothing was imported/);
+});
+
 test('what cannot be imported is refused before anything is written', async t => {
   const { address } = await serveAny(t);
   const folder = temporaryDirectory(t);
   const file = path.join(folder, 'source.db');
   const refusals: readonly (readonly [sql: string, message: RegExp])[] = [
     ["PRAGMA encoding = 'UTF-16be'; CREATE TABLE t (v);", /encoded in UTF-16.*\n {2}hint: make a UTF-8 copy first/],
-    ["CREATE VIRTUAL TABLE c USING fts5 (v, content = '');", /"c" is contentless/],
+    [
+      "CREATE VIRTUAL TABLE c USING fts5 (v); PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, '(v)', '(v, tokenize = icu)') WHERE name = 'c';",
+      /"c": .*tokenizer/,
+    ],
     ['CREATE VIRTUAL TABLE c USING fts4 (v);', /"c" uses the unsupported module fts4\n {2}hint: only fts5, rtree/],
   ];
   for (const [position, [sql, message]] of refusals.entries()) {

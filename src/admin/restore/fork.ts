@@ -48,7 +48,7 @@ export async function forkInstantly(source: string, target: DatabaseAddress): Pr
 
 export async function fork(source: SourceDatabase, sourceName: string, target: DatabaseAddress): Promise<void> {
   await checkForkTarget(target);
-  // Try an upload first: `importDatabase` always rejects tables that SQL cannot copy, such as contentless FTS5 tables.
+  // `importDatabase` would also count the rows, and reject modules that it does not know.
   if (isSendable(source) && (await upload(target, { source, replaces: false }))) return;
   await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
 }

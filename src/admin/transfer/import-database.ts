@@ -1,21 +1,34 @@
 /**
  * Loads an SQLite file into a database on a running server.
  *
- * The file is uploaded as is where possible (`upload.ts`). C servers, other page sizes and non-empty databases require
- * SQL instead. A small file is loaded in one transaction. A larger one takes many, because servers limit their size and
+ * The file is uploaded as is where possible (`upload.ts`). C servers, other page sizes, `auto_vacuum` and non-empty
+ * databases use SQL instead. If SQL cannot reproduce the file, a converted copy is uploaded, or the import is rejected.
+ *
+ * With SQL, a small file is loaded in one transaction. A larger one takes many, because servers limit their size and
  * other clients would be blocked. A marker table flags the database as incomplete until the last transaction drops it.
  * A failed import removes everything it created. If that also fails, the marker remains, and a later import with
  * `restart` starts by removing everything.
  */
 
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { SQLITE_BUSY } from '../../lib/sqlite-codes.ts';
+import { SQLITE_BUSY, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
-import { planImport, type ImportPlan, type RowCopy, type SchemaObject } from './import-plan.ts';
+import { CANNOT_SHRINK } from '../../sqlite/index.ts';
+import { convertPages } from './convert-pages.ts';
+import { fts5Obstacle } from './fts5-rows.ts';
+import {
+  hasAutoVacuum,
+  layoutNotes,
+  planImport,
+  rejectedDefinition,
+  type ImportPlan,
+  type RowCopy,
+  type SchemaObject,
+} from './import-plan.ts';
 import { inserts } from './insert.ts';
 import { connectServer, type DatabaseAddress, type Server } from './server.ts';
 import type { SourceDatabase } from './source-database.ts';
-import { isSendable, upload } from './upload.ts';
+import { acceptsUploads, isSendable, upload } from './upload.ts';
 
 export interface ImportOptions {
   readonly source: SourceDatabase;
@@ -30,6 +43,8 @@ export interface ImportOptions {
   readonly replace: boolean;
   /** Whether to upload a file with `auto_vacuum`, although members that run old versions cannot shrink a database. */
   readonly keepsAutoVacuum?: boolean;
+  /** Where to write a converted copy of the file. Without it, the file is not converted. */
+  readonly temporaryDirectory?: string;
   /** Returns true to cancel the import. Called frequently. */
   readonly isStopped?: () => boolean;
   /** `table` and `rows` are undefined during an upload. */
@@ -102,30 +117,100 @@ class ImportRun {
   }
 
   async load(): Promise<Imported> {
+    const { source, add, replace, restart } = this.#options;
+    // Rows are copied as they are, even if they violate a constraint.
     await this.server.exec('PRAGMA foreign_keys = OFF');
-    if (this.#options.restart) await this.#removeUnfinished();
-    const { add, replace, keepsAutoVacuum } = this.#options;
-    const tables = this.#plan.tables.length;
-    if (!add && isSendable(this.#options.source, keepsAutoVacuum)) {
-      if (!replace) await this.#checkTarget();
-      const rows = this.#countRows();
-      if (await this.#send()) return { tables, rows, notes: [] };
+    await this.server.exec('PRAGMA ignore_check_constraints = ON');
+    if (restart) await this.#removeUnfinished();
+    const mayUpload = !add && (await acceptsUploads(this.#options.target));
+    if (mayUpload && isSendable(source) && (await this.#mayKeepLayout())) {
+      const imported = await this.#sendUnchanged();
+      if (imported !== undefined) return imported;
     }
-    if (replace && !this.#isOneTransaction) throw this.#cannotReplace();
+    const isTooLarge = replace && !this.#isOneTransaction;
+    const obstacle = isTooLarge ? undefined : await this.#obstacle();
+    if (mayUpload && (isTooLarge || obstacle !== undefined || this.#failsWithSql())) {
+      const imported = await this.#sendConverted();
+      if (imported !== undefined) return imported;
+    }
+    if (isTooLarge) throw this.#cannotReplace();
+    if (obstacle !== undefined) throw this.#cannotCopy(obstacle);
     await this.#begin();
     try {
       if (replace) await this.#removeAll();
       else await this.#checkTarget();
       await this.#loadAll();
-      return { tables, rows: this.#rows, notes: this.#plan.notes };
+      return { tables: this.#plan.tables.length, rows: this.#rows, notes: this.#plan.notes };
     } catch (error) {
-      throw await this.#failed(error);
+      const failure = await this.#failed(error);
+      // SQLite can reject a row that it has stored, for example if a generated column was added later.
+      const isRejected = !this.#committing && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      const imported = mayUpload && isRejected && this.#isOneTransaction ? await this.#sendConverted() : undefined;
+      if (imported === undefined) throw failure;
+      return imported;
     }
   }
 
-  /** Uploads the file. Returns false if the server does not support uploads. */
-  async #send(): Promise<boolean> {
-    const { source, target, isStopped, checkSource, onProgress, replace } = this.#options;
+  /** `auto_vacuum` shrinks the database, which fails while a member runs an old version. So an import never turns it on. */
+  async #mayKeepLayout(): Promise<boolean> {
+    const { source, replace, keepsAutoVacuum } = this.#options;
+    if (keepsAutoVacuum === true || !hasAutoVacuum(source)) return true;
+    return replace && Number((await this.server.rows('PRAGMA auto_vacuum'))[0]![0]) !== 0;
+  }
+
+  /** Returns why SQL statements would produce a different database, or undefined. Reads all external-content indexes. */
+  async #obstacle(): Promise<string | undefined> {
+    const { source, target, isStopped } = this.#options;
+    const exec = async (sql: string): Promise<void> => {
+      // Let signal handlers and lease renewals run between the batches.
+      await new Promise<void>(resolve => target.host.clock.setTimer(0, resolve, true));
+      if (isStopped?.() === true) throw new DqliteError('CLOSED', `interrupted; ${NOTHING_CHANGED}`);
+      source.exec(sql);
+    };
+    for (const { name, sql } of this.#plan.tables) {
+      const obstacle = await fts5Obstacle({ exec, texts: async query => source.texts(query) }, name, sql);
+      if (obstacle !== undefined) return obstacle;
+    }
+    return undefined;
+  }
+
+  #failsWithSql(): boolean {
+    const { hasReadOnlyTable, tables, indexes } = this.#plan;
+    return hasReadOnlyTable || rejectedDefinition([...tables, ...indexes]) !== undefined;
+  }
+
+  /** Returns undefined if SQL is needed instead. */
+  async #sendUnchanged(): Promise<Imported | undefined> {
+    const { source, replace } = this.#options;
+    if (!replace) await this.#checkTarget();
+    const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: [] };
+    try {
+      return (await this.#send(source)) ? imported : undefined;
+    } catch (error) {
+      if (hasAutoVacuum(source) && messageOf(error).includes(CANNOT_SHRINK)) return undefined;
+      throw error;
+    }
+  }
+
+  /** Returns undefined if the file cannot be converted or uploaded. */
+  async #sendConverted(): Promise<Imported | undefined> {
+    const { source, target, replace, temporaryDirectory } = this.#options;
+    if (temporaryDirectory === undefined) return undefined;
+    if (!replace) await this.#checkTarget();
+    const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: layoutNotes(source) };
+    const copy = await convertPages(source, target.host, temporaryDirectory).catch((error: unknown) => {
+      throw withState(error, NOTHING_CHANGED);
+    });
+    try {
+      return copy !== undefined && (await this.#send(copy)) ? imported : undefined;
+    } finally {
+      copy?.close();
+    }
+  }
+
+  /** Uploads a file. Returns false if the server does not support uploads. */
+  async #send(source: SourceDatabase): Promise<boolean> {
+    const { target, isStopped, checkSource, onProgress, replace } = this.#options;
     try {
       return await upload(target, {
         source,
@@ -143,17 +228,33 @@ class ImportRun {
   #countRows(): number {
     const { tables, ownTables } = this.#plan;
     const copies = [...tables.flatMap(table => table.copies), ...ownTables.map(({ copy }) => copy)];
-    return copies.reduce((rows, { count }) => rows + Number(this.#options.source.texts(count)[0]![0]), 0);
+    let rows = 0;
+    for (const { count } of copies) {
+      try {
+        rows += Number(this.#options.source.texts(count)[0]![0]);
+      } catch (error) {
+        // The content table of an FTS5 index can be missing, or need a function of the application.
+        if (!(error instanceof DqliteError) || error.code !== 'UNSUPPORTED') throw error;
+      }
+    }
+    return rows;
   }
 
   #cannotReplace(): DqliteError {
     const { source } = this.#options;
     const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when the import uses SQL statements`;
-    const conversion = 'PRAGMA journal_mode=DELETE; PRAGMA auto_vacuum=0; PRAGMA page_size=4096; VACUUM';
-    const hint = isSendable(source)
-      ? 'the leader does not support file uploads: upgrade it, or import the file under a new name'
-      : `convert a copy of the file so that it can be uploaded directly: sqlite3 copy.db "${conversion}"`;
+    const hint = 'the leader does not support file uploads: upgrade it, or import the file under a new name';
     return new DqliteError('LIMIT', `${message}; ${NOTHING_CHANGED}`, { hint });
+  }
+
+  #cannotCopy(obstacle: string): DqliteError {
+    const upload = this.#options.add
+      ? 'import the file into a new database without --add'
+      : 'the leader does not support file uploads: upgrade it';
+    const hint = `${upload}, or drop the table from a copy of the file and rebuild it later`;
+    return new DqliteError('UNSUPPORTED', `${obstacle}, so SQL statements cannot copy it; ${NOTHING_CHANGED}`, {
+      hint,
+    });
   }
 
   async #loadAll(): Promise<void> {

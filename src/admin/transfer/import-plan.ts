@@ -3,10 +3,11 @@
  * rows, and whether the database can be imported at all.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { COPYABLE_MODULES, isContentless, moduleOf } from '../../lib/virtual-table.ts';
-import { quoteName, quoteText } from '../../lib/sql/quote.ts';
-import type { SourceDatabase } from './source-database.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { fold, quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, optionOf, shadowTables } from '../../lib/sql/virtual-table.ts';
+import { indexedRows } from './fts5-rows.ts';
+import { SourceDatabase } from './source-database.ts';
 
 export interface SchemaObject {
   readonly type: 'table' | 'index' | 'view' | 'trigger';
@@ -41,6 +42,8 @@ export interface ImportPlan {
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
+  /** Whether an application's table has the name of a shadow table, so that SQL may not write to it. */
+  readonly hasReadOnlyTable: boolean;
 }
 
 /** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
@@ -62,6 +65,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
   )) {
     kinds.set(name!, { kind: kind!, withoutRowid: withoutRowid === '1' });
   }
+  const shadows = new Set(objects.flatMap(({ name, sql }) => shadowTables(name, sql)));
   const tables: TablePlan[] = [];
   const ownTables: OwnTable[] = [];
   const notes: string[] = [];
@@ -75,15 +79,12 @@ export function planImport(source: SourceDatabase): ImportPlan {
       } else notes.push(`${name} is not imported; run ANALYZE to regenerate the statistics`);
     } else if (kind?.kind === 'virtual') {
       tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
-    } else if (kind?.kind !== 'shadow') {
+    } else if (!shadows.has(fold(name))) {
       const copy = tableCopy(source, name, kind?.withoutRowid === true);
       tables.push({ type, name, sql, copies: [copy] });
     }
   }
   const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
-  const pageSize = number('page_size');
-  if (pageSize !== '4096') notes.push(`the page size will change from ${pageSize} to 4096 bytes`);
-  if (number('auto_vacuum') !== '0') notes.push('the auto_vacuum setting is not imported');
   return {
     tables,
     indexes: objects.filter(({ type }) => type === 'index'),
@@ -93,8 +94,38 @@ export function planImport(source: SourceDatabase): ImportPlan {
     ],
     ownTables,
     pragmas: ['user_version', 'application_id'].map(pragma => `PRAGMA ${pragma} = ${number(pragma)}`),
-    notes,
+    notes: [...notes, ...layoutNotes(source)],
+    hasReadOnlyTable: tables.some(({ name }) => kinds.get(name)?.kind === 'shadow'),
   };
+}
+
+export const hasAutoVacuum = (source: SourceDatabase): boolean => source.texts('PRAGMA auto_vacuum')[0]![0] !== '0';
+
+/** Returns what changes unless the file is uploaded as is. */
+export function layoutNotes(source: SourceDatabase): string[] {
+  const pageSize = source.texts('PRAGMA page_size')[0]![0];
+  return [
+    ...(pageSize === '4096' ? [] : [`the page size will change from ${pageSize} to 4096 bytes`]),
+    ...(hasAutoVacuum(source) ? ['the auto_vacuum setting is not imported'] : []),
+  ];
+}
+
+/** Returns the first definition that plain SQLite rejects, for example because it calls a function of the application. */
+export function rejectedDefinition(objects: readonly SchemaObject[]): string | undefined {
+  const scratch = SourceDatabase.scratch();
+  try {
+    for (const { name, sql } of objects) {
+      try {
+        scratch.exec(sql);
+      } catch (error) {
+        if (!(error instanceof DqliteError)) throw error;
+        return `"${name}": ${messageOf(error.cause ?? error)}`;
+      }
+    }
+    return undefined;
+  } finally {
+    scratch.close();
+  }
 }
 
 /** Returns the objects in the order of the schema table. */
@@ -108,14 +139,20 @@ function schemaObjects(source: SourceDatabase): SchemaObject[] {
   });
 }
 
+/** Rejects virtual tables that no query could use after the import. */
 function refuseUnknownModules(objects: readonly SchemaObject[]): void {
+  const modules = [...Object.keys(COPYABLE_MODULES), ...COMPUTED_MODULES];
+  const remedy = 'copy the file, drop the table from the copy, and import the copy';
   for (const { name, sql } of objects) {
     const module = moduleOf(sql);
-    if (module === undefined || Object.hasOwn(COPYABLE_MODULES, module)) continue;
+    if (module === undefined || modules.includes(module)) continue;
     throw new DqliteError('UNSUPPORTED', `the virtual table "${name}" uses the unsupported module ${module}`, {
-      hint: `only ${Object.keys(COPYABLE_MODULES).join(', ')} can be imported: copy the file, drop the table from the copy, and import the copy`,
+      hint: `only ${modules.join(', ')} can be imported: ${remedy}`,
     });
   }
+  const tokenized = objects.filter(({ sql }) => optionOf(sql, 'tokenize') !== undefined);
+  const rejected = tokenized.length === 0 ? undefined : rejectedDefinition(tokenized);
+  if (rejected !== undefined) throw new DqliteError('UNSUPPORTED', `the FTS5 table ${rejected}`, { hint: remedy });
 }
 
 /** Omits generated columns and the hidden columns of virtual tables. */
@@ -127,29 +164,20 @@ function columnsOf(source: SourceDatabase, table: string): string[] {
 
 function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopy {
   const columns = columnsOf(source, table);
-  const all = source
-    .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`)
-    .map(([name]) => name!.toLowerCase());
+  const all = source.texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`).map(([name]) => fold(name!));
   // Copy the rowid, because other tables can refer to it. It is inaccessible if columns shadow all three of its names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
   return copyOf(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
 }
 
 function virtualCopies(source: SourceDatabase, table: string, sql: string): RowCopy[] {
+  const module = moduleOf(sql)!;
+  if (COMPUTED_MODULES.includes(module) || optionOf(sql, 'content') === '') return [];
   const columns = columnsOf(source, table).map(quoteName);
-  if (moduleOf(sql) !== 'fts5') return [copyOf(table, columns)];
-  if (isContentless(sql)) {
-    throw new DqliteError(
-      'UNSUPPORTED',
-      `the FTS5 table "${table}" is contentless: the file does not contain the indexed text`,
-      {
-        hint: 'copy the file, drop the table from the copy, and rebuild the table after the import',
-      },
-    );
-  }
+  if (module !== 'fts5') return [copyOf(table, columns)];
   const config = quoteName(`${table}_config`);
   return [
-    copyOf(table, ['rowid', ...columns]),
+    copyOf(table, ['rowid', ...columns], indexedRows(table, sql)),
     {
       table,
       select: `SELECT k, v FROM ${config} WHERE k <> 'version'`,
@@ -160,12 +188,12 @@ function virtualCopies(source: SourceDatabase, table: string, sql: string): RowC
   ];
 }
 
-function copyOf(table: string, columns: readonly string[]): RowCopy {
+function copyOf(table: string, columns: readonly string[], from = quoteName(table)): RowCopy {
   const list = columns.join(', ');
   return {
     table,
-    select: `SELECT ${list} FROM ${quoteName(table)}`,
-    count: `SELECT count(*) FROM ${quoteName(table)}`,
+    select: `SELECT ${list} FROM ${from}`,
+    count: `SELECT count(*) FROM ${from}`,
     insert: `INSERT INTO ${quoteName(table)} (${list})`,
     columnCount: columns.length,
   };

@@ -1,24 +1,28 @@
 /**
  * Reads a UTF-8 SQLite database with any page size and journal mode. SQLite's WebAssembly build accesses it through a
  * read-only VFS, which returns the newest pages from the write-ahead log or the main file, as if the database were in
- * rollback mode. No other files are created, and the file can be of any size.
+ * rollback mode. No files are created next to it, and the file can be of any size.
  */
 
-import { Instance } from '../../sqlite/index.ts';
-import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB } from '../../sqlite/index.ts';
+import type { TemporaryFile } from '../../host/index.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import { Instance, SqliteError, withStandIns } from '../../sqlite/index.ts';
+import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB, OPEN_READWRITE_CREATE } from '../../sqlite/index.ts';
 import type { Exports, Heap, Pointer } from '../../sqlite/index.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import {
   SQLITE_CANTOPEN,
   SQLITE_DONE,
+  SQLITE_ERROR,
   SQLITE_IOERR_READ,
   SQLITE_IOERR_SHORT_READ,
+  SQLITE_IOERR_WRITE,
   SQLITE_NOTFOUND,
   SQLITE_OK,
   SQLITE_ROW,
 } from '../../lib/sqlite-codes.ts';
-import { readWal, type SyncFile, type WalOverlay } from './wal-overlay.ts';
+import { inMemory, readWal, type SyncFile, type WalOverlay } from './wal-overlay.ts';
 
 /** A TEXT value as raw bytes, which may be invalid UTF-8 or contain NULs. */
 export class SourceText {
@@ -34,6 +38,7 @@ export type SourceValue = null | bigint | number | SourceText | Uint8Array;
 const MAGIC = 'SQLite format 3\0';
 const HEADER_SIZE = 100;
 const OPEN_READONLY = 1;
+const OPEN_URI = 0x40;
 const FORMAT_VERSIONS_OFFSET = 18;
 /** The text encoding in the header, as a big-endian word: 1 for UTF-8, 2 and 3 for UTF-16. */
 const ENCODING_OFFSET = 56;
@@ -52,6 +57,20 @@ export interface SourceOptions {
    * missed, or returns undefined if they missed nothing.
    */
   readonly fetchMissed?: () => Promise<void> | undefined;
+  readonly onClose?: () => void;
+}
+
+/** The target of `vacuumInto`. */
+interface Output {
+  readonly file: TemporaryFile;
+  size: number;
+  /** What a write has thrown. */
+  error?: unknown;
+}
+
+interface ConnectionOptions extends Pick<SourceOptions, 'fetchMissed' | 'onClose'> {
+  readonly isScratch?: boolean;
+  readonly output?: Output;
 }
 
 export class SourceDatabase {
@@ -59,23 +78,28 @@ export class SourceDatabase {
   readonly size: number;
   readonly #file: VirtualFile;
   readonly #fetchMissed: SourceOptions['fetchMissed'];
+  readonly #onClose: SourceOptions['onClose'];
+  readonly #instance: Instance;
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #pointer: Pointer;
   readonly #out: Pointer;
 
-  private constructor(file: VirtualFile, fetchMissed: SourceOptions['fetchMissed']) {
+  private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
     const instance = new Instance();
     const { exports } = instance;
     this.size = file.size;
     this.#file = file;
     this.#fetchMissed = fetchMissed;
+    this.#onClose = onClose;
+    this.#instance = instance;
     this.#exports = exports;
     this.#heap = instance.heap;
     this.#out = instance.out;
-    installVfs(instance, file);
-    const name = instance.text('source');
-    const code = exports.sqlite3_open_v2(name, this.#out, OPEN_READONLY, 0);
+    installVfs(instance, file, output);
+    const [path, flags] =
+      isScratch === true ? [':memory:', OPEN_READWRITE_CREATE] : ['source', OPEN_READONLY | OPEN_URI];
+    const code = exports.sqlite3_open_v2(instance.text(path), this.#out, flags, 0);
     this.#pointer = this.#heap.uint32(this.#out);
     if (code !== SQLITE_OK) throw this.#error('the database');
     for (const option of [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL]) {
@@ -87,10 +111,10 @@ export class SourceDatabase {
   }
 
   /** Throws DqliteError UNSUPPORTED if the file is not an SQLite database, DAMAGED if SQLite cannot read it. */
-  static async open({ main, wal, onRead = () => {}, fetchMissed }: SourceOptions): Promise<SourceDatabase> {
+  static async open({ main, wal, onRead = () => {}, ...rest }: SourceOptions): Promise<SourceDatabase> {
     const overlay = wal === undefined ? undefined : readWal(wal);
     const file = new VirtualFile(main, wal, overlay, onRead);
-    const source = new SourceDatabase(file, fetchMissed);
+    const source = new SourceDatabase(file, rest);
     try {
       await source.fetching(() => source.texts('SELECT count(*) FROM sqlite_schema'));
     } catch (error) {
@@ -98,6 +122,48 @@ export class SourceDatabase {
       throw error;
     }
     return source;
+  }
+
+  /** Returns an empty database in memory, for trying out definitions with `exec`. */
+  static scratch(): SourceDatabase {
+    const empty = new VirtualFile(inMemory(new Uint8Array(0)), undefined, undefined, () => {});
+    return new SourceDatabase(empty, { isScratch: true });
+  }
+
+  /** Runs a statement that writes to temporary tables or to a scratch database. The source file is never written. */
+  exec(sql: string): void {
+    this.texts('PRAGMA query_only = OFF');
+    try {
+      this.texts(sql);
+    } finally {
+      this.texts('PRAGMA query_only = ON');
+    }
+  }
+
+  /**
+   * Writes a copy with 4096-byte pages and without `auto_vacuum`, and returns its size. VACUUM INTO copies the records of
+   * tables and indexes as they are, with their rowids. Throws DqliteError or `FileError`.
+   */
+  vacuumInto(file: TemporaryFile): number {
+    const output: Output = { file, size: 0 };
+    const copier = new SourceDatabase(this.#file, { output });
+    const instance = copier.#instance;
+    // The copy must not depend on the result of a stand-in.
+    const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
+    try {
+      withStandIns(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {
+        output.size = 0;
+        file.truncate(0);
+        copier.exec(`PRAGMA page_size = ${PAGE_SIZE}`);
+        copier.exec('PRAGMA auto_vacuum = NONE');
+        copier.exec("VACUUM INTO 'file:output?reserve=0'");
+      });
+    } catch (error) {
+      throw output.error ?? error;
+    } finally {
+      copier.close();
+    }
+    return output.size;
   }
 
   /** Runs `work`, and runs it again whenever it has needed pages that had not been fetched. */
@@ -152,6 +218,7 @@ export class SourceDatabase {
 
   close(): void {
     this.#exports.sqlite3_close_v2(this.#pointer);
+    this.#onClose?.();
   }
 
   #value(statement: Pointer, column: number): SourceValue {
@@ -179,6 +246,11 @@ export class SourceDatabase {
   #error(what: string): DqliteError {
     const message = this.#heap.string(this.#exports.sqlite3_errmsg(this.#pointer)) ?? 'unknown error';
     const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#pointer);
+    // A healthy file can need a function, collation or tokenizer that only its application has.
+    if ((sqliteCode & 0xff) === SQLITE_ERROR) {
+      const cause = new SqliteError(sqliteCode, message);
+      return new DqliteError('UNSUPPORTED', `the file cannot be read: ${message} (${what})`, { sqliteCode, cause });
+    }
     return new DqliteError('DAMAGED', `the file cannot be read: ${message} (${what})`, {
       sqliteCode,
       hint: 'check the file with PRAGMA integrity_check in sqlite3, or repair it with .recover',
@@ -281,8 +353,38 @@ class VirtualFile {
   }
 }
 
-/** Returns a pointer to the I/O methods of the database file. */
-function fileMethods(instance: Instance, file: VirtualFile): Pointer {
+interface FileAccess {
+  /** Returns false on a short read. */
+  read(target: Uint8Array, offset: number): boolean;
+  /** Returns false if the write fails. */
+  write(source: Uint8Array, offset: number): boolean;
+  size(): number;
+}
+
+/** The journal of `vacuumInto`. A copy that fails is discarded, so it is never rolled back. */
+const DISCARDED: FileAccess = { read: target => (target.fill(0), false), write: () => true, size: () => 0 };
+
+const outputAccess = (output: Output): FileAccess => ({
+  read(target, offset) {
+    output.file.read(target, offset);
+    return offset + target.length <= output.size;
+  },
+  write(source, offset) {
+    try {
+      output.file.reserve(source.length);
+      output.file.write(source, offset);
+    } catch (error) {
+      output.error = error;
+      return false;
+    }
+    output.size = Math.max(output.size, offset + source.length);
+    return true;
+  },
+  size: () => output.size,
+});
+
+/** Returns a pointer to the I/O methods of a file. */
+function fileMethods(instance: Instance, file: FileAccess, characteristics: number): Pointer {
   const { heap } = instance;
   return instance.struct('sqlite3_io_methods', {
     iVersion: 1,
@@ -296,11 +398,13 @@ function fileMethods(instance: Instance, file: VirtualFile): Pointer {
         return SQLITE_IOERR_READ;
       }
     },
-    xWrite: () => SQLITE_IOERR_READ,
-    xTruncate: () => SQLITE_IOERR_READ,
+    xWrite: (_file: Pointer, source: Pointer, size: number, offset: bigint) =>
+      file.write(heap.bytes.subarray(source, source + size), Number(offset)) ? SQLITE_OK : SQLITE_IOERR_WRITE,
+    // SQLite truncates these files only when it rolls back.
+    xTruncate: () => SQLITE_OK,
     xSync: (_file: Pointer, _flags: number) => SQLITE_OK,
     xFileSize: (_file: Pointer, out: Pointer) => {
-      heap.view.setBigInt64(out, BigInt(file.size), true);
+      heap.view.setBigInt64(out, BigInt(file.size()), true);
       return SQLITE_OK;
     },
     xLock: (_file: Pointer, _level: number) => SQLITE_OK,
@@ -308,19 +412,23 @@ function fileMethods(instance: Instance, file: VirtualFile): Pointer {
     xCheckReservedLock: (_file: Pointer, out: Pointer) => heap.setUint32(out, 0),
     xFileControl: (_file: Pointer, _operation: number, _argument: Pointer) => SQLITE_NOTFOUND,
     xSectorSize: (_file: Pointer) => SECTOR_SIZE,
-    xDeviceCharacteristics: (_file: Pointer) => IMMUTABLE,
+    xDeviceCharacteristics: (_file: Pointer) => characteristics,
   });
 }
 
 /** Registers the callbacks as the default VFS of this database's dedicated SQLite instance. */
-function installVfs(instance: Instance, file: VirtualFile): void {
+function installVfs(instance: Instance, file: VirtualFile, output: Output | undefined): void {
   const { heap } = instance;
-  const methods = fileMethods(instance, file);
+  const access = { read: file.read.bind(file), write: () => false, size: () => file.size };
+  // VACUUM keeps the page size of an immutable file.
+  const methods = fileMethods(instance, access, output === undefined ? IMMUTABLE : 0);
   instance.registerVfs('dqlite-source', {
     iVersion: 1,
     xOpen: (_vfs: Pointer, _name: Pointer, pointer: Pointer, flags: number, out: Pointer) => {
-      if ((flags & OPEN_MAIN_DB) === 0) return SQLITE_CANTOPEN;
-      heap.setUint32(pointer, methods);
+      const isDatabase = (flags & OPEN_MAIN_DB) !== 0;
+      if (isDatabase && (flags & OPEN_READONLY) !== 0) heap.setUint32(pointer, methods);
+      else if (output === undefined) return SQLITE_CANTOPEN;
+      else heap.setUint32(pointer, fileMethods(instance, isDatabase ? outputAccess(output) : DISCARDED, 0));
       if (out !== 0) heap.setUint32(out, flags);
       return SQLITE_OK;
     },

@@ -27,11 +27,19 @@ const ATTEMPTS = 5;
 const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
 
 /** Returns whether the pages of a file can be used unchanged in a replicated database. */
-export function isSendable(source: SourceDatabase, keepsAutoVacuum = false): boolean {
+export function isSendable(source: SourceDatabase): boolean {
   const first = new Uint8Array(PAGE_SIZE);
-  // auto_vacuum shrinks the database, and members that run old versions cannot apply such changes.
-  const shrinks = source.texts('PRAGMA auto_vacuum')[0]?.[0] !== '0';
-  return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined && (keepsAutoVacuum || !shrinks);
+  return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined;
+}
+
+/** Returns whether the leader supports uploads. */
+export async function acceptsUploads({ host, servers }: DatabaseAddress): Promise<boolean> {
+  const connection = await new LeaderAccess(host, servers).connect();
+  try {
+    return await acceptsFiles(connection);
+  } finally {
+    connection.close();
+  }
 }
 
 /** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */

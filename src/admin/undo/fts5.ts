@@ -1,19 +1,19 @@
 /** Compares FTS5 indexes that do not store their text, and rebuilds them from their content table. */
 
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { optionOf } from '../../lib/sql/virtual-table.ts';
+import { positionChecksum } from '../transfer/fts5-rows.ts';
 import { literal } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { Reader, Row } from './reader.ts';
 import { isSameRow } from './rows.ts';
 import type { Table, Side } from './schema.ts';
-import { optionOf } from './sql-text.ts';
 
 const VOCABULARY = 'temp."dqlite-node undo terms"';
 const PAGE_TERMS = 5000;
 const BATCH_ROWS = 250;
 /** The record of the `_data` table that begins with the number of indexed rows. */
 const TOTALS_ID = 1;
-const PRIME = 2_147_483_647;
 
 /** Creates a temporary fts5vocab table for the index on each reader, runs `use`, and drops the tables. */
 async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: () => Promise<T>): Promise<T> {
@@ -28,12 +28,10 @@ async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: ()
 
 /** Compares a checksum of the positions of each term. The shadow tables of equal indexes can differ in every byte. */
 export function isSameIndex(past: Reader, present: Reader, table: Table): Promise<boolean> {
-  const column = `CASE col ${table.columns.map((name, i) => `WHEN ${quoteText(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
-  const position = `((doc % ${PRIME} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${PRIME})`;
   const page = (reader: Reader, after: Row | undefined): Promise<Row[]> =>
     reader.select(
       ['term', 'checksum'],
-      `FROM (SELECT term, sum(${position} * ${position} % ${PRIME}) AS checksum FROM ${VOCABULARY}
+      `FROM (SELECT term, ${positionChecksum(table.columns)} AS checksum FROM ${VOCABULARY}
        ${after === undefined ? '' : `WHERE term > ${literal(after[0]!)}`} GROUP BY term ORDER BY term LIMIT ${PAGE_TERMS})`,
     );
   return withTerms([past, present], table, async () => {

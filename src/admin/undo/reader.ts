@@ -16,10 +16,7 @@ export interface Reader {
 export function sourceReader(source: SourceDatabase): Reader {
   return {
     select: (expressions, rest) => source.fetching(() => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)]),
-    exec: sql =>
-      source.fetching(() => {
-        for (const statement of ['PRAGMA query_only = OFF', sql, 'PRAGMA query_only = ON']) source.texts(statement);
-      }),
+    exec: sql => source.fetching(() => source.exec(sql)),
   };
 }
 

@@ -1,6 +1,6 @@
 /** Reads rows in bounded batches, so that statements finish quickly and tables do not have to fit in memory. */
 
-import { moduleOf } from '../../lib/virtual-table.ts';
+import { moduleOf } from '../../lib/sql/virtual-table.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal, sizeOf } from '../transfer/insert.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';

@@ -1,11 +1,12 @@
 /** The schema information that undo needs: objects, keys, and the source tables of each virtual table. */
 
-import { COPYABLE_MODULES, moduleOf } from '../../lib/virtual-table.ts';
+import { COPYABLE_MODULES, moduleOf, optionOf, shadowTables } from '../../lib/sql/virtual-table.ts';
+import { wordsOf, type Word } from '../../lib/sql/words.ts';
 import { fold, quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
 import { countOf, selectTexts, type Reader } from './reader.ts';
-import { isSameSql, namesRead, optionOf, parseTrigger, wordsOf, type TriggerBody, type Word } from './sql-text.ts';
+import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
 
 interface Definition {
   readonly name: string;
@@ -189,9 +190,7 @@ export async function readSchema(reader: Reader): Promise<Schema> {
     ['type', 'name', 'tbl_name', 'sql'],
     "FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid",
   );
-  const shadows = new Set(
-    rows.flatMap(([, name, , sql]) => (shadowSuffixes(sql!) ?? []).map(suffix => `${fold(name!)}_${suffix}`)),
-  );
+  const shadows = new Set(rows.flatMap(([, name, , sql]) => shadowTables(name!, sql!)));
   const objects: SchemaObject[] = [];
   for (const [type, name, owner, sql] of rows as [SchemaObject['type'], string, string, string][]) {
     const definition = { name, owner: fold(owner), sql };
@@ -202,16 +201,11 @@ export async function readSchema(reader: Reader): Promise<Schema> {
   return new Schema(objects);
 }
 
-function shadowSuffixes(sql: string): readonly string[] | undefined {
-  const module = moduleOf(sql) ?? '';
-  return Object.hasOwn(COPYABLE_MODULES, module) ? COPYABLE_MODULES[module] : undefined;
-}
-
 function kindOf(sql: string): Table['kind'] {
   const module = moduleOf(sql);
   if (module === undefined) return 'ordinary';
-  if (shadowSuffixes(sql) === undefined) return 'opaque';
-  const content = module === 'fts5' ? optionOf(sql, 'content') : undefined;
+  if (!Object.hasOwn(COPYABLE_MODULES, module)) return 'opaque';
+  const content = optionOf(sql, 'content');
   if (content === undefined) return 'stored';
   return content === '' ? 'contentless' : 'external';
 }

@@ -1,23 +1,7 @@
 /** Parses CREATE statements for information that SQLite's pragmas do not report. */
 
-import { tokensOf } from '../../lib/sql/tokens.ts';
-import { fold, unquoted } from '../../lib/sql/quote.ts';
-
-export interface Word {
-  readonly text: string;
-  /** Without quotes and in lower case. */
-  readonly name: string;
-  /** `name` if the token is not quoted. */
-  readonly keyword: string | undefined;
-}
-
-export function wordsOf(sql: string): Word[] {
-  return Array.from(tokensOf(sql), ({ kind, start, end }) => {
-    const text = sql.slice(start, end);
-    const name = fold(unquoted(text));
-    return { text, name, keyword: kind === 'name' || kind === 'string' ? undefined : name };
-  });
-}
+import { unquoted } from '../../lib/sql/quote.ts';
+import { wordsOf, type Word } from '../../lib/sql/words.ts';
 
 /** Ignores spacing and the quotes around names, which ALTER TABLE ... RENAME adds. */
 export function isSameSql(a: string, b: string): boolean {
@@ -32,17 +16,10 @@ export function namesRead(words: readonly Word[]): string[] {
   const from = words.findIndex(({ keyword }) => keyword === 'from');
   if (from === -1) return [];
   const isTablePosition = (position: number): boolean => {
-    const { keyword = '' } = words[position - 1]!;
+    const { keyword } = words[position - 1]!;
     return keyword === '.' ? words[position - 2]!.name === 'main' : ['from', 'join', ',', '('].includes(keyword);
   };
   return words.filter((_word, position) => position > from && isTablePosition(position)).map(({ name }) => name);
-}
-
-/** Returns the value of an option of an FTS5 table, such as `content`, in lower case. */
-export function optionOf(sql: string, option: string): string | undefined {
-  const words = wordsOf(sql);
-  const position = words.findIndex(({ keyword }, i) => keyword === option && words[i + 1]?.keyword === '=');
-  return position === -1 ? undefined : words[position + 2]?.name;
 }
 
 export interface TriggerBody {
@@ -60,7 +37,7 @@ export interface TriggerBody {
 export function parseTrigger(sql: string): TriggerBody {
   const words = wordsOf(sql);
   const find = (from: number, ...keywords: string[]): number =>
-    words.findIndex(({ keyword = '' }, i) => i >= from && keywords.includes(keyword) && words[i - 1]!.text !== '.');
+    words.findIndex(({ keyword }, i) => i >= from && keywords.includes(keyword) && words[i - 1]!.text !== '.');
   const event = find(3, 'insert', 'update', 'delete');
   const on = find(event, 'on');
   const begin = find(on + 2, 'begin');

@@ -4,6 +4,7 @@
  */
 
 import { fold, quoteName } from '../../lib/sql/quote.ts';
+import type { Word } from '../../lib/sql/words.ts';
 import { inserts } from '../transfer/insert.ts';
 import type { Server } from '../transfer/server.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
@@ -11,7 +12,7 @@ import type { Reader } from './reader.ts';
 import type { RowId, RowIds } from './row-ids.ts';
 import { batches, isSameValue, readRows, scanRows } from './rows.ts';
 import { hasColumn, type Schema, type Table, type Trigger } from './schema.ts';
-import { namesRead, type TriggerBody, type Word } from './sql-text.ts';
+import { namesRead, type TriggerBody } from './sql-text.ts';
 
 /** The values of a row, keyed by case-folded column name. */
 type Values = ReadonlyMap<string, SourceValue>;

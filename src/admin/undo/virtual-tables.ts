@@ -2,12 +2,12 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import { quoteName } from '../../lib/sql/quote.ts';
+import { optionOf } from '../../lib/sql/virtual-table.ts';
 import { isUnchanged, type Comparison } from './comparison.ts';
 import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
 import type { Findings } from './foreign-keys.ts';
 import { isSameDefinition, type Schema, type Table } from './schema.ts';
 import type { Scope } from './scope.ts';
-import { optionOf } from './sql-text.ts';
 import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
 
 export interface IndexStep {

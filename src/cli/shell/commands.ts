@@ -386,7 +386,13 @@ async function dumpText(shell: Shell, options: DumpOptions): Promise<void> {
   const session = await shell.session();
   const isOwn = await session.begin();
   try {
-    await new SqlDump(shell.query, text => shell.print(text), options).run();
+    const target = {
+      query: shell.query,
+      exec: (sql: string) => session.exec(sql),
+      write: (text: string) => shell.print(text),
+      warn: (text: string) => shell.say(`(${text})\n`),
+    };
+    await new SqlDump(target, options).run();
   } finally {
     if (isOwn) await session.rollback();
   }

@@ -5,12 +5,28 @@
 
 import { isUtf8 } from 'node:buffer';
 import type { Query, SqlValue } from './session.ts';
+import { fts5Obstacle, indexedRows } from '../../admin/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
 import { isPlainName } from '../../lib/sql/keywords.ts';
-import { COPYABLE_MODULES, isContentless, moduleOf } from '../../lib/virtual-table.ts';
-import { quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { fold, quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, shadowTables } from '../../lib/sql/virtual-table.ts';
+import { wordsOf } from '../../lib/sql/words.ts';
 import { StatementSplitter } from './splitter.ts';
 
-type Write = (text: string) => Promise<void>;
+interface DumpTarget {
+  readonly query: Query;
+  exec(sql: string): Promise<void>;
+  write(text: string): Promise<void>;
+  warn(text: string): void;
+}
+
+interface DumpedTable {
+  readonly name: string;
+  readonly sql: string;
+  readonly module: string | undefined;
+  /** Whether this is a virtual table that is dumped as its shadow tables, because its rows cannot reproduce it. */
+  readonly isRaw: boolean;
+}
 
 /** Returns the rows of a query whose columns all contain text. */
 export async function texts(query: Query, sql: string): Promise<string[][]> {
@@ -48,35 +64,34 @@ export interface DumpOptions {
 
 /** The caller must call `run` inside a transaction, so that all queries see the same state. */
 export class SqlDump {
-  readonly #query: Query;
-  readonly #write: Write;
+  readonly #target: DumpTarget;
   readonly #options: DumpOptions;
 
-  constructor(query: Query, write: Write, options: DumpOptions) {
-    this.#query = query;
-    this.#write = write;
+  constructor(target: DumpTarget, options: DumpOptions) {
+    this.#target = target;
     this.#options = options;
   }
 
   async run(): Promise<void> {
     const { patterns, dataOnly, noSystem } = this.#options;
     const chosen = likeAny(['tbl_name'], patterns);
+    const tables = await this.#tables(chosen);
+    // Applications join FTS5 and R-Tree tables by rowid, so new rowids would attach their entries to other rows.
+    const hasJoins = !dataOnly && tables.some(({ module }) => module !== undefined);
     await this.#define('PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n');
-    const tables = await texts(
-      this.#query,
-      `SELECT name, sql FROM sqlite_master WHERE type = 'table' AND sql IS NOT NULL AND ${chosen} ORDER BY rowid`,
-    );
-    const hidden = new Set(tables.flatMap(([name = '', sql = '']) => tablesBehind(name, sql)));
     let isSchemaWritable = false;
-    for (const [name = '', sql = ''] of tables) {
-      if (/^sqlite_sequence$/i.test(name) || hidden.has(name.toLowerCase())) continue;
-      if (noSystem && /^sqlite_/i.test(name)) continue;
-      if (moduleOf(sql) === undefined) {
-        await this.#define(/^sqlite_stat\d$/i.test(name) ? 'ANALYZE sqlite_schema;\n' : statementText(sql));
-        await this.#rows({ table: name });
-      } else if (isCopyable(sql)) {
+    for (const { name, sql, module, isRaw } of tables) {
+      if (/^sqlite_sequence$/i.test(name) || (noSystem && /^sqlite_/i.test(name))) continue;
+      if (/^sqlite_stat\d$/i.test(name)) {
+        await this.#define('ANALYZE sqlite_schema;\n');
+        await this.#table(name, this.#options.rowids);
+      } else if (module === undefined) {
         await this.#define(statementText(sql));
-        await this.#virtual(name, sql);
+        await this.#table(name, this.#options.rowids || (hasJoins && !(await this.#hasRowidAlias(name))));
+      } else if (!isRaw) {
+        await this.#define(statementText(sql));
+        if (module === 'fts5') await this.#fts5(name, sql);
+        else if (!COMPUTED_MODULES.includes(module)) await this.#table(name, false);
       } else {
         // CREATE VIRTUAL TABLE would also create the shadow tables, which are already in this dump, so write to
         // sqlite_schema directly. Only sqlite3 can load such a dump.
@@ -89,13 +104,14 @@ export class SqlDump {
       }
     }
     // Without an AUTOINCREMENT table, sqlite_sequence will not exist in the database that loads the dump.
-    if (patterns.length === 0 && !noSystem && tables.some(([, sql = '']) => /\bAUTOINCREMENT\b/i.test(sql))) {
+    const hasCounter = ({ sql, module }: DumpedTable): boolean =>
+      module === undefined && wordsOf(sql).some(({ keyword }) => keyword === 'autoincrement');
+    if (patterns.length === 0 && !noSystem && tables.some(hasCounter)) {
       await this.#write('DELETE FROM sqlite_sequence;\n');
-      await this.#rows({ table: 'sqlite_sequence', columns: ['name', 'seq'] });
+      await this.#rows({ target: 'sqlite_sequence', columns: ['name', 'seq'] });
     }
     if (dataOnly) return;
-    const others = await texts(
-      this.#query,
+    const others = await this.#texts(
       `SELECT sql FROM sqlite_master WHERE type IN ('index', 'trigger', 'view') AND sql IS NOT NULL AND ${chosen} ORDER BY rowid`,
     );
     for (const [sql = ''] of others) await this.#write(statementText(sql));
@@ -103,47 +119,94 @@ export class SqlDump {
     await this.#write('COMMIT;\n');
   }
 
+  /** Returns the tables to dump. Rejects with DqliteError if the options cannot express one of them. */
+  async #tables(chosen: string): Promise<DumpedTable[]> {
+    const all = await this.#texts(
+      `SELECT name, sql, CAST(${chosen} AS TEXT) FROM sqlite_master WHERE type = 'table' AND sql IS NOT NULL ORDER BY rowid`,
+    );
+    const raw = new Set<string>();
+    /** For each shadow table of a chosen table: whether it is dumped. */
+    const shadows = new Map<string, boolean>();
+    for (const [name = '', sql = '', isChosen] of all) {
+      if (isChosen !== '1') continue;
+      const obstacle = await this.#obstacle(name, sql);
+      for (const shadow of shadowTables(name, sql)) shadows.set(shadow, obstacle !== undefined);
+      if (obstacle === undefined) continue;
+      if (this.#options.dataOnly) {
+        throw new DqliteError('UNSUPPORTED', `${obstacle}, so INSERT statements cannot reproduce it`, {
+          hint: 'omit --data-only, or name the other tables',
+        });
+      }
+      raw.add(name);
+      this.#target.warn(`${obstacle}, so only sqlite3 can load this dump. To copy the database, use export and import`);
+    }
+    return all
+      .filter(([name = '', , isChosen]) => shadows.get(fold(name)) ?? isChosen === '1')
+      .map(([name = '', sql = '']) => ({ name, sql, module: moduleOf(sql), isRaw: raw.has(name) }));
+  }
+
+  /** Returns why a table cannot be dumped as its definition and its rows, or undefined. */
+  async #obstacle(name: string, sql: string): Promise<string | undefined> {
+    const module = moduleOf(sql);
+    if (module === undefined || COMPUTED_MODULES.includes(module)) return undefined;
+    if (!Object.hasOwn(COPYABLE_MODULES, module)) return `the virtual table "${name}" uses the module ${module}`;
+    return fts5Obstacle({ exec: text => this.#target.exec(text), texts: text => this.#texts(text) }, name, sql);
+  }
+
+  #texts(sql: string): Promise<string[][]> {
+    return texts(this.#target.query, sql);
+  }
+
+  #write(text: string): Promise<void> {
+    return this.#target.write(text);
+  }
+
   /** Writes schema statements, unless only data was requested. */
   async #define(text: string): Promise<void> {
     if (!this.#options.dataOnly) await this.#write(text);
   }
 
-  async #virtual(name: string, sql: string): Promise<void> {
-    if (moduleOf(sql) !== 'fts5') return this.#rows({ table: name });
+  async #table(name: string, withRowids: boolean): Promise<void> {
+    const columns = await this.#columns(name);
+    const rowid = withRowids ? await this.#rowid(name) : undefined;
+    if (rowid === undefined) return this.#rows({ target: name, columns });
+    return this.#rows({ target: name, columns: [rowid, ...columns], into: `(${[rowid, ...columns].join(',')})` });
+  }
+
+  async #fts5(name: string, sql: string): Promise<void> {
     const columns = ['rowid', ...(await this.#columns(name))];
-    await this.#rows({ table: name, columns, into: `(${columns.join(',')})` });
+    await this.#rows({ target: name, from: indexedRows(name, sql), columns, into: `(${columns.join(',')})` });
     // FTS5 options are set through special INSERT statements.
-    const config = { table: `${name}_config`, columns: ['k', 'v'], where: "WHERE k <> 'version'" };
-    await this.#rows({ ...config, into: `(${quoteName(name)},rank)`, target: name });
+    const from = `${quoteName(`${name}_config`)} WHERE k <> 'version'`;
+    await this.#rows({ target: name, from, columns: ['k', 'v'], into: `(${quoteName(name)},rank)` });
   }
 
   /** Returns the columns that can be inserted: all but generated and hidden ones. */
   async #columns(table: string): Promise<string[]> {
-    const names = await texts(this.#query, `SELECT name FROM pragma_table_info(${quoteText(table)})`);
+    const names = await this.#texts(`SELECT name FROM pragma_table_info(${quoteText(table)})`);
     return names.map(([name = '']) => quoteName(name));
   }
 
-  /** Returns a name for the table's rowid that no column shadows; undefined if there is none. */
-  async #rowid(table: string, columns: readonly string[]): Promise<string | undefined> {
-    const [found] = await texts(
-      this.#query,
-      `SELECT 'yes' FROM pragma_table_list(${quoteText(table)}) WHERE schema = 'main' AND type = 'table' AND NOT wr`,
+  /** Any other primary key has an index. */
+  async #hasRowidAlias(table: string): Promise<boolean> {
+    const found = await this.#texts(
+      `SELECT 'yes' FROM pragma_table_info(${quoteText(table)}) WHERE pk
+       AND NOT EXISTS (SELECT 1 FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk')`,
     );
-    const taken = new Set(columns.map(column => column.toLowerCase()));
-    return found === undefined ? undefined : ['rowid', '_rowid_', 'oid'].find(name => !taken.has(quoteName(name)));
+    return found.length > 0;
   }
 
-  async #rows(dump: RowDump): Promise<void> {
-    const { table, where = '', target = table } = dump;
-    let { columns, into = '' } = dump;
-    if (columns === undefined) {
-      columns = await this.#columns(table);
-      const rowid = this.#options.rowids ? await this.#rowid(table, columns) : undefined;
-      if (rowid !== undefined) {
-        columns = [rowid, ...columns];
-        into = `(${columns.join(',')})`;
-      }
-    }
+  /** Returns a name for the table's rowid that no column shadows; undefined if there is none. */
+  async #rowid(table: string): Promise<string | undefined> {
+    const columns = await this.#texts(
+      `SELECT c.name FROM pragma_table_list(${quoteText(table)}) AS t, pragma_table_xinfo(t.name, 'main') AS c
+       WHERE t.schema = 'main' AND NOT t.wr`,
+    );
+    const taken = new Set(columns.map(([name = '']) => fold(name)));
+    return columns.length === 0 ? undefined : ['rowid', '_rowid_', 'oid'].find(name => !taken.has(name));
+  }
+
+  async #rows({ target, columns, from = quoteName(target), into = '' }: RowDump): Promise<void> {
     const values = columns.map(
       // Older servers quote infinity as `Inf`.
       column =>
@@ -151,7 +214,7 @@ export class SqlDump {
       WHEN typeof(${column}) = 'real' AND abs(${column}) = 9e999 THEN iif(${column} > 0, '9e999', '-9e999')
       ELSE quote(${column}) END AS BLOB)`,
     );
-    const rows = await this.#query(`SELECT ${values.join(', ')} FROM ${quoteName(table)} ${where}`);
+    const rows = await this.#target.query(`SELECT ${values.join(', ')} FROM ${from}`);
     const insert = `INSERT INTO ${isPlainName(target) ? target : quoteName(target)}${into} VALUES(`;
     const literal = this.#options.newlines ? literalOf : (value: SqlValue) => withoutLineEnds(literalOf(value));
     for await (const batch of rows.batches) {
@@ -160,22 +223,13 @@ export class SqlDump {
   }
 }
 
-function isCopyable(sql: string): boolean {
-  return Object.hasOwn(COPYABLE_MODULES, moduleOf(sql) ?? '') && !isContentless(sql);
-}
-
-/** Returns the shadow tables to omit because the virtual table's own rows are dumped instead. */
-function tablesBehind(name: string, sql: string): string[] {
-  return isCopyable(sql) ? COPYABLE_MODULES[moduleOf(sql)!]!.map(part => `${name}_${part}`.toLowerCase()) : [];
-}
-
 interface RowDump {
-  readonly table: string;
-  /** The columns, as SQL expressions. Default: all insertable columns. */
-  readonly columns?: readonly string[];
-  readonly where?: string;
-  /** The table to insert the rows into, if not `table`. */
-  readonly target?: string;
+  /** The table to insert the rows into. */
+  readonly target: string;
+  /** The columns, as SQL expressions. */
+  readonly columns: readonly string[];
+  /** The FROM clause that selects the rows. Default: all of `target`. */
+  readonly from?: string;
   /** The column list for the INSERT statement. */
   readonly into?: string;
 }

@@ -1,22 +1,38 @@
 /** Checks an uploaded file's integrity on a runner before it becomes a database. */
 
 import { encodeUtf8, Writer } from '../../lib/bytes.ts';
-import { SQLITE_CORRUPT } from '../../lib/sqlite-codes.ts';
+import { SQLITE_CORRUPT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import type { SharedVersion } from '../../pages/index.ts';
 import { FrameParser, RowsReader, valueType } from '../../protocol/client/index.ts';
 import { SqliteError } from '../../sqlite/index.ts';
 import type { Callback } from '../interfaces.ts';
-import type { LongReads, PinnedVersion } from '../runners/remote-read.ts';
+import type { LongReads } from '../runners/remote-read.ts';
 
-const CHECK = encodeUtf8('PRAGMA quick_check(20)');
+const MAX_ERRORS = 20;
 /** The heading that SQLite puts above structural errors. Row-level errors, such as a failed CHECK, are harmless. */
 const STRUCTURE = '*** in database main ***';
 /** SQLite can still use a database that has leaked free pages. */
 const HARMLESS = /never used$/;
 
 /** Calls back with SqliteError if SQLite cannot use the pages. For `wallMs`, see `ReadJob`. */
-export function checkContent(runners: LongReads, version: PinnedVersion, wallMs: number, checked: Callback): void {
-  const text = { sql: CHECK, key: '', strictNames: false };
-  const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs };
+export function checkContent(runners: LongReads, file: SharedVersion, wallMs: number, checked: Callback): void {
+  // SQLite checks the structure first, and then the rows. There it can fail in a healthy file, for example on a virtual
+  // column that reads malformed JSON. That discards its findings, so ask again for the first one alone.
+  quickCheck(runners, file, wallMs, MAX_ERRORS, error => {
+    if (error?.code !== SQLITE_ERROR) return checked(error);
+    return quickCheck(runners, file, wallMs, 1, first => checked(first?.code === SQLITE_ERROR ? undefined : first));
+  });
+}
+
+function quickCheck(
+  runners: LongReads,
+  file: SharedVersion,
+  wallMs: number,
+  maxErrors: number,
+  checked: Callback,
+): void {
+  const text = { sql: encodeUtf8(`PRAGMA quick_check(${maxErrors})`), key: '', strictNames: false };
+  const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs, checksFile: true };
   const rows = new Writer();
   let error: SqliteError | undefined;
   let isOver = false;
@@ -28,10 +44,9 @@ export function checkContent(runners: LongReads, version: PinnedVersion, wallMs:
   const release = (): void => {
     if (isReleased) return;
     isReleased = true;
-    version.release();
     settle();
   };
-  const result = runners.start(job, { shared: () => version.shared(), release });
+  const result = runners.start(job, { shared: () => file, release });
   const next = (): void => {
     try {
       if (!result.fill(rows)) return result.whenFilled(next);

@@ -239,7 +239,7 @@ export class Upload implements LockOwner {
     const { runners, clock } = this.#options;
     if (runners?.isAvailable !== true) return this.#publishAll(done);
     const checked: Callback = error => (error === undefined ? this.#publishAll(done) : done(error));
-    checkContent(runners, { shared: () => file, release() {} }, clock.wallMs(), checked);
+    checkContent(runners, file, clock.wallMs(), checked);
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------

@@ -19,6 +19,8 @@ export interface ReadJob {
   readonly wallMs: number;
   /** The last chunk must have `dependencies`. */
   readonly recordsReads?: boolean;
+  /** The statement checks an uploaded file. If it does not compile, it fails with SQLITE_NOTADB or SQLITE_CORRUPT. */
+  readonly checksFile?: boolean;
 }
 
 export interface ReadStart extends ReadJob {

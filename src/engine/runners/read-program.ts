@@ -6,6 +6,7 @@
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import { Reader, Writer } from '../../lib/bytes.ts';
+import { SQLITE_ERROR, SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
 import { attachPool, PinnedPages } from '../../pages/index.ts';
 import { ParameterTuple } from '../../protocol/client/index.ts';
 import {
@@ -16,6 +17,7 @@ import {
   ReadSet,
   Sqlite,
   SqliteError,
+  withStandIns,
   type Statement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
@@ -118,7 +120,8 @@ class ReadProgram {
     const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
     const connection = new Connection(this.#sqlite, store, 'session');
     try {
-      const { statement } = compile(connection, job, 0, false);
+      const { statement } =
+        job.checksFile === true ? compileFileCheck(connection, job.sql) : compile(connection, job, 0, false);
       assert(statement !== undefined && statement.isReadOnly, 'a runner runs reads');
       const tuple =
         parameters === undefined ? undefined : ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
@@ -141,6 +144,18 @@ class ReadProgram {
 
   #send(message: FromReadRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
+  }
+}
+
+/** Only the file's structure matters, so CHECK constraints are skipped, and the application's functions return NULL. */
+function compileFileCheck(connection: Connection, sql: Uint8Array): { statement: Statement | undefined } {
+  const { sqlite, pointer } = connection;
+  try {
+    connection.execute('PRAGMA ignore_check_constraints = ON');
+    return withStandIns(sqlite, pointer, sqlite.nullCallback, () => connection.prepare(sql));
+  } catch (error) {
+    const isPlain = error instanceof SqliteError && error.code === SQLITE_ERROR;
+    throw isPlain ? new SqliteError(SQLITE_NOTADB, error.message) : error;
   }
 }
 

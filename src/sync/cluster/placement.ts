@@ -5,7 +5,7 @@
  */
 
 import type { StatementText } from '../../lib/sql/statements.ts';
-import { COPYABLE_MODULES } from '../../lib/virtual-table.ts';
+import { COPYABLE_MODULES } from '../../lib/sql/virtual-table.ts';
 import { fold } from '../../lib/sql/quote.ts';
 import { wordsOf } from '../../lib/sql/words.ts';
 import { SqlFailure } from '../connection.ts';

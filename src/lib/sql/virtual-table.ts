@@ -1,0 +1,85 @@
+/** Reads CREATE VIRTUAL TABLE statements, whose module and arguments no pragma reports. */
+
+import { fold } from './quote.ts';
+import { firstWords, statementWords, type Word } from './words.ts';
+
+/** The modules whose tables can be copied row by row, each with the suffixes of its shadow tables. */
+export const COPYABLE_MODULES: Readonly<Record<string, readonly string[]>> = {
+  fts5: ['config', 'content', 'data', 'docsize', 'idx'],
+  rtree: ['node', 'parent', 'rowid'],
+  rtree_i32: ['node', 'parent', 'rowid'],
+};
+
+/** The modules that store nothing, because they compute their rows from other tables. */
+export const COMPUTED_MODULES: readonly string[] = ['fts5vocab', 'dbstat'];
+
+/** FTS5 accepts any prefix of an option's name, and takes the first match in this order. */
+const FTS5_OPTIONS = [
+  'prefix',
+  'tokenize',
+  'content',
+  'contentless_delete',
+  'contentless_unindexed',
+  'content_rowid',
+  'columnsize',
+  'locale',
+  'detail',
+  'tokendata',
+] as const;
+
+type Fts5Option = (typeof FTS5_OPTIONS)[number];
+
+interface Fts5Argument {
+  readonly text: string;
+  /** Undefined for a column. */
+  readonly option: Fts5Option | undefined;
+  /** The value of an option, without quotes and folded. */
+  readonly value: string;
+}
+
+/** Returns the words after USING, or none if the statement does not create a virtual table. */
+function moduleWords(sql: string): Word[] {
+  if (firstWords(sql, 2)[1]?.keyword !== 'virtual') return [];
+  const words = statementWords(sql);
+  return words.slice(words.findIndex(({ keyword }) => keyword === 'using') + 1);
+}
+
+/** Returns the module's folded name, or undefined if the statement does not create a virtual table. */
+export const moduleOf = (sql: string): string | undefined => moduleWords(sql)[0]?.name;
+
+/** Returns no arguments for other modules. Valid FTS5 arguments contain no parentheses outside of quotes. */
+export function fts5Arguments(sql: string): Fts5Argument[] {
+  const [module, , ...rest] = moduleWords(sql);
+  if (module?.name !== 'fts5') return [];
+  const groups: Word[][] = [[]];
+  for (const word of rest.slice(0, -1)) {
+    if (word.keyword === ',') groups.push([]);
+    else groups.at(-1)!.push(word);
+  }
+  return groups
+    .filter(words => words.length > 0)
+    .map(words => ({
+      text: sql.slice(words[0]!.start, words.at(-1)!.end),
+      option: words[1]?.keyword === '=' ? FTS5_OPTIONS.find(option => option.startsWith(words[0]!.name)) : undefined,
+      value: words[2]?.name ?? '',
+    }));
+}
+
+/** Returns the folded value of an FTS5 option, or undefined if it is not set. */
+export const optionOf = (sql: string, name: Fts5Option): string | undefined =>
+  fts5Arguments(sql).findLast(({ option }) => option === name)?.value;
+
+/**
+ * Returns the folded names of the shadow tables that a copyable virtual table creates. `pragma_table_list` goes by the
+ * suffix alone, so it also reports an application's table `x_content` that the FTS5 table `x` only indexes.
+ */
+export function shadowTables(name: string, sql: string): string[] {
+  const module = moduleOf(sql) ?? '';
+  if (!Object.hasOwn(COPYABLE_MODULES, module)) return [];
+  const isCreated = (suffix: string): boolean => {
+    if (suffix === 'docsize') return optionOf(sql, 'columnsize') !== '0';
+    if (suffix !== 'content') return true;
+    return optionOf(sql, 'content') === undefined || optionOf(sql, 'contentless_unindexed') === '1';
+  };
+  return COPYABLE_MODULES[module]!.filter(isCreated).map(suffix => `${fold(name)}_${suffix}`);
+}

@@ -1,0 +1,172 @@
+/**
+ * Random databases through every way of copying one. Queries return the same rows afterwards, or the copy is rejected by
+ * name. `ROUND_TRIPS` sets the number of databases, and `FRESH_SEED` the first seed.
+ */
+
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { fork, previewUndo, SourceDatabase, undo } from '../../src/admin/index.ts';
+import { inMemory } from '../../src/admin/transfer/wal-overlay.ts';
+import { nodeHost } from '../../src/host/index.ts';
+import { SeededRandom } from '../../src/lib/random.ts';
+import { importFiles, ReplicatedFiles } from '../../src/register/index.ts';
+import { fileOf, openApplication, randomParts, resultsOf, type Part } from '../support/archive/random-databases.ts';
+import { CommandLine } from '../support/cli/command-line.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
+import { freshSeed } from '../support/fresh-seed.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+
+const RUNS = Number(process.env['ROUND_TRIPS'] ?? 8);
+const LAYOUTS = ['', 'auto_vacuum = FULL', 'auto_vacuum = INCREMENTAL', 'page_size = 512', 'page_size = 65536'];
+
+async function start(t: TestContext) {
+  const cluster = await TestCluster.start(t, 1);
+  const commands = new CommandLine(t);
+  const directory = temporaryDirectory(t);
+  const [address] = cluster.servers as [string];
+  const run = (command: string, args: string[], input = '') =>
+    commands.run([command, '-s', address, ...args], { cwd: directory, input });
+  const ok = async (command: string, args: string[], input = ''): Promise<string> => {
+    const { code, stdout, stderr } = await run(command, args, input);
+    assert.equal(code, 0, `${command} ${args.join(' ')}: ${stderr}`);
+    return stdout;
+  };
+  const save = (name: string, file: Buffer): string => {
+    writeFileSync(path.join(directory, name), file);
+    return name;
+  };
+  const exported = async (database: string): Promise<Buffer> => {
+    await ok('export', [database, 'exported', '--force']);
+    return readFileSync(path.join(directory, 'exported'));
+  };
+  const firstStart = (name: string): Promise<void> =>
+    importFiles({
+      files: new ReplicatedFiles([name], directory),
+      node: { address, directory: path.join(directory, 'state'), join: [address] },
+      connect: database => cluster.client(database),
+      report() {},
+    });
+  const targetOf = (database: string) => ({ host: nodeHost(), servers: [address], database, laterLog: undefined });
+  return { run, ok, save, exported, firstStart, targetOf };
+}
+
+type Scene = Awaited<ReturnType<typeof start>>;
+
+async function roundTrip(scene: Scene, name: string, layout: string, parts: readonly Part[]): Promise<void> {
+  const { run, ok, save, exported, targetOf } = scene;
+  const file = fileOf(`${layout && `PRAGMA ${layout};`} ${parts.map(({ sql }) => sql).join(';\n')}`);
+  const expected = resultsOf(file, parts);
+  const check = async (database: string): Promise<void> =>
+    assert.deepEqual(resultsOf(await exported(database), parts), expected, database);
+  const rawIndexes = parts.flatMap(({ rawIndex }) => rawIndex ?? []);
+  const needsFunction = parts.some(part => part.needsFunction);
+  save(name, file);
+
+  await ok('import', [`${name} imported`, name]);
+  await check(`${name} imported`);
+
+  const added = await run('import', [`${name} added`, name, '--add']);
+  if (added.code === 0) await check(`${name} added`);
+  else {
+    const isNamed = (table: string): boolean => added.stderr.includes(`"${table}"`);
+    const isRejected = /"[^\n]+": (no such function: shout|malformed JSON|table .*_content may not be modified)/;
+    assert.ok(rawIndexes.some(isNamed) || isRejected.test(added.stderr), added.stderr);
+    assert.match(added.stderr, /nothing was imported/);
+  }
+
+  await scene.firstStart(name);
+  await check(name);
+  const backup = await exported(name);
+  const accident = (): Promise<string> =>
+    ok('import', [name, save('other', fileOf('CREATE TABLE accident (a)')), '--replace']);
+  await ok('import', [name, save('backup', backup), '--replace']);
+  await check(name);
+  await accident();
+  await ok('import', [name, save('original', file), '--replace']);
+  await check(name);
+
+  const source = await SourceDatabase.open({ main: inMemory(backup) });
+  for (const change of [() => ok('sql', [name, 'CREATE TABLE later (a)']), accident]) {
+    await change();
+    await previewUndo(source, targetOf(name), {});
+    await undo(source, targetOf(name), {});
+    await check(name);
+  }
+  await fork(source, name, targetOf(`${name} forked`));
+  await check(`${name} forked`);
+  source.close();
+
+  const dump = await run('sql', [name, '.dump']);
+  assert.equal(dump.code, 0, dump.stderr);
+  const warned = Array.from(dump.stderr.matchAll(/the FTS5 table "(.*)" .*only sqlite3/g), ([, table]) => table);
+  assert.deepEqual(warned.sort(), rawIndexes.toSorted());
+  if (parts.some(({ sql }) => sql.includes('->>'))) return assert.throws(() => fileOf(dump.stdout), /malformed JSON/);
+  assert.deepEqual(resultsOf(fileOf(dump.stdout), parts), expected, 'the dump in SQLite');
+  if (needsFunction || rawIndexes.length > 0) return;
+  await ok('sql', [`${name} loaded`], dump.stdout);
+  await check(`${name} loaded`);
+}
+
+test('random databases survive import, export, the first start, undo, fork and .dump', async t => {
+  const scene = await start(t);
+  const first = freshSeed();
+  for (let seed = first; seed < first + RUNS; seed++) {
+    const random = new SeededRandom(seed);
+    const parts = randomParts(random, seed);
+    await roundTrip(scene, `${seed}.db`, random.pick(LAYOUTS), parts).catch((error: unknown) => {
+      t.diagnostic(`FRESH_SEED=${seed} ROUND_TRIPS=1`);
+      throw error;
+    });
+  }
+});
+
+test('--replace takes files with another layout that are too large for one SQL transaction', async t => {
+  const { ok, save, exported } = await start(t);
+  const rows = 'CREATE TABLE t (a); INSERT INTO t (rowid, a) VALUES (5, zeroblob(9e6)), (9, zeroblob(9e6))';
+  const state = async (): Promise<unknown> => {
+    const db = openApplication(await exported('app'));
+    return db
+      .prepare('SELECT group_concat(t.rowid), sum(length(a)), auto_vacuum FROM t, pragma_auto_vacuum')
+      .raw()
+      .get();
+  };
+  await ok('sql', ['app', 'PRAGMA auto_vacuum = FULL; VACUUM; CREATE TABLE old (a)']);
+  await ok('import', ['app', save('vacuum', fileOf(`PRAGMA auto_vacuum = FULL; ${rows}`)), '--replace']);
+  assert.deepEqual(await state(), ['5,9', 18e6, 1]);
+  const printed = await ok('import', ['app', save('pages', fileOf(`PRAGMA page_size = 8192; ${rows}`)), '--replace']);
+  assert.match(printed, /note: the page size will change from 8192/);
+  assert.deepEqual(await state(), ['5,9', 18e6, 0]);
+});
+
+test('rejects a damaged file whose schema cannot be evaluated', async t => {
+  const { run, save } = await start(t);
+  const columns = [
+    "CHECK (shout(v) <> '')",
+    ', g TEXT NOT NULL AS (shout(v))',
+    "); ALTER TABLE t ADD g TEXT AS (v ->> 'x'",
+  ];
+  for (const column of columns) {
+    const [create, alter = ''] = `CREATE TABLE t (v ${column})`.split(';');
+    const file = fileOf(`${create}; INSERT INTO t (v) VALUES ('a'); ${alter}; CREATE TABLE u (a); DROP TABLE u`);
+    // The free list claims one page too many. No query notices that.
+    file.writeUInt32BE(2, 36);
+    const { code, stderr } = await run('import', ['app', save('damaged', file)]);
+    assert.equal(code, 1, column);
+    assert.match(stderr, /the file is damaged: Freelist/);
+  }
+});
+
+test('.dump --data-only rejects a contentless index by name, and a pattern includes its shadow tables', async t => {
+  const { run, ok } = await start(t);
+  await ok('sql', [
+    'app',
+    "CREATE VIRTUAL TABLE s USING fts5(a, content=''); INSERT INTO s (rowid, a) VALUES (7, 'tea')",
+  ]);
+  const { code, stdout, stderr } = await run('sql', ['app', '.dump --data-only']);
+  assert.deepEqual([code, stdout], [1, '']);
+  assert.match(stderr, /the FTS5 table "s" is contentless, so INSERT statements cannot reproduce it/);
+  const loaded = openApplication(fileOf(await ok('sql', ['app', '.dump s'])));
+  assert.equal(loaded.prepare("SELECT rowid FROM s('tea')").pluck().get(), 7);
+});
