@@ -1,5 +1,6 @@
 /** The helper database in which the machines report their files and record imports. */
 
+import { statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../admin/index.ts';
@@ -24,6 +25,9 @@ const STATE = `SELECT schema_version > 0 AS isWritten,
 const REFUSAL_MS = 30_000;
 const STATEMENT_MS = 5000;
 const PAUSE_MS = 100;
+/** The import of a large file holds its lock for as long as a slow disk needs to copy the file. */
+const SLOW_BYTES_PER_MS = 30_000;
+const MIN_SCALED_LEASE_MS = 15_000;
 
 export interface ReportedFile extends ReplicatedFile {
   readonly fingerprint: string;
@@ -172,7 +176,7 @@ export class Catalog {
 
   /** Creates an empty database, unless it exists. */
   create(database: string): Promise<void> {
-    return this.#unlessExists(database, undefined, async () => {
+    return this.#unlessExists(database, {}, async () => {
       const unfinished = await this.importOf(database);
       if (unfinished?.isDone === 0) {
         throw new DqliteError('CONFIGURATION', `the import of ${unfinished.source} did not finish`, {
@@ -188,7 +192,10 @@ export class Catalog {
   /** Imports a file, unless its database exists. */
   import({ database, file, fingerprint }: ReportedFile, signal?: AbortSignal): Promise<void> {
     const { node, report } = this.#options;
-    return this.#unlessExists(database, signal, async lost => {
+    // Counting rows and converting pages block this thread, which then cannot renew the lease.
+    const blockedMs = (statSync(file, { throwIfNoEntry: false })?.size ?? 0) / SLOW_BYTES_PER_MS;
+    const leaseMs = blockedMs > MIN_SCALED_LEASE_MS ? blockedMs : undefined;
+    return this.#unlessExists(database, { signal, leaseMs }, async lost => {
       const files = openSource(file);
       let source: SourceDatabase | undefined;
       try {
@@ -227,14 +234,14 @@ export class Catalog {
 
   async #unlessExists(
     database: string,
-    signal: AbortSignal | undefined,
+    options: { readonly signal?: AbortSignal | undefined; readonly leaseMs?: number | undefined },
     work: (lost: AbortSignal) => Promise<void>,
   ): Promise<void> {
     if (await this.exists(database)) return;
     const locked = async (lost: AbortSignal): Promise<void> => {
       if (!(await this.exists(database))) await work(lost);
     };
-    await this.#client.lock(database, locked, { signal });
+    await this.#client.lock(database, locked, options);
   }
 
   async #using<T>(database: string, work: (client: Client) => Promise<T>): Promise<T> {
