@@ -263,7 +263,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     ],
     node: true,
   },
-  'cli/shell': { may: ['lib', 'lib/sql', 'host', 'client'], node: true, open: true },
+  'cli/shell': { may: ['lib', 'lib/sql', 'host', 'client', 'admin'], node: true, open: true },
   simulation: { may: ['lib', 'host', 'protocol/disk'] },
 };
 

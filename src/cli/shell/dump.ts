@@ -5,13 +5,15 @@
 
 import { isUtf8 } from 'node:buffer';
 import type { Query, SqlValue } from './session.ts';
-import { fts5Obstacle, indexedRows } from '../../admin/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { isPlainName } from '../../lib/sql/keywords.ts';
 import { fold, quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, shadowTables } from '../../lib/sql/virtual-table.ts';
 import { wordsOf } from '../../lib/sql/words.ts';
 import { StatementSplitter } from './splitter.ts';
+
+/** Loaded on demand, because most runs of the shell do not need it and it would slow down their start. */
+const admin = () => import('../../admin/index.ts');
 
 interface DumpTarget {
   readonly query: Query;
@@ -150,6 +152,7 @@ export class SqlDump {
     const module = moduleOf(sql);
     if (module === undefined || COMPUTED_MODULES.includes(module)) return undefined;
     if (!Object.hasOwn(COPYABLE_MODULES, module)) return `the virtual table "${name}" uses the module ${module}`;
+    const { fts5Obstacle } = await admin();
     return fts5Obstacle({ exec: text => this.#target.exec(text), texts: text => this.#texts(text) }, name, sql);
   }
 
@@ -174,6 +177,7 @@ export class SqlDump {
   }
 
   async #fts5(name: string, sql: string): Promise<void> {
+    const { indexedRows } = await admin();
     const columns = ['rowid', ...(await this.#columns(name))];
     await this.#rows({ target: name, from: indexedRows(name, sql), columns, into: `(${columns.join(',')})` });
     // FTS5 options are set through special INSERT statements.
