@@ -134,6 +134,15 @@ for (const place of ['in memory', 'replicated']) {
       await assert.rejects(call(db, 'run', 'SELECT 1'), { message: 'SQLITE_MISUSE: Database is closed' });
     });
 
+    test('runs the nested statements of the first serialized call before the second, on an idle database', async () => {
+      const db = open();
+      await call(db, 'wait');
+      const insert = (then = (): unknown => undefined): unknown => db.run('INSERT INTO t (v) VALUES (1)', then);
+      db.serialize(() => db.run('BEGIN', () => insert(() => insert())).run('ROLLBACK'));
+      await call(db, 'wait');
+      assert.deepEqual(await result(db, 'all', 'SELECT v FROM t'), []);
+    });
+
     test('runs the statements of a callback before a waiting close, after exec, wait and serialize', async () => {
       const starts: ((db: Database, then: () => void) => unknown)[] = [
         (db, then) => db.exec('SELECT 1', then),

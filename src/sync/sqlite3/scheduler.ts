@@ -22,6 +22,7 @@ export class CallScheduler {
   #isRunningExclusive = false;
   /** Whether the running call did not wait, and is exclusive only because of `serialize`. */
   #isRunningFirstSerial = false;
+  #isInCallback = false;
 
   get isOpen(): boolean {
     return typeof this.#connection !== 'string';
@@ -37,11 +38,30 @@ export class CallScheduler {
   submit(call: Call): void {
     const connection = this.#connection;
     const isExclusive = call.isExclusive || this.isSerial;
+    // The `sqlite3` package does not lock the database for a serialized statement that did not have to wait.
+    const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
     // As in the `sqlite3` package, the statements of the running call's callback must not end up behind a `close`.
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
     if (connection === 'closed') process.nextTick(() => call.refuse(closed()));
+    else if (connection !== 'opening' && isNested) call.start(connection);
     else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
     else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);
+  }
+
+  /** Wraps the callback of a statement, so that `submit` recognizes the calls that it makes. */
+  callbackOf(callback: unknown): unknown {
+    if (typeof callback !== 'function') return callback;
+    const run = (target: unknown, values: unknown[]): void => {
+      this.#isInCallback = true;
+      try {
+        Reflect.apply(callback, target, values);
+      } finally {
+        this.#isInCallback = false;
+      }
+    };
+    return function (this: unknown, ...values: unknown[]): void {
+      run(this, values);
+    };
   }
 
   /** Counts `work` as running. It must not reject. If it returns a function, that runs before the waiting calls. */

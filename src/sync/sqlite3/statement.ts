@@ -47,7 +47,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     [this.#piece] = statementsOf(sql);
     this.#parameters = parametersOf(this.#piece?.text ?? '');
     this.#values = bind(this.#parameters, []);
-    const reply = new Reply(this, callback, () => `Database#prepare(${inspect(sql)})`);
+    const reply = this.#reply(callback, () => `Database#prepare(${inspect(sql)})`);
     const { scheduler } = database[INTERNALS];
     scheduler.submit({
       isExclusive: false,
@@ -73,9 +73,13 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     this.#advance();
   }
 
+  #reply(callback: unknown, call: () => string): Reply {
+    return new Reply(this, this.#database[INTERNALS].scheduler.callbackOf(callback), call);
+  }
+
   #enqueue(method: string, callback: unknown, work: Work): this {
     const owner = this.#shortcut === undefined ? 'Statement' : 'Database';
-    const reply = new Reply(this, callback, () => `${owner}#${method}(${inspect(this.sql)})`);
+    const reply = this.#reply(callback, () => `${owner}#${method}(${inspect(this.sql)})`);
     if (this.#state !== 'failed') this.#calls.push([reply, work]);
     this.#advance();
     return this;
@@ -194,7 +198,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   /** A second callback gets the number of rows at the end. */
   each(...values: unknown[]): this {
     const hasComplete = typeof values.at(-1) === 'function' && typeof values.at(-2) === 'function';
-    const complete = new Reply(this, hasComplete ? values.pop() : undefined, () => 'Statement#each');
+    const complete = this.#reply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
     return this.#withParameters('each', values, async (connection, reply) => {
       const internals = this.#database[INTERNALS];
       const { interrupts } = internals;
