@@ -1,20 +1,20 @@
 /** The tokens of a CREATE statement, nested by parentheses. */
 
-import { fold, unquoted } from '../lib/sql/quote.ts';
-import { tokensOf, type TokenKind } from '../lib/sql/tokens.ts';
+import { unquoted } from '../lib/sql/quote.ts';
+import { wordsOf, type Word } from '../lib/sql/words.ts';
 
-export type Term = { readonly kind: TokenKind; readonly text: string } | Term[];
+export type Term = Word | Term[];
 
 export function termsOf(sql: string): Term[] {
   const open: Term[][] = [[]];
-  for (const { kind, start, end } of tokensOf(sql)) {
-    const text = sql.slice(start, end);
+  for (const word of wordsOf(sql)) {
+    const { text } = word;
     if (text === '(') {
       const group: Term[] = [];
       open.at(-1)!.push(group);
       open.push(group);
     } else if (text === ')' && open.length > 1) open.pop();
-    else open.at(-1)!.push({ kind, text });
+    else open.at(-1)!.push(word);
   }
   return open[0]!;
 }
@@ -23,7 +23,7 @@ export const nameOf = (term: Term | undefined): string =>
   Array.isArray(term) ? nameOf(term[0]) : unquoted(term?.text ?? '');
 
 export const isKeyword = (term: Term | undefined, ...keywords: string[]): boolean =>
-  term !== undefined && !Array.isArray(term) && term.kind === 'word' && keywords.includes(fold(term.text));
+  term !== undefined && !Array.isArray(term) && keywords.includes(term.keyword);
 
 export function splitAtCommas(terms: readonly Term[]): Term[][] {
   const items: Term[][] = [[]];
