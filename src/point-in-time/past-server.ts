@@ -12,6 +12,7 @@ import {
   type ByteStream,
   type Host,
   type Thread,
+  type ThreadPort,
   type Timer,
 } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
@@ -106,7 +107,10 @@ class QueryThread implements Backend {
   readonly #ended: Promise<void>;
   readonly #streams = new Map<number, LentStream>();
   #lastStream = 0;
-  /** Like a socket, a connection keeps the process alive. So does a thread that is starting or stopping. */
+  /** The number of messages about streams that the thread was sent, and whether it has finished the work for them. */
+  #messages = 0;
+  #isIdle = true;
+  /** A running request keeps the process alive, and so does a thread that is starting or stopping. An idle client does not. */
   #keepAlive: Timer | undefined = undefined;
   #state: 'starting' | 'running' | 'stopping' | 'ended' = 'starting';
 
@@ -120,6 +124,7 @@ class QueryThread implements Backend {
       received: received => {
         const message = received as FromQueryThread;
         if (message.kind === 'pages') void answerPages(cache, setup.keys[message.database - 1]!, message);
+        else if (message.kind === 'idle') this.#setIdle(message.messages === this.#messages);
         else if (message.kind !== 'ready') this.#streams.get(message.stream)?.received(message);
         else {
           this.#enter('running');
@@ -141,12 +146,21 @@ class QueryThread implements Backend {
 
   accept(stream: ByteStream): void {
     const id = ++this.#lastStream;
-    this.#thread.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
-    const closed = (): void => {
-      this.#streams.delete(id);
-      this.#updateKeepAlive();
-    };
-    this.#streams.set(id, new LentStream(id, stream, this.#thread, closed));
+    this.#port.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
+    this.#streams.set(id, new LentStream(id, stream, this.#port, () => this.#streams.delete(id)));
+  }
+
+  readonly #port: ThreadPort = {
+    post: (...message) => {
+      this.#messages++;
+      this.#setIdle(false);
+      this.#thread.post(...message);
+    },
+  };
+
+  #setIdle(isIdle: boolean): void {
+    if (isIdle === this.#isIdle) return;
+    this.#isIdle = isIdle;
     this.#updateKeepAlive();
   }
 
@@ -162,7 +176,7 @@ class QueryThread implements Backend {
   }
 
   #updateKeepAlive(): void {
-    const isNeeded = this.#state === 'running' ? this.#streams.size > 0 : this.#state !== 'ended';
+    const isNeeded = this.#state === 'running' ? !this.#isIdle : this.#state !== 'ended';
     this.#keepAlive?.cancel();
     this.#keepAlive = isNeeded ? this.#host.clock.setTimer(FOREVER_MS, () => this.#updateKeepAlive(), true) : undefined;
   }

@@ -100,6 +100,10 @@ export class QueryEngine {
     this.#engine.useThreads(threads, directory);
   }
 
+  get isBusy(): boolean {
+    return this.#acceptor.isBusy;
+  }
+
   accept(stream: ByteStream): void {
     this.#net.accept(stream, new Uint8Array(), 'member');
   }

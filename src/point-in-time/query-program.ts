@@ -9,6 +9,7 @@ import {
   type ThreadMain,
   type ThreadPort,
   type Threads,
+  type Timer,
 } from '../host/index.ts';
 import { PageChannel, type PageRequest } from './page-channel.ts';
 import { QueryEngine, type QuerySetup } from './query-engine.ts';
@@ -18,7 +19,12 @@ export type ToQueryThread =
   | { readonly kind: 'connect'; readonly stream: number }
   | StreamMessage;
 
-export type FromQueryThread = { readonly kind: 'ready' } | PageRequest | StreamMessage;
+export type FromQueryThread =
+  | { readonly kind: 'ready' }
+  /** No request is running, after this many messages about streams. */
+  | { readonly kind: 'idle'; readonly messages: number }
+  | PageRequest
+  | StreamMessage;
 
 const RUNNER = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
 
@@ -27,6 +33,8 @@ const RUNNER = { module: new URL('./query-runner-program.js', import.meta.url).h
  * waits often moves to a runner, where it can be interrupted and delays no other client.
  */
 const COUNTED_WAIT_MS = 0.5;
+
+const IDLE_POLL_MS = 20;
 
 export const main: ThreadMain = port => {
   const host = nodeHost();
@@ -47,8 +55,23 @@ export const main: ThreadMain = port => {
   );
   const streams = new Map<number, BorrowedStream>();
   let engine: QueryEngine;
+  let messages = 0;
+  let poll: Timer | undefined;
+  // Two polls in a row must find the engine idle, because responses are flushed in a later turn of the event loop.
+  const reportIdle = (idleAt: number | undefined): void => {
+    poll = host.clock.setTimer(IDLE_POLL_MS, () => {
+      if (engine.isBusy) return reportIdle(undefined);
+      if (idleAt !== messages) return reportIdle(messages);
+      poll = undefined;
+      port.post({ kind: 'idle', messages } satisfies FromQueryThread);
+    });
+  };
   return received => {
     const message = received as ToQueryThread;
+    if (message.kind !== 'begin') {
+      messages++;
+      if (poll === undefined) reportIdle(undefined);
+    }
     if (message.kind === 'begin') {
       // A rejection terminates the thread, and its parent reports the error.
       void QueryEngine.start({ ...host, clock }, message.setup, channel.sourceOf).then(started => {

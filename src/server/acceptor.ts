@@ -68,6 +68,11 @@ export class Acceptor {
     return this.#connections.size - this.#carriers;
   }
 
+  /** Whether any request is running, or has arrived and waits for its turn. */
+  get isBusy(): boolean {
+    return [...this.#connections].some(inbound => inbound.isServing && (inbound.busy || inbound.peek() !== undefined));
+  }
+
   /** Returns the address that it listens on. Rejects with DqliteError. */
   async listen(address: string, net: Net = this.#options.net): Promise<string> {
     const listener = await net.listen(address, connection => this.#accept(connection));

@@ -18,6 +18,7 @@ import {
   SYNTHETIC_CLUSTER,
   writeSyntheticArchive,
 } from '../support/archive/synthetic-archive.ts';
+import { run } from '../support/child.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { freePort } from '../support/ports.ts';
@@ -102,6 +103,20 @@ test('a database that is larger than the caches', async t => {
     }
     assert.equal(count, rowCount);
     assert.deepEqual(await db.query('PRAGMA integrity_check', [], ARRAYS), [['ok']]);
+  });
+
+  await t.test('a script runs until its last query has ended, and exits without closing anything', async t => {
+    const module = JSON.stringify(new URL('../../src/point-in-time/index.js', import.meta.url).href);
+    const script = `const past = await (await import(${module})).openPast(${JSON.stringify({ archive, at: past.entry })});
+      const db = past.connect('${DATABASE}');
+      let bytes = 0;
+      for await (const { data } of db.query('SELECT data FROM t LIMIT 2000')) bytes += data.length;
+      await new Promise(resolve => setTimeout(resolve, 200));
+      console.log(bytes, ...(await db.query('${TOTAL}', [], { rows: 'array' }))[0]);`;
+    const file = path.join(temporaryDirectory(t), 'script.mjs');
+    writeFileSync(file, script);
+    const { code, stdout, stderr } = await run(t, process.execPath, [file]);
+    assert.deepEqual([code, stdout], [0, `${[2000 * DATA_BYTES, ...total].join(' ')}\n`], stderr);
   });
 
   await t.test('fills a temporary table, and rejects writes', async () => {
