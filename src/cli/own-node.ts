@@ -1,6 +1,7 @@
 /** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
 import { nodeHost, type Protection } from '../host/index.ts';
+import { isSameAddress } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Node } from '../node/index.ts';
 
@@ -22,7 +23,7 @@ export interface OwnNodeOptions extends Protection {
 
 /** Waits for a leader, and returns a function that stops the node. Does nothing if the node is already running. */
 export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Promise<() => Promise<void>> {
-  const isAlone = servers.every(server => server === options.address);
+  const isAlone = servers.every(server => isSameAddress(server, options.address));
   const start = async (): Promise<Node> =>
     Node.start({ ...options, ...(isAlone ? {} : { join: servers }), thread: false, stderrLevel: 'error' });
   const node = await whenFree(options.directory, start);

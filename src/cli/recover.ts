@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { nodeHost } from '../host/index.ts';
+import { isSameAddress } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { IdFile } from '../node/directory/id-file.ts';
 import type { Configuration, Server } from '../raft/index.ts';
@@ -88,7 +89,7 @@ function configurationOf(texts: readonly string[]): Configuration {
   for (const [position, { id, address }] of servers.entries()) {
     const before = servers.slice(0, position);
     if (before.some(other => other.id === id)) throw new UsageError(`--member: two members have the id ${id}`);
-    if (before.some(other => other.address === address)) {
+    if (before.some(other => isSameAddress(other.address, address))) {
       throw new UsageError(`--member: two members have the address ${address}`);
     }
   }

@@ -19,6 +19,7 @@ import {
 } from '../client/internal.ts';
 import type { Cluster, Server } from '../client/index.ts';
 import type { Logger } from '../host/types.ts';
+import { isSameAddress } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describe, dial } from './dial.ts';
@@ -170,7 +171,7 @@ export class Joiner {
       await this.#replace(former, signal);
       return undefined;
     }
-    const rival = members.find(({ id, address }) => id === node.id || address === node.address);
+    const rival = members.find(({ id, address }) => id === node.id || isSameAddress(address, node.address));
     if (rival !== undefined && (node.isNew || self === undefined)) {
       await this.#remove(rival, signal);
       return undefined;
@@ -226,7 +227,7 @@ export class Joiner {
     const { host, logger, node } = this.#options;
     const { id, address } = rival;
     const isSelf = await dial(host, address, connection => this.#isSelf(connection));
-    if (!isSelf && address !== node.address) {
+    if (!isSelf && !isSameAddress(address, node.address)) {
       this.#refusal = new DqliteError(
         'CONFIGURATION',
         `id ${id} belongs to the member at ${address}, which is another server`,

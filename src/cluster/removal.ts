@@ -1,6 +1,7 @@
 /** Removes a member with damaged data from its cluster. The node calls this before it moves the data aside. */
 
 import { LeaderAccess, type ClientHost } from '../client/internal.ts';
+import { isSameAddress } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { dial } from './dial.ts';
 
@@ -27,13 +28,13 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
   const { cluster } = new LeaderAccess(host, servers);
   const options = { timeoutMs: TIMEOUT_MS };
   const members = await cluster.servers(options);
-  const member = members.find(one => one.address === address) ?? members.find(one => one.id === id);
+  const member = members.find(one => isSameAddress(one.address, address)) ?? members.find(one => one.id === id);
   if (member === undefined) {
     if (node.hasAsked) return;
     // The servers may belong to another cluster, so this node keeps its data.
     throw new DqliteError('CONFIGURATION', `${address} is not a member of the cluster at ${servers.join(', ')}`);
   }
-  if (member.address !== address || (id !== undefined && member.id !== id)) {
+  if (!isSameAddress(member.address, address) || (id !== undefined && member.id !== id)) {
     const self = id === undefined ? address : `${id} at ${address}`;
     throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
   }

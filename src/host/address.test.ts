@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { parseAddress, parseServer, serverAddresses } from './address.ts';
+import { isSameAddress, knownSpelling } from '../lib/address-text.ts';
+import { isLoopback, parseAddress, parseServer, serverAddresses } from './address.ts';
 
 test('addresses of servers lose the blanks around them', () => {
   const written = [' a:9001', 'b:9001 ', '\tc', '@name', '[::1]:9001\r\n', '127.0.0.1', '0:9001'];
@@ -14,4 +15,25 @@ test('a number has the form of an address, but is never one to connect to', () =
     assert.throws(() => parseServer(text), text);
   }
   assert.deepEqual(parseAddress('1'), { kind: 'tcp', host: '1', port: 8080 }, 'the name of an LXD without a cluster');
+});
+
+test('addresses are compared regardless of their spelling', () => {
+  const groups = [
+    ['localhost:1', 'LocalHost:1', 'LOCALHOST:01'],
+    ['[::1]:1', '[0:0:0:0:0:0:0:1]:1', '[::0001]:1'],
+    ['127.0.0.1:8080', '127.0.0.1', '127.1'],
+    ['[::ffff:127.0.0.1]:1', '[::FFFF:7f00:1]:1'],
+    ['localhost:2'],
+    ['@name'],
+    ['@Name'],
+  ];
+  for (const group of groups)
+    for (const a of group) {
+      assert.ok(isLoopback(a), a);
+      for (const b of groups.flat()) assert.equal(isSameAddress(a, b), group.includes(b), `${a} and ${b}`);
+    }
+  for (const address of ['127.example.com:1', 'localhost.example.com', '[::2]:1', '[::ffff:10.0.0.1]', '[fe80::1%1]'])
+    assert.ok(!isLoopback(address), address);
+  assert.equal(knownSpelling('DB:1', [undefined, { address: 'db:1' }]), 'db:1');
+  assert.equal(knownSpelling('DB:1', [{ address: 'db:1' }, { address: 'DB:1' }]), 'DB:1');
 });

@@ -1,9 +1,7 @@
 /** Addresses as dqlite writes them: `host:port`, `host`, `[ipv6]:port`, or `@name` for an abstract Unix socket. */
 
+import { canonicalHost, DEFAULT_PORT, HOST_AND_PORT } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
-
-/** The port of an address that has none (wire spec section 1.1). */
-export const DEFAULT_PORT = 8080;
 
 export type ParsedAddress =
   | { readonly kind: 'tcp'; readonly host: string; readonly port: number }
@@ -12,7 +10,7 @@ export type ParsedAddress =
 /** Parses an address. Throws DqliteError CONFIGURATION. */
 export function parseAddress(address: string): ParsedAddress {
   if (address.startsWith('@')) return { kind: 'abstract', name: address.slice(1) };
-  const match = /^(?:\[([0-9a-fA-F:.%]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(address);
+  const match = HOST_AND_PORT.exec(address);
   const port = match?.[3] === undefined ? DEFAULT_PORT : Number(match[3]);
   if (match === null || port > 65535) {
     throw new DqliteError('CONFIGURATION', `invalid address "${address}"`, {
@@ -60,9 +58,10 @@ export function isServiceName(address: string): boolean {
 /** Returns whether only processes on this machine can reach the address. */
 export function isLoopback(address: string): boolean {
   const parsed = parseAddress(address);
-  if (parsed.kind === 'abstract') return true;
-  return parsed.host === 'localhost' || parsed.host === '::1' || parsed.host.startsWith('127.');
+  return parsed.kind === 'abstract' || LOOPBACK.test(canonicalHost(parsed.host));
 }
+
+const LOOPBACK = /^(?:localhost|127(?:\.\d+){3}|\[::1\]|\[::ffff:7f[\da-f]{2}:[\da-f]+\])$/;
 
 /** Returns whether the address means all addresses of a machine. Such an address is for listening, not for dialling. */
 export function isWildcard(address: string): boolean {

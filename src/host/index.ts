@@ -1,6 +1,6 @@
 export * from './types.ts';
+export { DEFAULT_PORT } from '../lib/address-text.ts';
 export {
-  DEFAULT_PORT,
   hostOf,
   isLoopback,
   isServiceName,

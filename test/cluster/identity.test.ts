@@ -169,3 +169,13 @@ test('a node that may have taken part in a lease notes only after an election ti
   await node.close();
   assert.equal(noted(), false, 'version 0.1.0 may run here next');
 });
+
+test('a node keeps its id and its stored address when the address is spelled differently', async t => {
+  const [directory, port] = [temporaryDirectory(t), await freePort()];
+  const options = { directory, bind: `127.0.0.1:${port}`, thread: false };
+  const first = await Node.start({ ...options, address: `localhost:${port}` });
+  await first.close();
+  const second = await Node.start({ ...options, address: `LocalHost:${port}` });
+  await second.close();
+  assert.deepEqual([second.id, second.address], [first.id, first.address]);
+});

@@ -5,6 +5,7 @@
 
 import type { Cluster, Server, ServerRole } from '../../client/index.ts';
 import { serverAddresses } from '../../host/index.ts';
+import { knownSpelling } from '../../lib/address-text.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { SqlValue } from './session.ts';
 
@@ -40,7 +41,8 @@ export function serverAddress(text: string): string {
 export async function serverNamed(cluster: Cluster, name: string, signal?: AbortSignal): Promise<Server> {
   const servers = await cluster.servers({ signal });
   const isId = /^(\d+|0x[0-9a-fA-F]+)$/.test(name);
-  const found = servers.find(({ id, address }) => address === name || (isId && id === BigInt(name)));
+  const spelling = knownSpelling(name, servers);
+  const found = servers.find(({ id, address }) => address === spelling || (isId && id === BigInt(name)));
   if (found !== undefined) return found;
   throw new DqliteError('USAGE', `no server has the address or id "${name}"`, {
     hint: `the members are ${servers.map(({ id, address }) => `${id} ${address}`).join(', ')}`,

@@ -8,6 +8,7 @@
  */
 
 import type { Logger, Random } from '../../host/types.ts';
+import { knownSpelling } from '../../lib/address-text.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Configuration, ServerId } from '../../raft/index.ts';
@@ -97,7 +98,8 @@ export function knownSelf(
   info: Info | undefined,
   { servers }: Configuration,
 ): Identity {
-  const { directory, id: asked, address } = options;
+  const { directory, id: asked } = options;
+  const address = knownSpelling(options.address, [noted, ...servers]);
   const refusal = (what: string, hint: string): DqliteError =>
     new DqliteError('CONFIGURATION', `${directory}: ${what}`, { hint });
   const id = asked ?? noted?.id ?? info?.id ?? servers.find(server => server.address === address)?.id;

@@ -6,6 +6,7 @@
  */
 
 import type { Host, Logger } from '../../host/index.ts';
+import { knownSpelling } from '../../lib/address-text.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { findServer, type Configuration } from '../../raft/index.ts';
 import type { IdFile, Identity } from './id-file.ts';
@@ -29,13 +30,14 @@ export function formerOf(idFile: IdFile): Identity | undefined {
  * runs.
  */
 export async function moveIfNeeded(
-  { id, address, directory, join }: NodeOptions,
+  { id, address: given, directory, join }: NodeOptions,
   host: Host,
   logger: Logger,
   idFile: IdFile,
   configuration: Configuration,
 ): Promise<void> {
   const { self } = idFile;
+  const address = knownSpelling(given, [self, formerOf(idFile), ...configuration.servers]);
   if (await endMove(address, idFile, configuration)) return;
   if (join === undefined || id !== undefined || self === undefined || self.address === address) return;
   // The address belongs to another member: this directory was copied for it after `dqlite-node recover`.
