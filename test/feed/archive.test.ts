@@ -2,7 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { NodeThreads } from '../../src/host/threads.ts';
 import { Node } from '../../src/node/index.ts';
+import { PastThread } from '../../src/node/past-thread.ts';
 import { bulkWrite, FEED_SCHEMA } from '../support/client/feed-copy.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
@@ -43,6 +45,39 @@ test('resumes from the archive with the same events, also inside a large commit'
     }
     const otherTerm = events[0]!.position.replace(/_.*/, '_0');
     assert.equal((await within(db.changes({ after: otherTerm }).next(), 'the reset')).value!.reset, true);
+  } finally {
+    await node.close();
+  }
+});
+
+test('resets a feed whose replay from the archive has stalled', async t => {
+  const [directory, archive] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const address = `127.0.0.1:${await freePort()}`;
+  const node = await Node.start({ address, directory, archive, thread: false, engine: { changeHistoryBytes: 4096 } });
+  try {
+    const db = await node.connect('app');
+    await db.exec(FEED_SCHEMA);
+    const live = db.changes();
+    const { position } = (await live.next()).value!;
+    await live.return();
+    for (const n of [1, 2]) await db.exec(bulkWrite(n));
+    await db.cluster.proveArchive(address);
+
+    const stop = t.mock.fn();
+    const start = Reflect.get(NodeThreads.prototype, 'start');
+    t.mock.method(NodeThreads.prototype, 'start', function (this: NodeThreads, ...given: Parameters<typeof start>) {
+      return given[0].module.endsWith('past-program.js') ? { post() {}, stop } : start.apply(this, given);
+    });
+    const replay = Reflect.get(PastThread.prototype, 'replay');
+    t.mock.method(
+      PastThread.prototype,
+      'replay',
+      function (this: PastThread, ...[task, ms]: Parameters<typeof replay>) {
+        return replay.call(this, task, ms / 300);
+      },
+    );
+    assert.equal((await within(db.changes({ after: position }).next(), 'the reset')).value!.reset, true);
+    assert.ok(stop.mock.callCount() > 0, 'the stalled thread is stopped');
   } finally {
     await node.close();
   }

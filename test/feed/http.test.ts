@@ -65,10 +65,22 @@ test('streams events from any member, and resumes at Last-Event-ID on another on
   assert.match((await redirected())!.data, /does not have a replica/);
 
   const address = follower.node.httpAddress!;
-  for (const query of ['after=yesterday', 'initial=maybe', 'tables=', 'table=t']) {
+  for (const query of [
+    'after=yesterday',
+    'initial=maybe',
+    'tables=',
+    'table=t',
+    'initial=true&initial=false',
+    `after=${id}&after=${update.id}`,
+  ]) {
     const { status, text } = await ask(address, `/app/changes?${query}`);
     assert.ok(status === 400 && text.includes('REQUEST_INVALID'), text);
   }
+  const overridden = await ask(address, '/app/changes?after=yesterday', { headers: { 'last-event-id': id } });
+  assert.equal(overridden.status, 400);
+  const repeated = await begin(address, `/app/changes?after=${id}&after=${id}`, {});
+  assert.deepEqual([repeated.statusCode, repeated.headers.connection], [200, 'close']);
+  repeated.destroy();
   const cutOff = await listen(address, '/app/changes');
   await cutOff();
   cluster.isolate(follower);

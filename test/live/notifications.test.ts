@@ -262,7 +262,25 @@ test('one message prunes many expired ones, and large messages have a byte limit
   assert.equal(await value('sum(length(message))'), 13 * 4_000_002);
 });
 
-test('rejects an unknown option of listen', async t => {
+test('listen accepts the options of other calls, and rejects unknown ones', async t => {
   const db = await start(t);
-  assert.throws(() => db.listen('c', { afer: '1.1' } as object), { code: 'USAGE', message: /unknown option "afer"/ });
+  await using news = db.listen('news', { timeoutMs: 60_000, retries: 3 } as object);
+  await news.ready;
+  for (const options of [{ afer: '1.1' }, '1.1'])
+    assert.throws(() => db.listen('news', options as object), { code: 'USAGE', message: /unknown option/ });
+});
+
+test('a listener outlasts a pool that is busy for longer than acquireTimeoutMs', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const sender = await cluster.client('app');
+  await sender.notify('other', 0);
+  const db = await cluster.client('app', { maxConnections: 1, acquireTimeoutMs: 1000 });
+  const news = await listening(db, 'news');
+  const connection = await db.reserve();
+  const taken = take(news, 1);
+  await sender.notify('news', 1);
+  // The listener begins to wait at about the same time as the first query, so it times out before the second.
+  for (let i = 0; i < 2; i++) await assert.rejects(db.query('SELECT 1'), { code: 'TIMEOUT' });
+  await connection.release();
+  assert.deepEqual(await taken, [1]);
 });

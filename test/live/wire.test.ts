@@ -38,6 +38,7 @@ test('an invalid request ends the connection and frees its queries', async t => 
     encoded(live(liveAction.subscribe, 0, 'SELECT 2')),
     encoded(live(liveAction.subscribe, 1, 'SELECT 2')),
     encoded(live(9, 1)),
+    encoded({ ...live(liveAction.subscribe, 2, 'SELECT 2'), after: 'yesterday' } as Request),
     encoded(requests.querySql('SELECT 2')),
     message(requestType.live, new Uint8Array(8)),
     message(requestType.live, new Uint8Array(MAX_LIVE_BYTES + 8)).subarray(0, 16),
@@ -49,6 +50,12 @@ test('an invalid request ends the connection and frees its queries', async t => 
     await fails(untilFailure(connection), SQLITE_MISUSE, /invalid LIVE request/);
     assert.equal(engine.live.bytes, 0);
   }
+});
+
+test('WATCH rejects an unknown option', async t => {
+  const [, connect] = await start(t);
+  const watch = { kind: 'watch', name: encodeUtf8('app'), notBefore: 0, json: '{"table":["t"]}' } as const;
+  await fails((await connect(false)).call(watch), SQLITE_MISUSE, /unknown option "table"/);
 });
 
 test('connections with live queries count toward the limit of listeners', async t => {

@@ -34,16 +34,6 @@ function parsePosition(position: string): MessageMark {
   });
 }
 
-function checked(options: ListenOptions): ListenOptions {
-  if (typeof options !== 'object' || options === null)
-    throw new DqliteError('USAGE', 'listen(): the second argument must be an options object, such as { after }');
-  const unknown = Object.entries(options).find(
-    ([name, value]) => name !== 'after' && name !== 'signal' && value !== undefined,
-  );
-  if (unknown === undefined) return options;
-  throw new DqliteError('USAGE', `listen(): unknown option "${unknown[0]}": valid options are after, signal`);
-}
-
 /** The messages on a channel, in commit order. Leaving the loop ends the subscription. */
 export class Subscription<T = unknown> implements AsyncIterableIterator<Notification<T>>, AsyncDisposable {
   /** Resolves when listening has begun: every message that commits from then on arrives. */
@@ -67,9 +57,8 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   #error: unknown = undefined;
 
   /** Throws DqliteError USAGE. @internal */
-  constructor(channel: string, options: ListenOptions, openFeed: () => MessageFeed) {
+  constructor(channel: string, { after, signal }: ListenOptions, openFeed: () => MessageFeed) {
     checkChannel(channel);
-    const { after, signal } = checked(options);
     this.#channel = channel;
     this.#delivered = this.#read = after === undefined ? undefined : parsePosition(after);
     this.#signal = signal;

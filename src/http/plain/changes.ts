@@ -84,8 +84,9 @@ function optionsOf({ request }: Exchange): FeedOptions {
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));
   if (unknown !== undefined)
     throw new Failure('REQUEST_INVALID', `unknown parameter "${unknown}": valid ones are ${PARAMETERS.join(', ')}`);
-  const repeated = ['after', 'initial'].find(name => query.getAll(name).length > 1);
-  if (repeated !== undefined) throw new Failure('REQUEST_INVALID', `the parameter "${repeated}" must occur only once`);
+  const repeated = ['after', 'initial'].find(name => new Set(query.getAll(name)).size > 1);
+  if (repeated !== undefined)
+    throw new Failure('REQUEST_INVALID', `the parameter "${repeated}" has conflicting values`);
   const initial = query.get('initial') ?? 'false';
   const options = {
     tables: query.has('tables') ? query.getAll('tables').flatMap(list => list.split(',')) : undefined,
