@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { Engine } from '../../src/engine/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { until } from '../support/wait.ts';
@@ -36,4 +37,12 @@ test('every node tells the status of the whole cluster; a member that is down hi
       `${stopped.address}|||cannot connect to ${stopped.address}: connection refused (ECONNREFUSED)`,
     ].toSorted(),
   );
+});
+
+test('disk space that long reads hold is a warning', async t => {
+  const { node } = await (await TestCluster.start(t, 1, { thread: false })).leader();
+  t.mock.getter(Engine.prototype, 'heldSpace', () => ({ bytes: 2e9, reads: 3, oldestMs: 61_000 }));
+  const { isHealthy, warnings } = await node.status();
+  assert.equal(isHealthy, true);
+  assert.match(warnings.join(), /long reads keep up to 2GB of old pages on disk \(reads: 3, oldest: 61 s\)/);
 });
