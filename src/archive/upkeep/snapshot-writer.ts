@@ -1,17 +1,24 @@
 /** Uploads the node's local snapshot as a base snapshot. This does not involve the engine and uses little memory. */
 
+import type { Timer } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { SnapshotStream } from '../../log/index.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../protocol/disk/index.ts';
-import type { ArchiverOptions } from '../archived-node.ts';
+import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../archived-node.ts';
 import { formatPart, formatSnapshot, type PartKind, type SnapshotName } from '../format/names.ts';
 import { encodeSnapshotIndex, PART_SLOTS, type SnapshotDatabase } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
+import type { Stored } from '../read/sorted-folder.ts';
 import type { Timeline } from '../read/timeline.ts';
 
 const PART_BYTES = PART_SLOTS * PAGE_SIZE;
 const QUALITY = 3;
+/** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is given up. */
+const PATIENCE_MS = HOUR_MS;
+/** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
+const CHECKED_SNAPSHOTS = 8;
 
 export interface SnapshotUpload {
   readonly timeline: Timeline;
@@ -20,48 +27,166 @@ export interface SnapshotUpload {
   readonly key: Uint8Array | undefined;
 }
 
-/** Resumes any unfinished upload of the same snapshot. The object that marks it as complete is written last. */
-export async function uploadSnapshot(
-  { objects, node, clock, logger }: ArchiverOptions,
-  upload: SnapshotUpload,
-): Promise<SnapshotName> {
-  const { timeline, format, run, key } = upload;
-  const { index, term } = node.log.snapshot!;
-  const stream = await node.log.openSnapshot();
-  try {
-    if (node.log.snapshot?.index !== index)
-      throw new DqliteError('IO', 'a newer snapshot replaced the one that was being archived');
-    const { items } = await timeline.snapshots.page(index);
-    const begun = items.findLast(name => name.index === index && name.term === term && name.node === node.id);
-    const isResumed = begun !== undefined && (await timeline.complete(begun)) === undefined;
-    const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
-    const folder = timeline.snapshots.path + formatSnapshot(name);
-    const present = new Set(isResumed ? (await objects.list(folder)).map(listed => listed.name) : []);
-    const write = async (number: number, kind: PartKind, content: Uint8Array): Promise<void> => {
-      if (present.has(formatPart(number, kind))) return;
-      const packed = await (kind === 'pages'
-        ? run('packPart', number, content, QUALITY, key)
-        : run('pack', content, QUALITY, key));
-      await objects.write(folder + formatPart(number, kind), packed);
-    };
-    const parts = new Parts(stream.size);
-    const slots = format === 1 ? undefined : new SlotWriter(parts);
-    const content = slots === undefined ? parts : new SnapshotContentReader(slots);
-    let number = 0;
-    for await (const chunk of stream.chunks()) {
-      content.push(chunk);
-      for (const part of parts.full.splice(0)) await write(++number, slots === undefined ? 'part' : 'pages', part);
+interface Part {
+  readonly number: number;
+  readonly kind: PartKind;
+  readonly content: Uint8Array;
+}
+
+interface Progress {
+  readonly timeline: Timeline;
+  readonly format: number;
+  readonly name: SnapshotName;
+  readonly stream: SnapshotStream;
+  readonly parts: AsyncIterator<Part, void>;
+  /** The parts that the archive had when the snapshot was opened. */
+  readonly present: ReadonlySet<string>;
+  /** A packed part whose write has not succeeded yet. */
+  unsent: Part | undefined;
+  /** The monotonic time of the last successful write. */
+  writtenMs: number | undefined;
+}
+
+export class SnapshotWriter {
+  readonly #options: ArchiverOptions;
+  /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
+  #paused: { readonly progress: Progress; readonly timer: Timer } | undefined = undefined;
+
+  constructor(options: ArchiverOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Continues the interrupted upload, or else uploads the newest local snapshot. The object that marks a snapshot as
+   * complete is written last. Calls must not overlap.
+   */
+  async upload(upload: SnapshotUpload): Promise<SnapshotName> {
+    const { clock, logger } = this.#options;
+    const paused = this.#paused?.progress;
+    if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
+    const progress = this.#take() ?? (await this.#begin(upload));
+    const { name, stream } = progress;
+    try {
+      const parts = await this.#send(progress, upload);
+      logger.info({ index: name.index, bytes: stream.size, parts }, 'archived a base snapshot');
+      return name;
+    } finally {
+      const leftMs = (progress.writtenMs ?? -Infinity) + PATIENCE_MS - clock.monotonicMs();
+      if (progress.unsent === undefined || leftMs <= 0) await release(progress);
+      else this.#paused = { progress, timer: clock.setTimer(leftMs, () => void this.close()) };
     }
-    content.finish();
-    if (slots === undefined) await write(++number, 'last', parts.rest);
-    else {
-      if (parts.rest.length > 0) await write(++number, 'pages', parts.rest);
-      await write(number, 'index', encodeSnapshotIndex(slots.databases));
+  }
+
+  /** Gives up the interrupted upload, if there is one. Never rejects. */
+  async close(): Promise<void> {
+    const progress = this.#take();
+    if (progress !== undefined) await release(progress);
+  }
+
+  #take(): Progress | undefined {
+    const paused = this.#paused;
+    this.#paused = undefined;
+    paused?.timer.cancel();
+    return paused?.progress;
+  }
+
+  /** Reuses the parts of an earlier upload of the same snapshot, such as one from before a restart. */
+  async #begin({ timeline, format }: SnapshotUpload): Promise<Progress> {
+    const { objects, node, clock, logger } = this.#options;
+    const { index, term } = node.log.snapshot!;
+    const stream = await node.log.openSnapshot();
+    try {
+      if (node.log.snapshot?.index !== index)
+        throw new DqliteError('IO', 'a newer snapshot replaced the one that was being archived');
+      const listed = await timeline.snapshots.around(name => name.index <= index);
+      const begun = listed.findLast(name => name.index === index && name.term === term && name.node === node.id);
+      const isResumed = begun !== undefined && (await timeline.complete(begun)) === undefined;
+      const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
+      const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
+      const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
+      // The node may lack permission to delete.
+      await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
+        logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
+      );
+      const parts = partsOf(stream, format);
+      return { timeline, format, name, stream, parts, present, unsent: undefined, writtenMs: undefined };
+    } catch (error) {
+      await stream.close();
+      throw error;
     }
-    logger.info({ index, bytes: stream.size, parts: number }, 'archived a base snapshot');
-    return name;
-  } finally {
-    await stream.close();
+  }
+
+  /** Returns the number of parts. */
+  async #send(progress: Progress, { run, key }: SnapshotUpload): Promise<number> {
+    const { objects, clock } = this.#options;
+    const folder = progress.timeline.snapshots.path + formatSnapshot(progress.name);
+    for (;;) {
+      const part = progress.unsent ?? (await progress.parts.next()).value!;
+      const { number, kind, content } = part;
+      if (!progress.present.has(formatPart(number, kind))) {
+        progress.unsent ??= {
+          ...part,
+          content: await (kind === 'pages'
+            ? run('packPart', number, content, QUALITY, key)
+            : run('pack', content, QUALITY, key)),
+        };
+        await objects.write(folder + formatPart(number, kind), progress.unsent.content);
+        progress.unsent = undefined;
+      }
+      progress.writtenMs = clock.monotonicMs();
+      if (kind === 'index' || kind === 'last') return number;
+    }
+  }
+
+  /**
+   * Removes this node's unfinished snapshots. Another node may still be uploading, so its snapshot must also be a day
+   * old, and precede a complete one.
+   */
+  async #removeAbandoned(timeline: Timeline, names: readonly Stored<SnapshotName>[]): Promise<void> {
+    const { objects, node, clock } = this.#options;
+    let isSuperseded = false;
+    for (const { path, node: writer, timeMs } of names.toReversed()) {
+      const parts = (await objects.list(path)).map(({ name }) => name);
+      if (parts.some(part => /\.(?:index|last)$/.test(part))) isSuperseded = true;
+      else if (writer === node.id || (isSuperseded && timeMs < clock.wallMs() - DAY_MS)) {
+        const last = parts.reduce((max, part) => Math.max(max, Number.parseInt(part, 10) || 0), 0);
+        if (last > 0 && (await endsAt(timeline, path, last))) await objects.remove(parts.map(part => path + part));
+      }
+    }
+  }
+}
+
+/** Returns whether nothing follows a part. A listing can lag, so this reads the possible successors by name. */
+async function endsAt({ objects }: Timeline, folder: string, number: number): Promise<boolean> {
+  const next = (['pages', 'part', 'last'] as const).map(kind => formatPart(number + 1, kind));
+  for (const name of [formatPart(number, 'index'), ...next]) {
+    if ((await objects.read(folder + name, { offset: 0, size: 1 })) !== undefined) return false;
+  }
+  return true;
+}
+
+async function release({ parts, stream }: Progress): Promise<void> {
+  // The snapshot was only read, so a failure to close it loses nothing.
+  await parts.return!().catch(() => {});
+  await stream.close().catch(() => {});
+}
+
+/** Ends with a part of kind `index` or `last`. */
+async function* partsOf(stream: SnapshotStream, format: number): AsyncGenerator<Part, void> {
+  const parts = new Parts(stream.size);
+  const slots = format === 1 ? undefined : new SlotWriter(parts);
+  const reader = slots === undefined ? parts : new SnapshotContentReader(slots);
+  const kind = slots === undefined ? 'part' : 'pages';
+  let number = 0;
+  for await (const chunk of stream.chunks()) {
+    reader.push(chunk);
+    for (const content of parts.full.splice(0)) yield { number: ++number, kind, content };
+  }
+  reader.finish();
+  if (slots === undefined) yield { number: number + 1, kind: 'last', content: parts.rest };
+  else {
+    if (parts.rest.length > 0) yield { number: ++number, kind, content: parts.rest };
+    yield { number, kind: 'index', content: encodeSnapshotIndex(slots.databases) };
   }
 }
 

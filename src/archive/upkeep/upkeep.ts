@@ -25,7 +25,7 @@ import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
 import { GRACE_MS, Merger } from './merger.ts';
 import { Retention } from './retention.ts';
 import { isSnapshotDue } from './snapshot-policy.ts';
-import { uploadSnapshot } from './snapshot-writer.ts';
+import { SnapshotWriter } from './snapshot-writer.ts';
 
 /** With a long backlog of chunks, merging yields to the other steps after this long. */
 const MERGE_BUDGET_MS = 5 * MINUTE_MS;
@@ -56,6 +56,7 @@ export class Upkeep {
   readonly #writer: ChunkWriter;
   readonly #links: UpkeepLinks;
   readonly #retention: Retention;
+  readonly #snapshots: SnapshotWriter;
   readonly #unreadable = new Set<string>();
   #merger: Merger | undefined = undefined;
   #packer: Packer | undefined = undefined;
@@ -80,6 +81,7 @@ export class Upkeep {
     this.#options = options;
     this.#writer = writer;
     this.#links = links;
+    this.#snapshots = new SnapshotWriter(options);
     this.#retention = new Retention(options);
   }
 
@@ -136,6 +138,7 @@ export class Upkeep {
     this.#isStopped = true;
     this.#packer?.close();
     await this.#running;
+    await this.#snapshots.close();
   }
 
   get #hasWantedSnapshot(): boolean {
@@ -269,7 +272,7 @@ export class Upkeep {
 
   async #snapshot({ timeline, reader: { run }, key }: Cycle): Promise<void> {
     const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
-    const { index } = await uploadSnapshot(this.#options, { timeline, format, run, key });
+    const { index } = await this.#snapshots.upload({ timeline, format, run, key });
     if (index >= this.#wanted! && timeline === this.#writer.timeline) this.#wanted = undefined;
     this.#links.onSnapshot();
   }

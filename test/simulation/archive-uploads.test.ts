@@ -1,0 +1,154 @@
+/** Interrupted uploads of base snapshots continue, and abandoned ones are removed. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../../src/archive/archived-node.ts';
+import { formatSnapshot } from '../../src/archive/format/names.ts';
+import { PART_SLOTS } from '../../src/archive/format/snapshot.ts';
+import { localRunner } from '../../src/archive/jobs.ts';
+import { readSnapshot } from '../../src/archive/read/base-snapshot.ts';
+import { ArchiveReader } from '../../src/archive/read/reader.ts';
+import { Timeline } from '../../src/archive/read/timeline.ts';
+import { SnapshotWriter } from '../../src/archive/upkeep/snapshot-writer.ts';
+import { silentLogger, type Objects } from '../../src/host/index.ts';
+import { Model, ZEROS } from '../support/archive/model.ts';
+import { ArchiveWorld, CLUSTER } from './archive-world.ts';
+
+/** A node whose snapshots have `parts` parts, and whose writes fail while `fails` returns true. */
+class Uploader {
+  readonly world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, hasInlineThreads: true });
+  readonly written: string[] = [];
+  fails: (name: string) => boolean = () => false;
+  mayRemove = true;
+  openSnapshots = 0;
+  readonly #writer: SnapshotWriter;
+  readonly #timeline: Timeline;
+
+  constructor(parts: number) {
+    const { world } = this;
+    const node = world.nodes[0]!;
+    const pages = Array.from({ length: (parts - 1) * PART_SLOTS + 1 }, () => ZEROS);
+    world.workload.model.databases.set('large', pages);
+    const store = world.objects.at('uploader', world.clock);
+    const objects: Objects = {
+      ...store,
+      write: async (name, bytes) => {
+        if (this.fails(name)) throw new Error('slow down');
+        await store.write(name, bytes);
+        this.written.push(name.split('/').at(-1)!);
+      },
+      remove: names => (this.mayRemove ? store.remove(names) : Promise.reject(new Error('access denied'))),
+    };
+    const { openSnapshot } = node.log;
+    node.log.openSnapshot = async () => {
+      this.openSnapshots++;
+      return { ...(await openSnapshot()), close: async () => void this.openSnapshots-- };
+    };
+    const options: Partial<ArchiverOptions> = { objects, node, clock: world.clock, logger: silentLogger };
+    this.#writer = new SnapshotWriter(options as ArchiverOptions);
+    this.#timeline = new Timeline(objects, CLUSTER);
+  }
+
+  /** Takes a new local snapshot first, as a busy node does. Returns the uploaded index, or undefined after a failure. */
+  async attempt(format = 2): Promise<number | undefined> {
+    this.world.commit();
+    this.world.nodes[0]!.takeSnapshot();
+    try {
+      return (await this.#writer.upload({ timeline: this.#timeline, format, run: localRunner(), key: undefined }))
+        .index;
+    } catch (error) {
+      assert.match(String(error), /slow down/);
+      return undefined;
+    }
+  }
+
+  async archivedDigest(): Promise<string> {
+    const { objects, snapshots } = this.#timeline;
+    const reader = new ArchiveReader({ objects, clock: this.world.clock, keys: [], run: localRunner(), parallel: 1 });
+    const snapshot = await this.#timeline.complete((await snapshots.page()).items[0]!);
+    const model = new Model();
+    await readSnapshot(reader, snapshot!, model, () => {});
+    return model.digest();
+  }
+
+  get folders(): string[] {
+    return [...new Set(this.world.paths('state').map(path => `${path.split('/')[2]}/`))];
+  }
+}
+
+for (const [format, parts] of [
+  [1, ['00001.part', '00002.part', '00003.last']],
+  [2, ['00001.pages', '00002.pages', '00003.pages', '00003.index']],
+] as const) {
+  test(`an upload in format ${format} sends each part once, although every other write fails`, async () => {
+    const uploader = new Uploader(3);
+    const { world } = uploader;
+    let writes = 0;
+    uploader.fails = () => ++writes % 2 === 0;
+    await world.run(async () => {
+      assert.equal(await uploader.attempt(format), undefined);
+      const first = world.checkpoint();
+      for (let i = 2; i < parts.length; i++) assert.equal(await uploader.attempt(format), undefined);
+      assert.equal(await uploader.attempt(format), first.index);
+      assert.deepEqual([uploader.written, uploader.folders.length, uploader.openSnapshots], [parts, 1, 0]);
+      assert.equal(await uploader.archivedDigest(), first.digest);
+    });
+  });
+}
+
+test('an upload without progress releases its snapshot, and the next one removes its parts', async () => {
+  const uploader = new Uploader(1);
+  const { world } = uploader;
+  await world.run(async () => {
+    uploader.fails = () => true;
+    await uploader.attempt();
+    assert.equal(uploader.openSnapshots, 0, 'there is nothing to resume');
+    uploader.fails = name => name.endsWith('.index');
+    await uploader.attempt();
+    await world.sleep(HOUR_MS - 1000);
+    await uploader.attempt();
+    assert.equal(uploader.openSnapshots, 1);
+    await world.sleep(2000);
+    assert.equal(uploader.openSnapshots, 0);
+    uploader.fails = () => false;
+    assert.equal(await uploader.attempt(), world.lastIndex);
+    assert.equal(uploader.folders.length, 1);
+  });
+});
+
+test('keeps snapshots that are complete or that another node may be uploading', async () => {
+  const uploader = new Uploader(1);
+  const { world } = uploader;
+  const nowMs = Math.floor(world.clock.wallMs());
+  let index = 0;
+  /** Parts that begin with "~" exist, but are not listed yet. */
+  const plant = (node: bigint, ageMs: number, ...parts: string[]): string => {
+    const folder = formatSnapshot({ index: ++index, term: 1, timeMs: nowMs - ageMs, node });
+    for (const part of parts) {
+      const stored = { bytes: new Uint8Array(1), listedMs: part.startsWith('~') ? Infinity : 0 };
+      world.objects.stored.set(`${CLUSTER}/state/${folder}${part.replace('~', '')}`, stored);
+    }
+    world.commit();
+    return folder;
+  };
+  world.objects.faults = { failures: 0, listLagMs: 1 };
+  await world.run(async () => {
+    plant(2n, 2 * DAY_MS, '00001.pages');
+    plant(1n, 0, '00001.part', '00002.part');
+    const kept = [
+      plant(2n, HOUR_MS, '00001.pages'),
+      plant(1n, 0, '00001.pages', '~00001.index'),
+      plant(1n, 0, '00001.part', '~00002.last'),
+      plant(1n, 0, '00001.pages', '00001.index'),
+      plant(2n, 2 * DAY_MS, '00001.pages'),
+    ];
+    await uploader.attempt();
+    assert.deepEqual(uploader.folders.slice(0, -1), kept);
+    // The new snapshot has superseded the last of them.
+    uploader.mayRemove = false;
+    assert.equal(await uploader.attempt(), world.lastIndex, 'a denied removal blocks the upload');
+    uploader.mayRemove = true;
+    await uploader.attempt();
+    assert.deepEqual(uploader.folders.slice(0, -3), kept.slice(0, -1));
+  });
+});
