@@ -80,7 +80,7 @@ export interface ArchiverOptions {
   readonly days: number;
 }
 
-/** Directory reads share Node's thread pool with log writes, so few background reads may run concurrently. */
+/** Background reads share the archive with the chunk writer, so few may run concurrently. */
 export const BACKGROUND_REQUESTS = 8;
 export const MINUTE_MS = 60_000;
 export const HOUR_MS: number = 60 * MINUTE_MS;

@@ -231,6 +231,7 @@ export class Archiver {
     this.#writerObjects.abandon();
     this.#upkeepObjects.abandon();
     this.#packer.close();
+    await this.#options.objects.close?.();
   }
 
   /** A follower does this too, because its log may drop entries at shutdown only if they are archived. */

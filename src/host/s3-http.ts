@@ -1,6 +1,6 @@
 /** HTTP and XML as S3 and STS use them. Redirects are never followed, so only the configured hosts are contacted. */
 
-import { lookup, type LookupAddress } from 'node:dns';
+import dns, { type LookupAddress } from 'node:dns';
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
 import type { LookupFunction } from 'node:net';
@@ -38,7 +38,7 @@ const sharedLookup: LookupFunction = (hostname, options, resolved) => {
   const waiting = lookups.get(key);
   if (waiting !== undefined) return void waiting.push(resolved);
   const all = [resolved];
-  lookup(hostname, options, (...result) => {
+  dns.lookup(hostname, options, (...result) => {
     lookups.delete(key);
     for (const callback of all) callback(...result);
   });

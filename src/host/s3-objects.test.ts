@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict';
 import { createHash, randomBytes } from 'node:crypto';
+import dns from 'node:dns';
+import { once } from 'node:events';
+import { createServer, type AddressInfo, type Socket } from 'node:net';
 import { test, type TestContext } from 'node:test';
 import { FakeS3, hastyClock, listing, s3Error, type Reply } from '../../test/support/archive/fake-s3.ts';
 import { addressOf } from './s3-address.ts';
@@ -176,4 +179,25 @@ test('rejects locations that would reach the wrong place, without repeating cred
   ] as const) {
     assert.throws(() => addressOf(location), { code: 'CONFIGURATION', message });
   }
+});
+
+test('close aborts a request that the server never answers', async t => {
+  const server = createServer().listen(0, '127.0.0.1');
+  t.after(() => server.close());
+  await once(server, 'listening');
+  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const objects = new S3Objects({ url: 's3://bucket', endpoint, keys }, hastyClock());
+  const read = assert.rejects(objects.read('a'), { code: 'CLOSED' });
+  const [socket] = (await once(server, 'connection')) as [Socket];
+  await objects.close();
+  await Promise.all([read, once(socket.resume(), 'end', { signal: AbortSignal.timeout(15_000) })]);
+});
+
+test('concurrent requests share one DNS lookup', async t => {
+  const s3 = await FakeS3.start(t);
+  const lookup = t.mock.method(dns, 'lookup');
+  const endpoint = s3.endpoint.replace('127.0.0.1', 'localhost');
+  const objects = new S3Objects({ url: 's3://bucket', endpoint, keys }, hastyClock());
+  await Promise.all(Array.from({ length: 8 }, () => objects.list('')));
+  assert.equal(lookup.mock.callCount(), 1);
 });
