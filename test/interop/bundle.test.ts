@@ -7,6 +7,7 @@ import { test, type TestContext } from 'node:test';
 import { run } from '../support/child.ts';
 import { CLIENTS } from '../support/builds/packages.ts';
 import { ROOT } from '../support/paths.ts';
+import { freePort } from '../support/ports.ts';
 import { blocksOf, commandsOf } from '../support/docs/readme.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
@@ -31,6 +32,24 @@ const CONSOLE_PROGRAM = `
     console.log(String(response.status));
   }
   await node.close();`;
+
+const ARCHIVE_PROGRAM = `
+  import { readdirSync, readFileSync } from 'node:fs';
+  import { Node } from 'dqlite-node';
+  const children = () => readdirSync('/proc/self/task').flatMap(id => readFileSync('/proc/self/task/' + id + '/children', 'utf8').split(' ')).filter(Boolean);
+  const options = { directory: 'data', archive: { to: 'archive' }, http: { address: '127.0.0.1:0' } };
+  const node = await Node.start({ address: process.argv[2], ...options });
+  const db = await node.connect('app');
+  for (const sql of ['CREATE TABLE t AS SELECT 1 AS a', 'UPDATE t SET a = 2']) {
+    await db.exec(sql);
+    const body = JSON.stringify({ at: (await db.token()).split('-')[1], sql: 'SELECT a FROM t' });
+    const headers = { 'content-type': 'application/json' };
+    const response = await fetch('http://' + node.httpAddress + '/app/past', { method: 'POST', headers, body });
+    console.log(/"rows":[^}]*?]]/.exec(await response.text())?.[0]);
+  }
+  console.log(children().map(pid => readFileSync('/proc/' + pid + '/cmdline', 'utf8').includes('archive-helper')).join());
+  await node.close();
+  console.log(String(children().length));`;
 
 const SYNC_PROGRAM = `
   import Database from 'dqlite-node/sync';
@@ -84,3 +103,14 @@ test('a bundled program has the synchronous driver', async t => {
   const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
   assert.equal(stdout, "{ page: 'home' } 1\n", stderr);
 });
+
+test(
+  'a bundled node has one archive helper for all threads, and leaves no zombie',
+  { skip: process.platform !== 'linux' },
+  async t => {
+    const project = await bundled(t, ARCHIVE_PROGRAM);
+    const args = [...program, `127.0.0.1:${await freePort()}`];
+    const { stdout, stderr } = await run(t, process.execPath, args, { cwd: project, deadlineMs: DEADLINE_MS });
+    assert.equal(stdout, '"rows":[[1]]\n"rows":[[2]]\ntrue\n0\n', stderr);
+  },
+);

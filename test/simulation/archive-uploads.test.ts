@@ -20,6 +20,7 @@ class Uploader {
   readonly written: string[] = [];
   fails: (name: string) => boolean = () => false;
   mayRemove = true;
+  freeBytes = Infinity;
   openSnapshots = 0;
   readonly #writer: SnapshotWriter;
   readonly #timeline: Timeline;
@@ -44,7 +45,8 @@ class Uploader {
       this.openSnapshots++;
       return { ...(await openSnapshot()), close: async () => void this.openSnapshots-- };
     };
-    const options: Partial<ArchiverOptions> = { objects, node, clock: world.clock, logger: silentLogger };
+    const freeBytes = async (): Promise<number> => this.freeBytes;
+    const options: Partial<ArchiverOptions> = { objects, node, freeBytes, clock: world.clock, logger: silentLogger };
     this.#writer = new SnapshotWriter(options as ArchiverOptions);
     this.#timeline = new Timeline(objects, CLUSTER);
   }
@@ -105,14 +107,26 @@ test('an upload without progress releases its snapshot, and the next one removes
     assert.equal(uploader.openSnapshots, 0, 'there is nothing to resume');
     uploader.fails = name => name.endsWith('.index');
     await uploader.attempt();
-    await world.sleep(HOUR_MS - 1000);
+    await world.sleep(HOUR_MS - 5000);
     await uploader.attempt();
     assert.equal(uploader.openSnapshots, 1);
-    await world.sleep(2000);
+    await world.sleep(10_000);
     assert.equal(uploader.openSnapshots, 0);
     uploader.fails = () => false;
     assert.equal(await uploader.attempt(), world.lastIndex);
     assert.equal(uploader.folders.length, 1);
+  });
+});
+
+test('an interrupted upload releases its snapshot when the disk is nearly full', async () => {
+  const uploader = new Uploader(1);
+  uploader.fails = name => name.endsWith('.index');
+  await uploader.world.run(async () => {
+    await uploader.attempt();
+    assert.equal(uploader.openSnapshots, 1);
+    uploader.freeBytes = 100 * 1024 ** 2;
+    await uploader.world.sleep(3000);
+    assert.equal(uploader.openSnapshots, 0);
   });
 });
 

@@ -12,11 +12,13 @@ import { encodeSnapshotIndex, PART_SLOTS, type SnapshotDatabase } from '../forma
 import type { RunJob } from '../jobs.ts';
 import type { Stored } from '../read/sorted-folder.ts';
 import type { Timeline } from '../read/timeline.ts';
+import { RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = PART_SLOTS * PAGE_SIZE;
 const QUALITY = 3;
 /** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is given up. */
 const PATIENCE_MS = HOUR_MS;
+const CHECK_MS = 2000;
 /** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
 const CHECKED_SNAPSHOTS = 8;
 
@@ -61,7 +63,7 @@ export class SnapshotWriter {
    * complete is written last. Calls must not overlap.
    */
   async upload(upload: SnapshotUpload): Promise<SnapshotName> {
-    const { clock, logger } = this.#options;
+    const { logger } = this.#options;
     const paused = this.#paused?.progress;
     if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
     const progress = this.#take() ?? (await this.#begin(upload));
@@ -71,10 +73,22 @@ export class SnapshotWriter {
       logger.info({ index: name.index, bytes: stream.size, parts }, 'archived a base snapshot');
       return name;
     } finally {
-      const leftMs = (progress.writtenMs ?? -Infinity) + PATIENCE_MS - clock.monotonicMs();
-      if (progress.unsent === undefined || leftMs <= 0) await release(progress);
-      else this.#paused = { progress, timer: clock.setTimer(leftMs, () => void this.close()) };
+      if (progress.unsent === undefined || progress.writtenMs === undefined) await release(progress);
+      else this.#pause(progress);
     }
+  }
+
+  /** Keeps an upload until it is resumed, has waited too long, or the log needs its disk space. */
+  #pause(progress: Progress): void {
+    const { clock, freeBytes } = this.#options;
+    const check = async (): Promise<void> => {
+      const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
+      if (this.#paused?.timer !== timer) return;
+      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.writtenMs! >= PATIENCE_MS) await this.close();
+      else this.#pause(progress);
+    };
+    const timer = clock.setTimer(CHECK_MS, () => void check());
+    this.#paused = { progress, timer };
   }
 
   /** Gives up the interrupted upload, if there is one. Never rejects. */

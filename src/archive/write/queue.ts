@@ -12,7 +12,7 @@ const MAX_BYTES = 1024 * MIB;
 /** The log retains about this much without an archive, so a smaller queue would lose restore points and free nothing. */
 const MIN_BYTES = 80 * MIB;
 /** Entries are removed only up to a snapshot. This leaves space for the next one and for the log that precedes it. */
-const RESERVE_BYTES = 256 * MIB;
+export const RESERVE_BYTES: number = 256 * MIB;
 const MEASURE_MS = 1000;
 
 type QueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
