@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HOUR_MS } from '../../src/archive/archived-node.ts';
-import { ArchiveWorld } from './archive-world.ts';
+import { ARCHIVE_FORMAT } from '../../src/archive/index.ts';
+import { ArchiveWorld, type ModelNode } from './archive-world.ts';
 
 /** The limit that the backup guide states for an idle cluster. */
 const IDLE_NOTICE_MS = 330_000;
@@ -47,5 +48,71 @@ test('reports a request that hangs, and stops without waiting for it', async () 
     const startMs = world.scheduler.nowMs;
     await archiver.stop();
     assert.ok(world.scheduler.nowMs - startMs < 4000);
+  });
+});
+
+const kindsOf = ({ archiver }: ModelNode): string[] => archiver!.findings.map(({ kind }) => kind);
+
+async function commitFor(world: ArchiveWorld, seconds: number): Promise<void> {
+  for (let i = 0; i < seconds; i++) {
+    world.commit();
+    await world.sleep(1000);
+  }
+}
+
+test('reports and repairs an older copy of the archive that was put back under a busy cluster', async () => {
+  const world = new ArchiveWorld({ seed: 1, oddities: 0 });
+  const { stored } = world.objects;
+  await world.run(async () => {
+    await commitFor(world, 10);
+    const copy = [...stored];
+    await commitFor(world, 100);
+    stored.clear();
+    for (const [path, object] of copy) stored.set(path, object);
+    for (let seconds = 0; kindsOf(world.leader!).length === 0; seconds++) {
+      assert.ok(seconds < 90, 'the loss is not reported');
+      await commitFor(world, 1);
+    }
+    assert.deepEqual(kindsOf(world.leader!), ['archive-incomplete']);
+    assert.ok(world.leader!.archiver!.report.lagMs >= 100_000);
+    await commitFor(world, 60);
+    assert.deepEqual(kindsOf(world.leader!), []);
+    await world.assertRestores(world.checkpoint(), undefined);
+  });
+});
+
+test('a restarted node that becomes leader counts the lag from before its start', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0 });
+  const [first, second] = [world.nodes[0]!, world.nodes[1]!];
+  await world.run(async () => {
+    await commitFor(world, 5);
+    world.objects.delayMs = ({ kind }) => (kind === 'write' ? HOUR_MS : 10);
+    await commitFor(world, 100);
+    for (const node of world.nodes) node.kill();
+    for (const node of [first, second]) node.start();
+    world.elect(second);
+    assert.deepEqual(kindsOf(second), ['archive-unchecked']);
+    await world.sleep(5000);
+    assert.ok(second.archiver!.report.lagMs >= 105_000);
+    assert.equal(kindsOf(second).length, 1);
+  });
+});
+
+test('another follower takes over within a minute when the deputy stops archiving', async () => {
+  const world = new ArchiveWorld({ seed: 1, oddities: 0 });
+  const [leader, deputy, next] = [world.nodes[0]!, world.nodes[1]!, world.nodes[2]!];
+  // A killed model node stands for a member that runs without an archive.
+  for (const node of world.nodes) {
+    const ask = node.askMembers.bind(node);
+    node.askMembers = async () => (await ask()).map(answer => ({ ...answer, format: ARCHIVE_FORMAT }));
+  }
+  leader.kill();
+  await world.run(async () => {
+    await commitFor(world, 5);
+    assert.deepEqual([deputy.archiver!.report.isDeputy, next.archiver!.report.isDeputy], [true, undefined]);
+    deputy.kill();
+    await world.sleep(60_000);
+    assert.equal(next.archiver!.report.isDeputy, true);
+    assert.deepEqual(kindsOf(next), []);
   });
 });
