@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { openArchive, restore } from '../../src/admin/index.ts';
 import { simulatedHost, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
-import { ClusterWorld } from './cluster-world.ts';
+import { ClusterWorld, type ClusterWorldOptions } from './cluster-world.ts';
 
 const MIB = 1024 ** 2;
 const RECOVERY_MS = 120_000;
@@ -15,10 +15,10 @@ class Outage {
   readonly lines: string[] = [];
   readonly world: ClusterWorld;
 
-  constructor(nodes: number) {
+  constructor(nodes: number, overrides: Partial<ClusterWorldOptions> = {}) {
     const options = { seed: 1, nodes, snapshotThreshold: 0, snapshotTrailing: 20_000, logCacheBytes: MIB };
     this.world = new ClusterWorld(
-      { ...options, objects: this.objects, fileLatencyMs: () => 0.1, latencyMs: () => 1 },
+      { ...options, ...overrides, objects: this.objects, fileLatencyMs: () => 0.1, latencyMs: () => 1 },
       line => this.lines.push(line),
     );
   }
@@ -111,6 +111,23 @@ test('followers that stop while the archive works keep no entry for it', async (
 /** Each statement adds 1 MB to the log, and nothing to the database. */
 const rewrites = (count: number): string[] =>
   Array.from({ length: count }, (_, i) => `UPDATE t SET a = printf('%.1000000c', '${i % 10}')`);
+
+test('restore points survive the snapshot that a node with a page file takes when it stops', async () => {
+  const outage = new Outage(1, { snapshotTrailing: 0, thresholds: { flushBytes: 65_536 } });
+  const member = outage.world.members[0]!;
+  await outage.run(async () => {
+    await outage.exec(FILL);
+    await outage.archived();
+    outage.isDown = true;
+    const entry = await outage.exec(...rewrites(1));
+    await outage.exec(...rewrites(6));
+    await member.close();
+    await member.start();
+    outage.isDown = false;
+    await outage.archived();
+    await outage.restore(entry);
+  });
+});
 
 test('waiting entries leave the disk once they are archived, without another write', async () => {
   const outage = new Outage(1);
