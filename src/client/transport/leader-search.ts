@@ -13,6 +13,7 @@ export interface LeaderAnswer {
   readonly isNew?: boolean;
   /** The other servers to ask, if this one names no leader. */
   readonly members?: readonly string[] | undefined;
+  readonly clusterId?: string | undefined;
   readonly connection?: ServerConnection;
 }
 
@@ -46,16 +47,17 @@ export function searchLeader(
     let named = 0;
     let isOver = false;
 
-    const poll = async (address: string): Promise<void> => {
+    /** `listedBy` is the cluster whose member list has the address. Another cluster may have taken it over. */
+    const poll = async (address: string, listedBy?: string): Promise<void> => {
       answers.set(address, undefined);
       silent.add(address);
       for (let attempt = 0; !isOver; attempt++) {
-        const answer = await ask(address).catch((error: unknown) =>
-          error instanceof Error ? error : new Error(String(error)),
-        );
+        const answer = await ask(address)
+          .then(found => ofCluster(found, listedBy))
+          .catch((error: unknown) => (error instanceof Error ? error : new Error(String(error))));
         answers.set(address, answer);
         if (!(answer instanceof Error)) {
-          const { leader, connection, members = [] } = answer;
+          const { leader, connection, clusterId, members = [] } = answer;
           if (connection !== undefined) {
             if (isOver) return connection.close();
             isOver = true;
@@ -63,7 +65,7 @@ export function searchLeader(
           }
           if (leader !== '' && !answers.has(leader) && ++named <= MAX_NAMED) void poll(leader);
           for (const member of members)
-            if (!isOver && !answers.has(member) && answers.size < MAX_SERVERS) void poll(member);
+            if (!isOver && !answers.has(member) && answers.size < MAX_SERVERS) void poll(member, clusterId);
         }
         silent.delete(address);
         if (silent.size === 0 && !isOver) {
@@ -87,6 +89,13 @@ export function searchLeader(
       else void pollAll(address, resolving);
     }
   });
+}
+
+function ofCluster(answer: LeaderAnswer, expected: string | undefined): LeaderAnswer {
+  const { clusterId, connection } = answer;
+  if (expected === undefined || clusterId === undefined || clusterId === expected) return answer;
+  connection?.close();
+  throw new DqliteError('CONFIGURATION', `belongs to cluster ${clusterId}, but is listed as a member of ${expected}`);
 }
 
 function noLeader(answers: Answers): DqliteError {

@@ -6,6 +6,7 @@
 
 import { delayOf } from '../../lib/backoff.ts';
 import { encodeUtf8 } from '../../lib/bytes.ts';
+import { isSameAddress } from '../../lib/address-text.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/client/index.ts';
@@ -242,12 +243,12 @@ export class LeaderFinder {
       }
       if (isLeader) {
         connection.memberAddress = leader;
-        return { leader, connection };
+        return { leader, clusterId, connection };
       }
       // Standbys and spares never name a leader, as in C dqlite.
-      const members = leader === '' ? await memberAddresses(connection) : undefined;
+      const members = leader === '' ? await listedMembers(connection) : undefined;
       connection.close();
-      return { leader, isNew: members?.length === 0, members };
+      return { leader, clusterId, isNew: members?.length === 0, members: members && worthAsking(connection, members) };
     } catch (error) {
       connection.close();
       throw error;
@@ -315,11 +316,20 @@ export async function membersOf(connection: ServerConnection): Promise<Server[] 
   return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
 }
 
-/** Returns the addresses of a server's members, voters first. The list is empty while it waits to join a cluster. */
-async function memberAddresses(connection: ServerConnection): Promise<string[] | undefined> {
+/**
+ * Returns the addresses of a server's members, voters first. Without a cluster id, a member cannot be told from another
+ * cluster's server at its address, so the client waits for a voter to name the leader itself.
+ */
+function worthAsking({ address: own, clusterId }: ServerConnection, members: readonly Server[]): string[] {
+  const self = members.find(({ address }) => isSameAddress(address, own));
+  if (clusterId === undefined && (self ? [self] : members).every(({ role }) => role === 'voter')) return [];
+  return members.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
+}
+
+/** The list is empty while it waits to join a cluster. */
+async function listedMembers(connection: ServerConnection): Promise<Server[] | undefined> {
   try {
-    const members = await membersOf(connection);
-    return members?.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
+    return await membersOf(connection);
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode !== undefined) return undefined;
     throw error;

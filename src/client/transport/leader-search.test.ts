@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Clock } from '../../host/types.ts';
+import type { ServerConnection } from './connection.ts';
+import { searchLeader, type LeaderAnswer } from './leader-search.ts';
+
+test('a member list leads only to servers of the same cluster', async () => {
+  const clock = { setTimer: () => ({ cancel() {} }) } as unknown as Clock;
+  const connection = { close() {} } as ServerConnection;
+  const search = (clusterId: string): Promise<ServerConnection> => {
+    const answers: Record<string, LeaderAnswer> = {
+      given: { leader: '', clusterId: 'ours', members: ['listed'] },
+      listed: { leader: 'leader', clusterId },
+      leader: { leader: 'leader', clusterId, connection },
+    };
+    return searchLeader(clock, ['given'], async address => answers[address]!);
+  };
+  assert.equal(await search('ours'), connection);
+  await assert.rejects(search('theirs'), { code: 'NO_LEADER', message: /belongs to cluster theirs/ });
+});
