@@ -1,11 +1,6 @@
 /** Listens for HTTP clients: in plain text, or as HTTPS with the endpoint's own certificate. */
 
-import http, {
-  type IncomingMessage,
-  type OutgoingHttpHeaders,
-  type RequestListener,
-  type ServerResponse,
-} from 'node:http';
+import http, { type IncomingMessage, type OutgoingHttpHeaders, type ServerResponse } from 'node:http';
 import https from 'node:https';
 import net, { type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -80,23 +75,20 @@ export class HttpListener {
   /** Requests that wait until this process has stopped listening. */
   #held: (() => void)[] | undefined = undefined;
 
+  /** Listens for a moment. Rejects with what the constructor or `listen` would throw. */
+  static async check(options: HttpOptions, isInsecure: boolean): Promise<void> {
+    const server = serverFor(options, isInsecure);
+    server.on('connection', socket => socket.destroy());
+    await listenOn(server, options.address);
+    await new Promise(resolve => server.close(resolve));
+  }
+
   /** `isInsecure`: everybody in the network may use the endpoint. Throws DqliteError CONFIGURATION. */
   constructor(service: HttpService, options: HttpOptions, isInsecure: boolean) {
-    const { address } = options;
-    const isProtected = (options.tokens ?? []).length > 0 || options.clientCa !== undefined;
-    if (!isProtected && !isInsecure && !isLoopback(address)) {
-      throw new DqliteError('CONFIGURATION', `anyone who can reach ${address} could read and write all databases`, {
-        hint: 'put a token of at least 16 characters in a file and pass it with --http-token-file, or accept the risk with --insecure',
-      });
-    }
+    this.#server = serverFor(options, isInsecure);
     this.#service = service;
     this.#access = new Access(options, isInsecure);
-    const listener: RequestListener = (request, response) => this.#answer(request, response);
-    const { cert, key, clientCa } = options;
-    this.#server =
-      cert === undefined
-        ? http.createServer(SETTINGS, listener)
-        : https.createServer({ ...SETTINGS, ...tlsOptions(cert, key, clientCa) }, listener);
+    this.#server.on('request', (request, response) => this.#answer(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#server.on('connection', () => this.#accepted++);
     this.#server.maxConnections = MAX_CONNECTIONS;
@@ -152,20 +144,7 @@ export class HttpListener {
 
   /** Resolves with the address that the endpoint listens on. Rejects with DqliteError. */
   listen(address: string): Promise<string> {
-    const parsed = parseAddress(address);
-    if (parsed.kind !== 'tcp')
-      throw new DqliteError('CONFIGURATION', `the HTTP address must be host:port, not ${address}`);
-    const { host, port } = parsed;
-    return new Promise((resolve, reject) => {
-      this.#server.once('error', error => {
-        reject(new DqliteError('CONFIGURATION', `HTTP cannot listen on ${address}: ${messageOf(error)}`));
-      });
-      this.#server.listen(port, host, () => {
-        const bound = this.#server.address();
-        const boundPort = typeof bound === 'object' && bound !== null ? bound.port : port;
-        resolve(`${host.includes(':') ? `[${host}]` : host}:${boundPort}`);
-      });
-    });
+    return listenOn(this.#server, address);
   }
 
   /** Replaces the tokens and the certificate. Throws OpenSSL's error if the certificate cannot be used. */
@@ -252,4 +231,34 @@ function useOriginForm(request: IncomingMessage): void {
 function tlsOptions(cert: string, key: string | undefined, ca: string | undefined): https.ServerOptions {
   const own = { cert, ...(key === undefined ? {} : { key }), minVersion: 'TLSv1.2' } as const;
   return ca === undefined ? own : { ...own, ca, ...CLIENT_CERTIFICATES };
+}
+
+function serverFor(options: HttpOptions, isInsecure: boolean): http.Server {
+  const { address, cert, key, clientCa } = options;
+  const isProtected = (options.tokens ?? []).length > 0 || options.clientCa !== undefined;
+  if (!isProtected && !isInsecure && !isLoopback(address)) {
+    throw new DqliteError('CONFIGURATION', `anyone who can reach ${address} could read and write all databases`, {
+      hint: 'put a token of at least 16 characters in a file and pass it with --http-token-file, or accept the risk with --insecure',
+    });
+  }
+  return cert === undefined
+    ? http.createServer(SETTINGS)
+    : https.createServer({ ...SETTINGS, ...tlsOptions(cert, key, clientCa) });
+}
+
+function listenOn(server: http.Server, address: string): Promise<string> {
+  const parsed = parseAddress(address);
+  if (parsed.kind !== 'tcp')
+    throw new DqliteError('CONFIGURATION', `the HTTP address must be host:port, not ${address}`);
+  const { host, port } = parsed;
+  return new Promise((resolve, reject) => {
+    server.once('error', error => {
+      reject(new DqliteError('CONFIGURATION', `HTTP cannot listen on ${address}: ${messageOf(error)}`));
+    });
+    server.listen(port, host, () => {
+      const bound = server.address();
+      const boundPort = typeof bound === 'object' && bound !== null ? bound.port : port;
+      resolve(`${host.includes(':') ? `[${host}]` : host}:${boundPort}`);
+    });
+  });
 }

@@ -214,9 +214,18 @@ test('the directory that these tests damage opens without damage', async () => {
   assert.equal((await fileNames(/^\d/)).length, 4);
 });
 
-test('closed segments: any damage is refused, with file, offset and entries', async () => {
+test('closed segments: damage is refused, with file, offset and entries, unless no needed entry is affected', async () => {
   await forEachChange(/^\d/, 50, (name, outcome, unchanged, what) => {
     if (unchanged) return assertAllThere(outcome, what);
+    if (outcome.kind === 'opened' && /zeros after the last entry/.test(outcome.lines.join())) {
+      return assertAllThere(outcome, what);
+    }
+    if (name.endsWith('08')) {
+      assert.ok(outcome.kind === 'opened', what);
+      assert.match(outcome.lines.join(), /^warn: a damaged segment was moved aside; nothing is lost/, what);
+      assert.deepEqual([outcome.firstIndex, outcome.database], [9, 'db-2'], what);
+      return assertEntries(outcome.entries, example.entries.slice(9 - example.first), what);
+    }
     assert.equal(outcome.kind, 'refused', what);
     assert.match(
       (outcome as { message: string }).message,

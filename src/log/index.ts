@@ -1,7 +1,7 @@
 export { addDamagedPage, readPastDamage, rootsOf, type DamagedPages } from './damaged-pages.ts';
 export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
 export { describe } from './load-segments.ts';
-export { Log, type LogOptions } from './log.ts';
+export { type FoundLog, Log, type LogOptions } from './log.ts';
 export { isDirectoryFile, PAGES, PAGES_SUSPECT, UNFINISHED } from './own-files.ts';
 export { runScan } from './read.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';

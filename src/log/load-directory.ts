@@ -31,19 +31,25 @@ export interface LoadOptions {
   readonly mustHaveData?: boolean | undefined;
 }
 
+/** Called once, when the directory has proved readable and is still unchanged. Rejects to refuse it. */
+type Approve = (loaded: LoadedDirectory) => Promise<void>;
+
 /** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
-export async function loadDirectory(options: LoadOptions): Promise<LoadedDirectory> {
+export async function loadDirectory(options: LoadOptions, approve?: Approve): Promise<LoadedDirectory> {
   const { files, clock, directory, logger, pages } = options;
   const names = await files.list(directory);
   const metadata = await MetadataStore.load(files, directory);
   const snapshots = new SnapshotStore(files, directory, clock, logger);
-  if (pages !== undefined && names.includes(PAGES) && !(await snapshots.mayNeedPages(names))) {
-    await checkWithoutPages(options, { names, metadata, snapshots });
-  }
+  const isEmptied = pages !== undefined && names.includes(PAGES) && !(await snapshots.mayNeedPages(names));
+  const checked = isEmptied ? await checkWithoutPages(options, { names, metadata, snapshots }) : undefined;
+  if (checked !== undefined) await approve?.(checked);
   const isPageFileUsed = pages !== undefined && (await snapshots.openPages(names, pages));
   try {
-    return await loadContent(options, { names, metadata, snapshots });
+    const loaded = await loadContent(options, { names, metadata, snapshots });
+    if (checked === undefined) await approve?.(loaded);
+    return loaded;
   } catch (error) {
+    await snapshots.pages?.revert().catch(() => {});
     await snapshots.closePages(isPageFileUsed || names.includes(PAGES)).catch(() => {});
     throw error;
   }
@@ -51,18 +57,18 @@ export async function loadDirectory(options: LoadOptions): Promise<LoadedDirecto
 
 /**
  * A page file without a root file is about to be emptied. Its root file may only have been moved away, so the directory
- * must first prove to be complete without it.
+ * must first prove to be complete without it. Returns undefined if the file is empty already.
  */
 async function checkWithoutPages(
   options: LoadOptions,
   found: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
-): Promise<void> {
+): Promise<LoadedDirectory | undefined> {
   const { files, directory, mustHaveData = false } = options;
   const file = await files.open(files.join(directory, PAGES), { mode: 'read' });
   const size = await file.size().finally(() => file.close());
-  if (size === 0) return;
-  const { snapshot, segments } = await loadContent({ ...options, restore: checkOnly }, found);
-  if (!mustHaveData || snapshot !== undefined || segments.segments.length > 0) return;
+  if (size === 0) return undefined;
+  const loaded = await loadContent({ ...options, restore: checkOnly }, found);
+  if (!mustHaveData || loaded.snapshot !== undefined || loaded.segments.segments.length > 0) return loaded;
   throw damaged({
     directory,
     file: PAGES,

@@ -16,9 +16,11 @@ import {
   type SegmentVerdict,
 } from '../protocol/disk/index.ts';
 import { readExactly, type File, type Files, type Logger } from '../host/index.ts';
+import { DqliteError } from '../lib/errors.ts';
 import type { Index, Term } from '../raft/index.ts';
 import { damaged } from './damage.ts';
 import { lowestFirstIndex } from './next-segment.ts';
+import { DAMAGED_PREFIX } from './own-files.ts';
 import { runScan } from './read.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { removeFromEnd } from './truncation.ts';
@@ -53,6 +55,10 @@ export class SegmentLoader {
   #stale: readonly ClosedName[] = [];
   /** Closed segments whose entries the snapshot covers, and which are not connected to the segments that are kept. */
   readonly superseded: ClosedName[] = [];
+  /** Damaged closed segments whose entries the snapshot covers. `settle` moves them aside. */
+  readonly #unusable: { readonly name: string; readonly error: string }[] = [];
+  /** Closed segments with zeros after their last entry. `settle` cuts them off, because C dqlite rejects them. */
+  readonly #padded = new Map<string, number>();
   /** The index of the first entry of the log, or of the next one if the log is empty. */
   firstIndex: Index = 1;
 
@@ -87,7 +93,7 @@ export class SegmentLoader {
           segment.first < next ? 'it overlaps with another segment' : `entry ${next} is missing from all segments`;
         throw this.#damage(segment.name, undefined, what, next);
       }
-      this.segments.push(await this.#loadClosed(segment));
+      await this.#addClosed(segment, snapshotIndex);
       next = segment.last + 1;
     }
     for (const { name, counter } of open) {
@@ -104,6 +110,20 @@ export class SegmentLoader {
       throw this.#damage(stale.name, undefined, what, stale.first);
     }
     this.#checkNumbers(closed[closed.length - 1]?.last ?? 0, snapshotIndex, neededIndex);
+  }
+
+  /** Adds a closed segment to the log. If it is damaged and the snapshot covers it, the log begins after it instead. */
+  async #addClosed(closed: ClosedName, snapshotIndex: Index): Promise<void> {
+    try {
+      this.segments.push(await this.#loadClosed(closed));
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || closed.last > snapshotIndex) throw error;
+      this.#unusable.push({ name: closed.name, error: error.message });
+      for (const { name, firstIndex: first, lastIndex: last } of this.segments.splice(0)) {
+        this.superseded.push({ name, first, last });
+      }
+      this.firstIndex = closed.last + 1;
+    }
   }
 
   /**
@@ -160,8 +180,30 @@ export class SegmentLoader {
       if (torn) await this.#keepTorn(segment);
       await this.#close(segment);
     }
+    await this.#settleDamaged();
     if (this.#open.some(({ torn }) => torn)) return;
     for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
+  }
+
+  /** Must run after the open segments are closed, because a start numbers their entries from the last closed one. */
+  async #settleDamaged(): Promise<void> {
+    for (const { name, error } of this.#unusable) {
+      await this.#files.rename(this.#path(name), this.#path(DAMAGED_PREFIX + name));
+      await this.#files.syncDirectory(this.#directory);
+      const fields = { file: DAMAGED_PREFIX + name, error };
+      this.#logger.warn(fields, 'a damaged segment was moved aside; nothing is lost, because a snapshot covers it');
+    }
+    for (const [name, end] of this.#padded) {
+      if (this.#stale.some(stale => stale.name === name)) continue;
+      const file = await this.#files.open(this.#path(name), { mode: 'write' });
+      try {
+        await file.truncate(end);
+        await file.sync();
+      } finally {
+        await file.close();
+      }
+      this.#logger.warn({ file: name, offset: end }, 'zeros after the last entry of a closed segment were cut off');
+    }
   }
 
   /** Returns the newest closed segments without a gap between them (raft and disk spec section 5.6, step 5). */
@@ -218,7 +260,8 @@ export class SegmentLoader {
   async #loadClosed({ name, first, last }: ClosedName): Promise<SegmentIndex> {
     const segment = new SegmentIndex(name, first);
     const verdict = await this.#scan(segment);
-    if (verdict.kind !== 'complete') {
+    if (verdict.kind === 'zeroTail' && segment.lastIndex === last) this.#padded.set(name, verdict.end);
+    else if (verdict.kind !== 'complete') {
       const offset = 'end' in verdict ? verdict.end : 0;
       throw this.#damage(name, offset, describe(verdict), segment.lastIndex + 1, last);
     }

@@ -35,13 +35,13 @@ import {
 } from '../raft/index.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { dataChecksum, SLICE_SIZE } from './data-checksum.ts';
-import { loadDirectory } from './load-directory.ts';
+import { loadDirectory, type LoadedDirectory } from './load-directory.ts';
 import type { SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
-import { METADATA, PAGES, PAGES_SUSPECT } from './own-files.ts';
+import { isSetAside, METADATA, PAGES, PAGES_SUSPECT, UNEXPECTED_PREFIX } from './own-files.ts';
 import type { PageStorage, PageStorageOptions } from './page-storage.ts';
 import { firstKept, type Retention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
@@ -57,7 +57,6 @@ import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this part of the current one is full. */
 const PREPARE_AT = 0.25;
-const UNEXPECTED_PREFIX = 'unexpected-';
 
 export interface LogOptions {
   readonly files: Files;
@@ -72,6 +71,16 @@ export interface LogOptions {
   readonly pages?: PageStorageOptions | undefined;
   /** See `LoadOptions`. */
   readonly mustHaveData?: boolean | undefined;
+  /** Called before any file is changed. If it rejects, so does `open`, and the directory stays as it was. */
+  readonly approve?: ((found: FoundLog) => Promise<void>) | undefined;
+}
+
+/** What a readable directory contains. */
+export interface FoundLog {
+  /** See `Log.protect`. */
+  readonly files: Files;
+  readonly isNew: boolean;
+  readonly state: LoadedState;
 }
 
 /**
@@ -177,7 +186,9 @@ export class Log {
     if (lock.weakness !== undefined) logger.warn({ directory }, lock.weakness);
     const watched = await WatchedFiles.of(options.files, directory);
     const files = new LockedFiles(watched, clock, lock);
-    const loaded = await loadDirectory({ ...options, files });
+    const { approve } = options;
+    const approved = approve && (async (found: LoadedDirectory) => approve(await summaryOf(files, directory, found)));
+    const loaded = await loadDirectory({ ...options, files }, approved);
     const { names, metadata, snapshots, snapshot, damaged: unusable, leftovers, unfinishedIndex, segments } = loaded;
     try {
       // An earlier process may have renamed files without syncing the directory.
@@ -211,8 +222,7 @@ export class Log {
    * Whether the directory has no entries, no snapshot and no vote. An interrupted `bootstrap` may have stored term 1.
    */
   get isNew(): boolean {
-    const { term, vote } = this.#metadata;
-    return term <= 1 && vote === undefined && this.#snapshot === undefined && this.#segments.length === 0;
+    return isNew(this.#metadata, this.#snapshot, this.#segments);
   }
 
   /** The newest snapshot. */
@@ -337,12 +347,10 @@ export class Log {
     if (this.#files.isCheckDue) await this.#files.check();
   }
 
-  /** The files of the directory. Whatever `protect` covers must be written through this. */
-  get files(): Files {
-    return this.#files;
-  }
-
-  /** Makes `checkFiles` call `restore` when another program has removed or changed this file. */
+  /**
+   * Makes `checkFiles` call `restore` when another program has removed or changed this file. The node must write it
+   * through `FoundLog.files`.
+   */
   protect(name: string, restore: () => Promise<void>): void {
     this.#watched.watch(name);
     this.#restorers.set(name, restore);
@@ -380,6 +388,11 @@ export class Log {
   get misplacedFiles(): string[] {
     const { lost, unexpected } = this.#watched;
     return [...(this.#arePagesLost ? [PAGES] : []), ...lost, ...unexpected];
+  }
+
+  /** The damaged or unexpected files that were renamed and are still in the directory, as of the last `checkFiles`. */
+  get filesSetAside(): string[] {
+    return this.#watched.names.filter(isSetAside);
   }
 
   /** Whether a start could not read the newest snapshot. A new snapshot repairs that. */
@@ -741,5 +754,28 @@ export class Log {
 
   #path(name: string): string {
     return this.#files.join(this.#options.directory, name);
+  }
+}
+
+function isNew(
+  { term, vote }: MetadataStore,
+  snapshot: Snapshot | undefined,
+  segments: readonly SegmentIndex[],
+): boolean {
+  return term <= 1 && vote === undefined && snapshot === undefined && segments.length === 0;
+}
+
+async function summaryOf(files: Files, directory: string, loaded: LoadedDirectory): Promise<FoundLog> {
+  const { metadata, snapshot } = loaded;
+  const { firstIndex, segments } = loaded.segments;
+  const reader = new SegmentReader(files, directory);
+  const readEntry = async (index: Index): Promise<Entry> =>
+    (await reader.read([{ segment: segments.find(({ lastIndex }) => lastIndex >= index)!, index }]))[0]!;
+  try {
+    const { term, vote } = metadata;
+    const state = await loadState({ directory, term, vote, snapshot, firstIndex, segments, readEntry });
+    return { files, isNew: isNew(metadata, snapshot, segments), state };
+  } finally {
+    await reader.close();
   }
 }

@@ -19,5 +19,15 @@ export function isLogFile(name: string): boolean {
   return METADATA.has(name) || (parseFileName(name)?.kind ?? 'temporary') !== 'temporary';
 }
 
+/** A start ignores files that the node has renamed with these prefixes. */
+export const DAMAGED_PREFIX = 'damaged-';
+export const UNEXPECTED_PREFIX = 'unexpected-';
+
+export function isSetAside(name: string): boolean {
+  return [DAMAGED_PREFIX, UNEXPECTED_PREFIX].some(
+    prefix => name.startsWith(prefix) && isLogFile(name.slice(prefix.length)),
+  );
+}
+
 /** A file that is there while a directory is being restored. What is written so far looks like an empty cluster. */
 export const UNFINISHED = 'dqlite-node-unfinished';

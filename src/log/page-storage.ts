@@ -19,6 +19,7 @@ export class PageStorage {
   readonly file: PageFile;
   readonly flushBytes: number;
   readonly #file: File;
+  readonly #openedBytes: number;
   #synced: Promise<void> = Promise.resolve();
   #isClosed = false;
   /** Whether the databases have a damaged page. */
@@ -51,8 +52,14 @@ export class PageStorage {
 
   private constructor(file: File, bytes: number, { cacheBytes, flushBytes }: PageStorageOptions) {
     this.#file = file;
+    this.#openedBytes = bytes;
     this.file = PageFile.open(file.blocking(), bytes, cacheBytes);
     this.flushBytes = flushBytes;
+  }
+
+  /** Removes what a refused start has converted from a whole snapshot. Before the first sweep, the file only grows. */
+  async revert(): Promise<void> {
+    if ((await this.#file.size()) > this.#openedBytes) await this.#file.truncate(this.#openedBytes);
   }
 
   /** Makes all writes so far durable. After one failure it always rejects, because a later sync would prove nothing. */

@@ -21,7 +21,7 @@ import { DqliteError, messageOf } from '../lib/errors.ts';
 import { DamagedSlot, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
 import { damaged } from './damage.ts';
 import { FrozenFiles } from './frozen-files.ts';
-import { PAGES, PAGES_SUSPECT } from './own-files.ts';
+import { DAMAGED_PREFIX, PAGES, PAGES_SUSPECT } from './own-files.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { ReceivedPages } from './received-pages.ts';
 import { removeIfThere } from './remove.ts';
@@ -33,7 +33,6 @@ import { SnapshotRoots } from './snapshot-roots.ts';
 
 /** The number of snapshots that stay on disk. */
 export const KEPT_SNAPSHOTS = 2;
-const DAMAGED_PREFIX = 'damaged-';
 /** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
 const SYNC_BYTES = 8 * 1024 * 1024;
 /** The page file needs this much more space than a whole snapshot, for its tables and for the log after the start. */

@@ -28,6 +28,8 @@ export class WatchedFiles implements Files {
   #changed: Set<string> | undefined = undefined;
   /** Files that a start would read, but that the node has not written, as of the last `inspect`. */
   unexpected: readonly string[] = [];
+  /** All names in the directory at the last `inspect`. */
+  names: readonly string[] = [];
 
   /** Takes the files that exist now as the expected ones. */
   static async of(files: Files, directory: string): Promise<WatchedFiles> {
@@ -66,7 +68,8 @@ export class WatchedFiles implements Files {
     for (const [name, expected] of this.#expected) {
       if (isJudged(name)) expected.isLost = !matches(expected, stamps.get(name));
     }
-    this.unexpected = [...stamps.keys()].filter(name => isJudged(name) && !this.#expected.has(name));
+    this.names = [...stamps.keys()];
+    this.unexpected = this.names.filter(name => isJudged(name) && !this.#expected.has(name));
   }
 
   /** Returns whether these files are as the node has left them. Rejects with `FileError`. */

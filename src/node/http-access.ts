@@ -91,6 +91,15 @@ export class HttpAccess {
   }
 }
 
+/** Rejects with DqliteError if `HttpAccess.listen` would. */
+export async function tryHttp(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
+  if (options === undefined) return;
+  const { HttpListener: Listener } = await import('../http/index.ts');
+  await Listener.check(options, isInsecure).catch((error: unknown) => {
+    throw unusable(error);
+  });
+}
+
 /** Turns OpenSSL's error about a certificate or its key into a DqliteError. */
 function unusable(error: unknown): DqliteError {
   if (error instanceof DqliteError) return error;

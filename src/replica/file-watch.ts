@@ -16,14 +16,13 @@ export class FileWatch {
   readonly #loop: CoreLoop;
   /** Never rejects. */
   #running: Promise<void> | undefined = undefined;
-  #nextMs: number;
+  #nextMs = -Infinity;
   /** When the first check began that has not succeeded. */
   #pendingSinceMs: number | undefined = undefined;
   #error: string | undefined = undefined;
 
   constructor(loop: CoreLoop) {
     this.#loop = loop;
-    this.#nextMs = loop.clock.monotonicMs() + INTERVAL_MS;
   }
 
   tick(): void {
@@ -39,21 +38,25 @@ export class FileWatch {
 
   get findings(): Finding[] {
     const { clock, log } = this.#loop;
-    const { misplacedFiles: names } = log;
-    if (names.length > 0) {
-      const more = names.length > NAMED_FILES ? ` and ${names.length - NAMED_FILES} more` : '';
+    const { misplacedFiles, filesSetAside } = log;
+    const findings: Finding[] = [];
+    if (misplacedFiles.length > 0) {
+      const cause = this.#error === undefined ? '' : ` (${this.#error})`;
       const message =
-        `another program removed, replaced or added ${names.slice(0, NAMED_FILES).join(', ')}${more} in the data ` +
-        `directory: do not stop this node until it has repaired that${this.#error === undefined ? '' : ` (${this.#error})`}`;
-      return [{ kind: 'files-lost', severity: 'unsafe-restart', message }];
-    }
-    if (clock.monotonicMs() - (this.#pendingSinceMs ?? Infinity) > OVERDUE_MS) {
+        `another program removed, replaced or added ${listed(misplacedFiles)} in the data directory: ` +
+        `do not stop this node until it has repaired that${cause}`;
+      findings.push({ kind: 'files-lost', severity: 'unsafe-restart', message });
+    } else if (clock.monotonicMs() - (this.#pendingSinceMs ?? Infinity) > OVERDUE_MS) {
       const message = `the data directory cannot be checked (${this.#error ?? 'the disk does not respond'}): check the disk`;
-      return [{ kind: 'files-unchecked', severity: 'problem', message }];
+      findings.push({ kind: 'files-unchecked', severity: 'problem', message });
+    } else if (log.pages?.isDetached === true) {
+      findings.push({ kind: 'page-file-detached', severity: 'warning', message: DETACHED });
     }
-    return log.pages?.isDetached === true
-      ? [{ kind: 'page-file-detached', severity: 'warning', message: DETACHED }]
-      : [];
+    if (filesSetAside.length > 0) {
+      const message = `this node set aside ${listed(filesSetAside)}, which it does not need: find the cause, then delete them`;
+      findings.push({ kind: 'files-set-aside', severity: 'warning', message });
+    }
+    return findings;
   }
 
   async #check(): Promise<void> {
@@ -71,4 +74,9 @@ export class FileWatch {
       this.#error = messageOf(error);
     }
   }
+}
+
+function listed(names: readonly string[]): string {
+  const more = names.length > NAMED_FILES ? ` and ${names.length - NAMED_FILES} more` : '';
+  return names.slice(0, NAMED_FILES).join(', ') + more;
 }

@@ -24,6 +24,8 @@ const SCRUB_MS = 86_400_000;
 /** The most tables that one tick verifies, for example after the clock has jumped. */
 const SCRUB_TABLES = 8;
 const FAILURE_PAUSE_MS = 10_000;
+/** The least time between two checks whether damage has gone away. */
+const RECHECK_MS = 10_000;
 /** The minimum time between handovers because of damage, in case the other voters are damaged too. */
 const HANDOVER_PAUSE_MS = 60_000;
 
@@ -58,6 +60,9 @@ export class PageUpkeep {
   damage: string | undefined = undefined;
   /** How often a snapshot from another node has replaced the databases. */
   #replacements = 0;
+  /** The slot that failed its last verification; undefined if a read error did not name one. */
+  #damagedSlot: number | undefined = undefined;
+  #nextRecheckMs = 0;
   #isDetachmentLogged = false;
   #pausedUntilMs = 0;
   #nextSweepMs = 0;
@@ -115,13 +120,16 @@ export class PageUpkeep {
 
   /** Must be called when the databases have the content of a snapshot from another node. */
   dataReplaced(): void {
-    const { logger, raft } = this.#loop;
     this.#replacements++;
-    if (this.damage === undefined) return;
+    if (this.damage !== undefined) this.#recovered('the damaged data was replaced by a snapshot from another node');
+  }
+
+  #recovered(message: string): void {
+    const { logger, raft } = this.#loop;
     this.damage = undefined;
     raft.isDamaged = this.#pages.isDamaged = false;
-    logger.info({}, 'the damaged data was replaced by a snapshot from another node');
-    // The older root file still has the damaged pages.
+    logger.info({}, message);
+    // The older root file may still have the damaged pages.
     this.#events.snapshotsWanted();
   }
 
@@ -163,7 +171,30 @@ export class PageUpkeep {
     await this.#verifySuspect();
     if (this.#loop.isStopped) return;
     await this.#reclaim();
-    if (this.damage === undefined) await this.#scrub();
+    await (this.damage === undefined ? this.#scrub() : this.#recheck());
+  }
+
+  /** Ends the damage if its page is intact again or unused, and then all other pages are intact too. */
+  async #recheck(): Promise<void> {
+    const { clock } = this.#loop;
+    const startMs = clock.monotonicMs();
+    if (startMs < this.#nextRecheckMs) return;
+    const [replacements, versions] = [this.#replacements, this.#versions];
+    try {
+      if (this.#damagedSlot !== undefined) await this.#pages.verifySlot(this.#damagedSlot, versions);
+      for (const table of tablesOf(versions)) {
+        if (this.#loop.isStopped || replacements !== this.#replacements) return;
+        await this.#pages.verifyTable(...table);
+      }
+      if (replacements !== this.#replacements) return;
+      this.#pages.file.lostTables.clear();
+      this.#recovered('the damage has gone away: all pages are intact');
+    } catch (error) {
+      if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
+      if (error instanceof DamagedSlot) this.#damagedSlot = error.slot;
+      const endMs = clock.monotonicMs();
+      this.#nextRecheckMs = endMs + Math.max(RECHECK_MS, SWEEP_PAUSE_RATIO * (endMs - startMs));
+    }
   }
 
   async #reclaim(): Promise<void> {
@@ -216,14 +247,9 @@ export class PageUpkeep {
     }
   }
 
-  /** Lists each table of a snapshot once, although forks share tables. */
   #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly Table[] {
     if (databases === this.#listed.databases) return this.#listed.tables;
-    const bySlot = new Map<number, Table>();
-    for (const { stored } of databases ?? []) {
-      for (let table = 0; 2 * table < stored.root.length; table++) bySlot.set(stored.root[2 * table]!, [stored, table]);
-    }
-    this.#listed = { databases, tables: [...bySlot.values()] };
+    this.#listed = { databases, tables: tablesOf((databases ?? []).map(({ stored }) => stored)) };
     return this.#listed.tables;
   }
 
@@ -233,13 +259,16 @@ export class PageUpkeep {
       await check().catch(check);
     } catch (error) {
       if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
-      if (replacements === this.#replacements) this.#damaged(error.message);
+      if (replacements === this.#replacements) this.#damaged(error);
     }
   }
 
-  #damaged(reason: string): void {
-    const { logger, raft } = this.#loop;
+  #damaged(error: DamagedSlot | FileError): void {
+    const { clock, logger, raft } = this.#loop;
     if (this.damage !== undefined) return;
+    const reason = error.message;
+    this.#damagedSlot = error instanceof DamagedSlot ? error.slot : undefined;
+    this.#nextRecheckMs = clock.monotonicMs() + RECHECK_MS;
     const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
     const hint = isAlone ? RESTORE : this.#isIndispensable ? DEMOTE : REPAIR;
     this.damage = `${reason}: ${hint}`;
@@ -260,4 +289,13 @@ export class PageUpkeep {
     if (error instanceof DamagedSlot) this.#pages.file.suspect(error.slot);
     if (!isStopped) logger.warn({ error: messageOf(error) }, 'maintenance of the page file failed');
   }
+}
+
+/** Lists each table once, although forks share tables. */
+function tablesOf(versions: readonly StoredVersion[]): Table[] {
+  const bySlot = new Map<number, Table>();
+  for (const stored of versions) {
+    for (let table = 0; 2 * table < stored.root.length; table++) bySlot.set(stored.root[2 * table]!, [stored, table]);
+  }
+  return [...bySlot.values()];
 }

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
+import { FileError, type OpenOptions } from '../../src/host/types.ts';
 import { Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { serve, serveAndFail } from '../support/cluster/serve.ts';
@@ -57,12 +58,16 @@ test('a damaged snapshot: the older one and the log have all rows; without them 
   assert.ok(readdirSync(directory).includes(older!));
 });
 
-test('a snapshot that cannot be written is not tried again, and logged, at each write', async () => {
+test('a snapshot that cannot be written is not tried again, and logged, at each write', async t => {
   const node = await TestNode.start({ snapshotThreshold: 5, expectErrors: true });
   const failures = (): number => node.log.filter(({ message }) => message === 'a snapshot could not be written').length;
   const client = await node.connect('a');
   await client.exec('CREATE TABLE t (a)');
-  for (const name of readdirSync(node.directory)) if (name.startsWith('open-')) rmSync(path.join(node.directory, name));
+  const { files } = node.host;
+  const open = files.open.bind(files);
+  t.mock.method(files, 'open', (file: string, options: OpenOptions) =>
+    file.includes('tmp-snapshot') ? Promise.reject(new FileError('EIO', file, 'I/O error')) : open(file, options),
+  );
   for (let row = 0; row < 1000 && failures() === 0; row++) await client.exec('INSERT INTO t VALUES (1)');
   for (let row = 0; row < 30; row++) await client.exec('INSERT INTO t VALUES (1)');
   assert.equal(failures(), 1);

@@ -426,3 +426,46 @@ test('the pages converted from a damaged snapshot do not stay in the page file',
     },
     { snapshotTrailing: 1000, engine: { flushBytes: 2 ** 26 } },
   ));
+
+test('forgets damage that has gone away, but only when all pages are intact', () =>
+  PagedWorld.run(1, async (world, node) => {
+    const isHealthy = async (): Promise<boolean> =>
+      (await world.answered(node.node!.status(), 'the status')).problems.length === 0;
+    await prepare(world);
+    node.damageRow(BAD_ROW);
+    node.damageRow(BAD_ROW + 1);
+    await assert.rejects(world.query('a', lengthOf(BAD_ROW)), UNREADABLE);
+    await node.logged(MUST_RESTORE);
+    // The second flip restores the bit.
+    node.damageRow(BAD_ROW);
+    await world.sleep(30_000);
+    assert.equal(await isHealthy(), false);
+    node.damageRow(BAD_ROW + 1);
+    await world.until(isHealthy, 'the node is healthy', 15_000);
+  }));
+
+test('starts with a warning if a segment that the snapshot covers is damaged, or has zeros at its end', () => {
+  const options = { snapshotTrailing: 1000 };
+  const work = async (world: PagedWorld, node: PagedNode): Promise<void> => {
+    const findings = async (): Promise<string> => {
+      await world.sleep(3000);
+      const status = await world.answered(node.node!.status(), 'the status');
+      assert.deepEqual(status.problems, []);
+      return JSON.stringify(status);
+    };
+    await prepare(world);
+    await node.stop();
+    const segments = node.names.filter(name => /^\d+-\d+$/.test(name));
+    const [old, last] = [segments[1]!, segments.at(-1)!];
+    const { size } = node.file(last);
+    node.flipBit(node.file(old).size - 1, old);
+    node.file(last).truncate(size + 4096);
+    await node.start(options);
+    assert.equal(await world.query('a', 'SELECT count(*) FROM t'), BigInt(ROWS));
+    assert.equal(node.file(last).size, size);
+    assert.match(await findings(), new RegExp(`set aside damaged-${old}`));
+    node.put(`damaged-${old}`, undefined);
+    assert.doesNotMatch(await findings(), /set aside/);
+  };
+  return PagedWorld.run(1, work, options);
+});

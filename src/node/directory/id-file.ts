@@ -21,6 +21,8 @@ export interface Identity {
   readonly address: string;
 }
 
+type Changes = Readonly<Record<string, string | undefined>>;
+
 export const ID_FILE = 'dqlite-node-id';
 const FIRST_LINE = /^(\d+) (.+)$/;
 const FURTHER_LINE = /^(\S+) (.+)$/;
@@ -31,6 +33,7 @@ export class IdFile {
   readonly #directory: string;
   #self: Identity | undefined;
   #notes: ReadonlyMap<string, string>;
+  #isChanged = false;
   /** Settles when no write is in progress. Never rejects. */
   #written: Promise<void> = Promise.resolve();
 
@@ -76,11 +79,8 @@ export class IdFile {
     return this.#notes.get(key);
   }
 
-  /**
-   * Replaces the file. `changes` sets further lines; the value undefined removes a line. Durable when it resolves.
-   * Rejects with FileError.
-   */
-  write(self: Identity, changes: Readonly<Record<string, string | undefined>> = {}): Promise<void> {
+  /** Like `write`, but only in memory until the next `write` or `save`. */
+  change(self: Identity, changes: Changes = {}): void {
     const notes = new Map(this.#notes);
     for (const [key, value] of Object.entries(changes)) {
       if (value === undefined) notes.delete(key);
@@ -88,7 +88,22 @@ export class IdFile {
     }
     this.#self = self;
     this.#notes = notes;
-    const lines = [`${self.id} ${self.address}`, ...[...notes].map(([key, value]) => `${key} ${value}`), ''];
+    this.#isChanged = true;
+  }
+
+  /** Writes what `change` has changed. Rejects with FileError. */
+  async save(): Promise<void> {
+    if (this.#isChanged) await this.restore();
+  }
+
+  /**
+   * Replaces the file. `changes` sets further lines; the value undefined removes a line. Durable when it resolves.
+   * Rejects with FileError.
+   */
+  write(self: Identity, changes: Changes = {}): Promise<void> {
+    this.change(self, changes);
+    this.#isChanged = false;
+    const lines = [`${self.id} ${self.address}`, ...[...this.#notes].map(([key, value]) => `${key} ${value}`), ''];
     const written = this.#written.then(() => this.#replace(lines.join('\n')));
     this.#written = written.catch(() => {});
     return written;

@@ -26,8 +26,8 @@ export function formerOf(idFile: IdFile): Identity | undefined {
 
 /**
  * Gives the node a new id if it has moved and the other members can do without it, or the former one if it is back at its
- * former address. Otherwise changes nothing. Rejects with DqliteError CONFIGURATION if the original of the directory still
- * runs.
+ * former address. The caller must save `idFile`. Rejects with DqliteError CONFIGURATION if the original of the directory
+ * still runs.
  */
 export async function moveIfNeeded(
   { id, address: given, directory, join }: NodeOptions,
@@ -38,7 +38,7 @@ export async function moveIfNeeded(
 ): Promise<void> {
   const { self } = idFile;
   const address = knownSpelling(given, [self, formerOf(idFile), ...configuration.servers]);
-  if (await endMove(address, idFile, configuration)) return;
+  if (endMove(address, idFile, configuration)) return;
   if (join === undefined || id !== undefined || self === undefined || self.address === address) return;
   // The address belongs to another member: this directory was copied for it after `dqlite-node recover`.
   if (configuration.servers.some(server => server.address === address)) return;
@@ -61,10 +61,7 @@ export async function moveIfNeeded(
     { from: former.address, to: address },
     'this node has another address: it joins its cluster as a new member',
   );
-  await idFile.write(
-    { id: randomId(host.random), address },
-    { state: MOVING, [FORMER]: `${former.id} ${former.address}` },
-  );
+  idFile.change({ id: randomId(host.random), address }, { state: MOVING, [FORMER]: `${former.id} ${former.address}` });
 }
 
 /**
@@ -74,13 +71,13 @@ export async function moveIfNeeded(
  *   id, so it goes on as after a pause.
  * - `dqlite-node recover` has made the new id a member.
  */
-async function endMove(address: string, idFile: IdFile, configuration: Configuration): Promise<boolean> {
+function endMove(address: string, idFile: IdFile, configuration: Configuration): boolean {
   const { self } = idFile;
   const former = formerOf(idFile);
   if (former === undefined || self === undefined) return false;
   const isMember = self.address === address && findServer(configuration, self.id)?.address === address;
   if (!isMember && former.address !== address) return false;
-  await idFile.write(isMember ? self : former, { state: undefined, [FORMER]: undefined });
+  idFile.change(isMember ? self : former, { state: undefined, [FORMER]: undefined });
   return true;
 }
 

@@ -3,15 +3,17 @@
  * consensus core from it.
  */
 
+import { openPlace } from '../../archive/index.ts';
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../host/index.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
-import { Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
-import { Raft } from '../../raft/index.ts';
+import { type FoundLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
+import { Raft, type Configuration, type LoadedState } from '../../raft/index.ts';
 import { newClusterId } from '../../replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
+import { tryHttp } from '../http-access.ts';
 import { ID_FILE, IdFile, RESTORING } from './id-file.ts';
 import { beginningOf, FOUNDER_IDS, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
@@ -40,6 +42,10 @@ interface Opened extends Pick<Parts, 'options' | 'host' | 'logger' | 'log' | 'id
   readonly info: Info | undefined;
 }
 
+interface Approved extends Pick<Opened, 'info' | 'idFile'> {
+  readonly beginning: Beginning;
+}
+
 /** Rejects with DqliteError. Otherwise the caller must close the log. */
 export async function openDirectory(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<Parts> {
   const { host } = encryption;
@@ -63,20 +69,21 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     });
   }
   const mustHaveData = names.includes(PAGES) && !(await mayAwaitSnapshot(options, host));
-  const log = await Log.open({ files, clock, directory, logger, restore, pages: limits, mustHaveData });
+  let approved: Approved | undefined;
+  const approve = async (found: FoundLog): Promise<void> => {
+    approved = await checkStart({ options, host, logger, encryption }, found);
+  };
+  const log = await Log.open({ files, clock, directory, logger, restore, pages: limits, mustHaveData, approve });
   return closeAfterError(log, directory, async () => {
-    const info = await readInfo(files, options);
-    const idFile = await IdFile.open(log.files, directory);
-    log.protect(ID_FILE, () => idFile.restore());
+    const { info, idFile, beginning } = approved!;
     const opened = { options, host, logger, log, idFile, info, encryption };
-    encryption.checkForgotten(options, idFile);
-    const beginning = beginningOf(options, log.isNew, idFile, info);
+    log.protect(ID_FILE, () => idFile.restore());
+    await idFile.save();
     if (beginning !== 'continue') {
-      await encryption.checkExposure(options);
-      // Check the address before it is written to the directory: later starts with another one are refused, or make the
-      // node a new member.
-      await tryAddress(host, options.bind ?? options.address);
       await begin(beginning, opened);
+      // A spare that has moved may be back at its former address.
+      await moveIfNeeded(options, host, logger, idFile, { servers: [] });
+      await idFile.save();
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
     const raft = await loadCore(opened, limits);
@@ -85,6 +92,32 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     const isNew = beginning === 'join' || formerOf(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
   });
+}
+
+/** Makes all checks that can refuse a readable directory or the options. Changes no file (design rules, "Refused starts"). */
+async function checkStart(
+  { options, host, logger, encryption }: Pick<Parts, 'options' | 'host' | 'logger' | 'encryption'>,
+  { files, isNew, state }: FoundLog,
+): Promise<Approved> {
+  const info = await readInfo(files, options);
+  const idFile = await IdFile.open(files, options.directory);
+  encryption.checkForgotten(options, idFile);
+  const beginning = beginningOf(options, isNew, idFile, info);
+  if (beginning === 'continue') {
+    await moveIfNeeded(options, host, logger, idFile, configurationOf(state));
+    knownSelf(options, idFile, info, configurationOf(state));
+  } else {
+    await encryption.checkExposure(options);
+  }
+  await tryAddress(host, options.bind ?? options.address);
+  await tryHttp(options.http, options.insecure === true);
+  const archive = archiveOf(options);
+  if (archive !== undefined) await openPlace(host, archive);
+  return { info, idFile, beginning };
+}
+
+function configurationOf(state: LoadedState): Configuration {
+  return state.uncommittedConfiguration ?? state.committedConfiguration ?? { servers: [] };
 }
 
 /** Whether the node may have stopped while it received its first snapshot, from a member or from the archive. */
@@ -168,8 +201,7 @@ async function begin(
 /** Creates the consensus core from the log. Rejects with DqliteError if the log belongs to another node. */
 async function loadCore({ options, host, logger, log, idFile, info }: Opened, limits: EngineOptions): Promise<Raft> {
   const state = await log.loadState();
-  const configuration = state.uncommittedConfiguration ?? state.committedConfiguration ?? { servers: [] };
-  await moveIfNeeded(options, host, logger, idFile, configuration);
+  const configuration = configurationOf(state);
   const self = knownSelf(options, idFile, info, configuration);
   // The directory is a copy of another node's, made after `recover`.
   if (idFile.self !== undefined && idFile.self.id !== self.id) await idFile.write(self);
