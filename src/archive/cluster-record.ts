@@ -16,6 +16,10 @@ export interface ClusterRecord {
   readonly beganMs: number;
   /** Undefined if the origin is unknown because archiving was enabled after the cluster was created. */
   readonly origin?: Origin | undefined;
+  /** The last entry in the origin's archive when this cluster began to archive. */
+  readonly originEnd?: number | undefined;
+  /** The clusters that were restored from this one, and that it has seen while it was running. */
+  readonly copies?: readonly string[] | undefined;
 }
 
 const recordsOf = (objects: Objects, cluster: string): Records<ClusterRecord> =>
@@ -35,9 +39,13 @@ export async function updateRecord(
   await recordsOf(objects, cluster).update(next);
 }
 
-function validate({ addresses, beganMs, origin }: ClusterRecord): ClusterRecord | undefined {
+function validate({ addresses, beganMs, origin, originEnd, copies }: ClusterRecord): ClusterRecord | undefined {
   if (!addresses.every(address => typeof address === 'string') || !Number.isSafeInteger(beganMs)) return undefined;
   const isRestored =
     origin?.kind === 'restored' && typeof origin.cluster === 'string' && Number.isSafeInteger(origin.entry);
-  return { addresses, beganMs, origin: isRestored || origin?.kind === 'bootstrapped' ? origin : undefined };
+  return {
+    ...{ addresses, beganMs, origin: isRestored || origin?.kind === 'bootstrapped' ? origin : undefined },
+    ...(Number.isSafeInteger(originEnd) && { originEnd }),
+    ...(Array.isArray(copies) && { copies }),
+  };
 }

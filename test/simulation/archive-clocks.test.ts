@@ -1,12 +1,13 @@
-/** Retention and restores by time under wrong clocks, members with different periods, and a store that denies deletes. */
+/** The archive under wrong clocks, differing retention periods, denied deletes, and next to a copy of its cluster. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
+import { readRecord, updateRecord } from '../../src/archive/cluster-record.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { Workload } from '../support/archive/model.ts';
-import { ArchiveWorld, type Checkpoint, type ModelNode } from './archive-world.ts';
+import { ArchiveWorld, CLUSTER, type Checkpoint, type ModelNode } from './archive-world.ts';
 
 const YEAR_MS = 365 * DAY_MS;
 const EXPIRED = /is not in the archive/;
@@ -184,6 +185,31 @@ for (const folder of ['state', 'merged']) {
       isDenied = false;
       await world.sleep(2 * HOUR_MS);
       await assert.rejects(world.restore(oldest!.index), EXPIRED);
+    });
+  });
+}
+
+for (const event of ['within five minutes', 'when it stops']) {
+  test(`an idle cluster records a copy of itself ${event}`, async () => {
+    const world = newWorld(1, 30);
+    const objects = world.objects.at('copy', world.clock);
+    const [copy, stranger] = ['c'.repeat(32), 'd'.repeat(32)];
+    await world.run(async () => {
+      await world.sleep(2 * HOUR_MS + MINUTE_MS);
+      for (const [id, cluster] of [
+        [copy, CLUSTER],
+        [stranger, copy],
+      ] as const) {
+        const origin = { kind: 'restored', cluster, entry: 1, timeline: 0 } as const;
+        await updateRecord(objects, id, async () => ({ addresses: ['n1'], beganMs: 0, origin }));
+      }
+      await (event === 'when it stops' ? world.leader!.archiver!.stop() : world.sleep(5 * MINUTE_MS));
+      assert.deepEqual((await readRecord(objects, CLUSTER))!.copies, [copy]);
+      if (event === 'when it stops') return;
+      assert.match(warnings(world), /^cluster cccccccc is a copy of this cluster.*$/);
+      for (const path of world.objects.stored.keys()) if (path.startsWith(copy)) world.objects.stored.delete(path);
+      await world.sleep(6 * MINUTE_MS);
+      assert.equal(warnings(world), '');
     });
   });
 }

@@ -21,6 +21,10 @@ export interface ArchivedCluster {
   readonly addresses: readonly string[] | undefined;
   readonly beganMs: number | undefined;
   readonly origin: Origin | undefined;
+  /** The last entry in the origin's archive when this cluster began to archive, if that was recorded. */
+  readonly originEnd?: number;
+  /** The IDs of clusters that were restored from this one while it kept running, if there are any. */
+  readonly copies?: readonly string[];
 }
 
 /** Returns the cluster IDs. Makes one request per 1,000 clusters. */
@@ -36,6 +40,15 @@ export async function listClusters(objects: Objects): Promise<ArchivedCluster[]>
   const clusters: ArchivedCluster[] = [];
   for (const cluster of await clustersIn(objects)) clusters.push(await describe(objects, cluster));
   return clusters.toSorted((a, b) => (b.extent?.toMs ?? 0) - (a.extent?.toMs ?? 0));
+}
+
+/** Returns the extent of a cluster's last timeline that has entries. */
+export async function newestExtent(objects: Objects, cluster: string): Promise<Extent | undefined> {
+  for (const timeline of (await readTimelines(objects, cluster)).toReversed()) {
+    const extent = await extentOf(timeline);
+    if (extent !== undefined) return extent;
+  }
+  return undefined;
 }
 
 async function describe(objects: Objects, cluster: string): Promise<ArchivedCluster> {
@@ -56,6 +69,8 @@ async function describe(objects: Objects, cluster: string): Promise<ArchivedClus
     addresses: record?.addresses,
     beganMs: record?.beganMs,
     origin: record?.origin,
+    ...(record?.originEnd !== undefined && { originEnd: record.originEnd }),
+    ...(record?.copies !== undefined && { copies: record.copies }),
   };
 }
 

@@ -16,11 +16,13 @@ import type { MemberFormats } from '../member-formats.ts';
 import { Packer } from '../packer.ts';
 import { basisOf } from '../read/archived-log.ts';
 import { gapsIn } from '../read/chain.ts';
+import { newestExtent } from '../read/clusters.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { Timeline } from '../read/timeline.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
 import { landmarkOf, relationByTerm } from '../write/history-check.ts';
+import { CopyWatch } from './copy-watch.ts';
 import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
 import { GRACE_MS, Merger } from './merger.ts';
 import { Retention } from './retention.ts';
@@ -57,6 +59,7 @@ export class Upkeep {
   readonly #links: UpkeepLinks;
   readonly #retention: Retention;
   readonly #snapshots: SnapshotWriter;
+  readonly #copies: CopyWatch;
   readonly #unreadable = new Set<string>();
   #merger: Merger | undefined = undefined;
   #packer: Packer | undefined = undefined;
@@ -83,6 +86,7 @@ export class Upkeep {
     this.#links = links;
     this.#snapshots = new SnapshotWriter(options);
     this.#retention = new Retention(options);
+    this.#copies = new CopyWatch(options, writer.cluster);
   }
 
   get report(): Pick<ArchiveReport, 'upkeepProblem' | 'mergeWaitsFor'> {
@@ -101,7 +105,8 @@ export class Upkeep {
   }
 
   get findings(): Finding[] {
-    return [...this.#links.formats.findings, ...(this.#links.isOnDuty() ? this.#retention.findings : [])];
+    const onDuty = this.#links.isOnDuty() ? [...this.#retention.findings, ...this.#copies.findings] : [];
+    return [...this.#links.formats.findings, ...onDuty];
   }
 
   /** Any node may call this, whether it is on duty or not. */
@@ -110,8 +115,16 @@ export class Upkeep {
     this.#links.wake();
   }
 
-  /** Starts a cycle if one is due. Returns the monotonic time at which to call it again. */
+  /** Starts whatever is due. Returns the monotonic time at which to call it again. */
   tick(): number {
+    return Math.min(this.#tickCycle(), this.#watchesCopies ? this.#copies.tick() : Infinity);
+  }
+
+  get #watchesCopies(): boolean {
+    return !this.#isStopped && this.#links.isOnDuty();
+  }
+
+  #tickCycle(): number {
     const { node, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
@@ -135,10 +148,13 @@ export class Upkeep {
 
   /** Never rejects. */
   async stop(): Promise<void> {
+    // A cluster is often stopped soon after a copy of it was tried out.
+    const checked = this.#watchesCopies ? this.#copies.check() : undefined;
     this.#isStopped = true;
     this.#packer?.close();
     await this.#running;
     await this.#snapshots.close();
+    await checked;
   }
 
   get #hasWantedSnapshot(): boolean {
@@ -231,6 +247,11 @@ export class Upkeep {
     const { cluster, timelines } = this.#writer;
     const addresses = this.#addresses;
     await updateRecord(objects, cluster, async record => {
+      if (record?.origin?.kind === 'restored' && record.originEnd === undefined) {
+        // Versions up to 0.6.0 did not record it, and only the times show whether the origin has written since.
+        const end = await newestExtent(objects, record.origin.cluster);
+        if (end !== undefined && end.toMs < record.beganMs) return { ...record, addresses, originEnd: end.last };
+      }
       if (record?.origin !== undefined) return { ...record, addresses };
       const [[oldest], members] = await Promise.all([oldestObjects(timelines[0]!), node.askMembers()]);
       const from = members.find(({ restoredFrom }) => restoredFrom !== undefined)?.restoredFrom;
@@ -240,7 +261,9 @@ export class Upkeep {
         : isFromStart
           ? { kind: 'bootstrapped' }
           : undefined;
-      return { addresses, beganMs: record?.beganMs ?? oldest?.fromMs ?? Math.floor(clock.wallMs()), origin };
+      const originEnd = from && (await newestExtent(objects, from.cluster))?.last;
+      const beganMs = record?.beganMs ?? oldest?.fromMs ?? Math.floor(clock.wallMs());
+      return { addresses, beganMs, origin, originEnd, copies: record?.copies };
     });
     this.#recordedAddresses = addresses.join();
   }

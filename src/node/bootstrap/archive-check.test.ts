@@ -17,6 +17,8 @@ const older = archived('b', ['n2:1']);
 const foreign = archived('c', ['x:1']);
 const unknown = archived('d', undefined);
 const origin = { kind: 'restored', cluster: own.cluster, entry: 9, timeline: 0 } as const;
+const early = { origin: { ...origin, entry: 5 }, beganMs: 2000 };
+const watchful = { ...own, copies: ['e'.repeat(32)] };
 
 /** The clusters, the most recently written first; the outcome by default, and with `autoRestore`. */
 const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] = [
@@ -30,6 +32,12 @@ const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] =
     'refuse',
     'refuse',
   ],
+  ['a copy of an idle cluster', [archived('e', ['n1:1'], { origin, originEnd: 9 }), watchful], 'refuse', 'refuse'],
+  ['a copy whose clock is ahead', [archived('e', ['n1:1'], { ...early, originEnd: 5 }), own], 'refuse', 'refuse'],
+  ['such a copy by version 0.6.0', [archived('e', ['n1:1'], early), own], 'refuse', 'refuse'],
+  ['a cluster restored to an earlier point', [archived('e', ['n1:1'], { ...early, originEnd: 9 }), own], 'refuse', 'e'],
+  ['a move to a clock that is behind', [own, archived('e', ['x:1'], { origin, originEnd: 9 })], 'refuse', 'refuse'],
+  ['a rehearsal beside an idle cluster', [watchful, archived('e', ['x:1'], { origin, originEnd: 9 })], 'refuse', 'a'],
   ['a newer cluster at other addresses', [foreign, own], 'refuse', 'a'],
   ['only other addresses', [foreign], 'bootstrap', 'refuse'],
   ['unknown addresses', [unknown], 'refuse', 'd'],

@@ -94,7 +94,9 @@ export function chooseCluster(
     cluster =>
       cluster.origin?.kind === 'restored' &&
       cluster.origin.cluster === newest.cluster &&
-      (candidates.includes(cluster) || cluster.beganMs! > newest.extent!.toMs),
+      (candidates.includes(cluster) ||
+        cluster.beganMs! > newest.extent!.toMs ||
+        (cluster.originEnd !== undefined && !hasOutlived(newest, cluster))),
   );
   const replaced = replacedBy(newest, clusters);
   const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
@@ -107,18 +109,28 @@ export function chooseCluster(
   );
 }
 
-/** Returns the chain of origins of `cluster`, up to the first one that kept writing after it was copied. */
+/** Returns the chain of origins of `cluster`, up to the first one that may have kept running after it was copied. */
 function replacedBy(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
   const replaced = new Set<ArchivedCluster>();
   for (let copy = cluster; copy.origin?.kind === 'restored';) {
-    const { cluster: id, entry } = copy.origin;
+    const id = copy.origin.cluster;
     const origin = clusters.find(other => other.cluster === id);
-    if (origin === undefined || replaced.has(origin)) break;
-    if (origin.extent!.last > entry && origin.extent!.toMs >= copy.beganMs!) break;
+    if (origin === undefined || replaced.has(origin) || hasOutlived(origin, copy)) break;
     replaced.add(origin);
     copy = origin;
   }
   return replaced;
+}
+
+/**
+ * Returns whether `origin` may have been running after `copy` was restored from it. It compares no times, because
+ * they come from two clocks. Without `originEnd`, later entries may be from before the restore or after it.
+ */
+function hasOutlived({ extent, copies }: ArchivedCluster, { cluster, origin, originEnd }: ArchivedCluster): boolean {
+  if (copies?.includes(cluster) === true) return true;
+  return originEnd === undefined
+    ? origin?.kind === 'restored' && extent!.last > origin.entry
+    : extent!.last !== originEnd;
 }
 
 const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);

@@ -61,6 +61,7 @@ export async function stageRestore(
       addresses: [...new Set([self.address, ...(source.addresses ?? [])])].toSorted(),
       beganMs: Math.floor(clock.wallMs()),
       origin: { kind: 'restored', ...from },
+      originEnd: lastIndex,
     }));
     signal?.throwIfAborted();
   } catch (error) {
