@@ -2,7 +2,7 @@
 
 import type { ApplicationStatus } from '../lease/index.ts';
 import type { Finding } from '../lib/finding.ts';
-import type { ArchiveReport } from './report.ts';
+import type { ArchiveReport, NodeReport } from './report.ts';
 import { nextRoleChange } from './roles.ts';
 import type { ClusterStatus, MemberStatus } from './status-report.ts';
 import type { Answer } from './survey.ts';
@@ -40,7 +40,7 @@ export function healthOf(evidence: Evidence): Health {
         ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
         : [],
     ),
-    ...rated('problem', [...archiveProblems(archive), ...unarchived(members, answers)]),
+    ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
     ...applications.flatMap(applicationVerdicts),
     ...rated(
       'unsafe-restart',
@@ -121,14 +121,24 @@ function archiveProblems(archive: ArchiveReport | undefined): string[] {
   ];
 }
 
-/** A spare does not receive the log, so it cannot archive it. */
-function unarchived(members: readonly MemberStatus[], answers: readonly Answer[]): string[] {
-  const archiving = members.filter(({ id }) => answers.some(({ report }) => report?.id === id && report.archive));
-  const [spare] = archiving;
-  const isUnknown = members.some(({ hasAnswered }) => !hasAnswered);
-  if (spare === undefined || isUnknown || archiving.some(({ role }) => role !== 'spare')) return [];
+/** Only the node that writes the archive checks it, so without one there is no evidence. */
+function unarchived({ members, answers, leading }: Evidence): string[] {
+  const reportOf = ({ id }: MemberStatus): NodeReport | undefined =>
+    answers.find(({ report }) => report?.id === id)?.report;
+  const archiving = members.filter(member => reportOf(member)?.archive !== undefined);
+  const [first] = archiving;
+  if (first === undefined || members.some(({ hasAnswered }) => !hasAnswered)) return [];
+  // A spare does not receive the log.
+  if (archiving.every(({ role }) => role === 'spare')) {
+    return [
+      `nothing is being archived, because only spares have an archive configured: make ${first.address} a standby or a voter`,
+    ];
+  }
+  const reports = archiving.map(member => reportOf(member)!);
+  const hasWriter = leading?.report?.archive !== undefined || reports.some(({ archive }) => archive!.isDeputy === true);
+  if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
   return [
-    `nothing is being archived, because only spares have an archive configured: make ${spare.address} a standby or a voter`,
+    `no node is writing the archive: ${leading.leader} leads without one, and no other member has taken over yet`,
   ];
 }
 

@@ -252,3 +252,11 @@ test("a clock in the future does not hide another member's failed verification",
   const defect = ['the databases cannot be restored: a page differs'];
   assert.deepEqual([4, 5, 6].map(problemsAt), [defect, defect, []]);
 });
+
+test('an archive that no node writes is a problem', () => {
+  const problemsWith = (isDeputy: boolean): readonly string[] =>
+    statusOf([checkingLeader(), checking(2, { archive: { place: 'archive', lagMs: 0, isDeputy } }), checking(3)])
+      .problems;
+  assert.deepEqual(problemsWith(true), []);
+  assert.match(problemsWith(false).join(), /^no node is writing the archive: n1:1 leads without one/);
+});

@@ -14,9 +14,9 @@ const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
 const YEAR_MS = 365 * DAY_MS;
 /** How long faults may go unnoticed, as docs/operations/monitoring.md states it. */
-export const FILE_NOTICE_MS = 15_000;
+export const FILE_NOTICE_MS = 10_000;
 export const ARCHIVE_NOTICE_MS = 90_000;
-const SECRET_NOTICE_MS = 15_000;
+const IDLE_ARCHIVE_NOTICE_MS = 330_000;
 
 export interface Scene {
   readonly site: Site;
@@ -216,7 +216,7 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
       await rotateSecret(scene);
       if (random.chance(0.5)) await Promise.all(site.machines.map(machine => restart(machine, random)));
       store.denied = [];
-      await observe(SECRET_NOTICE_MS);
+      await observe();
     },
   },
   'a node runs with other flags': {
@@ -274,7 +274,9 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
       site.world.trace(`the archive loses ${lost.join()}`);
       for (const name of lost) stored.delete(name);
       forgetHistory();
-      await observe(ARCHIVE_NOTICE_MS);
+      const isIdle = random.chance(0.3);
+      if (!isIdle) await write();
+      await observe(isIdle ? IDLE_ARCHIVE_NOTICE_MS : ARCHIVE_NOTICE_MS);
     },
   },
 };
