@@ -31,6 +31,8 @@ export interface Scene {
   skip(ms: number): Promise<void>;
   /** Rows that are not in the image may be missing from now on. */
   revertToImage(): void;
+  /** The last acknowledged write must stay a restore point. */
+  keepRestorePoint(): void;
   /** Earlier restore points may be missing from now on. */
   forgetHistory(): void;
 }
@@ -240,11 +242,13 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
   },
   'a permission is missing': {
     needs: 'archive',
-    async happen({ site, random, write, observe }) {
+    async happen({ site, random, write, observe, keepRestorePoint }) {
       const { store } = site.options;
       store.denied = random.pick([['write'], ['remove'], ['list'], ['read'], ['list', 'read', 'write', 'remove']]);
       await write();
-      if (random.chance(0.5)) await restart(random.pick(site.machines), random);
+      keepRestorePoint();
+      await write();
+      if (random.chance(0.7)) await restart(random.pick(site.machines), random);
       await observe();
       store.denied = [];
     },

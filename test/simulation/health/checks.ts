@@ -3,7 +3,7 @@
  * left out, and the archive is restored. No check reads the state of a running node to reach its verdict.
  */
 
-import { openArchive, restore, RestoredSource } from '../../../src/admin/index.ts';
+import { openArchive, restore, RestoredSource, type Moment } from '../../../src/admin/index.ts';
 import type { Client } from '../../../src/client/client.ts';
 import type { ClusterStatus } from '../../../src/cluster/index.ts';
 import { archiveSecrets } from '../../../src/host/index.ts';
@@ -85,13 +85,13 @@ export async function checkRestart({ site, status, rows, settledIndex }: Claim):
 const currentSecret = ({ secret }: Site): string | undefined => secret?.split('\n')[0];
 
 /** Restores a copy of the archive with the current secret alone. */
-async function restoredRows(site: Site, cluster: string | undefined, time: Date | undefined): Promise<number[]> {
+async function restoredRows(site: Site, cluster: string | undefined, at: Moment): Promise<number[]> {
   const seed = site.random.uint32();
   const host = simulatedHost({ seed, scheduler: site.world.scheduler, objects: site.options.store.copy(seed) });
   const secret = currentSecret(site);
   const secrets = secret === undefined ? [] : archiveSecrets(secret, 'the secret');
   const archive = await openArchive({ host, place: { to: 'archive' }, cluster, secrets });
-  const { pages } = await restore(host, archive, time, { directory: 'tmp' });
+  const { pages } = await restore(host, archive, at, { directory: 'tmp' });
   try {
     if (!pages.keys.includes(DATABASE)) return [];
     const source = await new RestoredSource(pages, DATABASE).open();
@@ -114,15 +114,27 @@ export async function checkRestore({ site, status, archivedRows }: Claim): Promi
   checkRows(rows, archivedRows, `a restore with a lag of ${lagMs} ms`);
 }
 
-/** A time within the retention period at which all clocks were right, and the rows that were archived by then. */
+/** A log index, or a time at which all clocks were right, and the rows that were acknowledged by then. */
 export interface RestorePoint {
-  readonly time: Date;
+  readonly at: Date | number;
   readonly rows: readonly number[];
 }
 
-export async function checkHistory({ site, status }: Claim, { time, rows }: RestorePoint): Promise<void> {
-  const what = `a restore to ${time.toISOString()}`;
-  checkRows(await attempt(what, restoredRows(site, status.cluster, time)), rows, what);
+/** After a wrong clock, a time may be refused as ambiguous. The error must then offer the right restore point. */
+function choicesIn(error: unknown): (Date | number)[] {
+  if (!(error instanceof DqliteError) || !error.message.includes('is ambiguous')) throw error;
+  const entries = /after entries (.+)$/.exec(error.message)?.[1];
+  return entries?.split(', ').map(Number) ?? [new Date(/--at (\S+)/.exec(error.hint!)![1]!)];
+}
+
+export async function checkHistory({ site, status }: Claim, { at, rows }: RestorePoint): Promise<void> {
+  const what = `a restore to ${JSON.stringify(at)}`;
+  const results = restoredRows(site, status.cluster, at).then(
+    found => [found],
+    (error: unknown) => Promise.all(choicesIn(error).map(choice => restoredRows(site, status.cluster, choice))),
+  );
+  const all = await attempt(what, results);
+  checkRows(all.find(found => rows.every(row => found.includes(row))) ?? all[0]!, rows, what);
 }
 
 /** Starts empty nodes with `autoRestore` on a copy of the archive. They may refuse. Returns whether they restored. */

@@ -11,7 +11,7 @@ test('a healthy status is true after every kind of accident', async () => {
   // A cluster that never reports health would pass every check.
   let missing = [
     ...Object.keys(ACCIDENTS).map(name => `tested after: ${name}`),
-    ...['restarts', 'machines destroyed', 'restores', 'restores by time', 'automatic restores done'],
+    ...['restarts', 'machines destroyed', 'restores', 'earlier restore points', 'automatic restores done'],
   ];
   for (let seed = 1; missing.length > 0; seed++) {
     assert.ok(seed <= MAX_SEEDS, `never seen: ${missing.join(', ')}`);

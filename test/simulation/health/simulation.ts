@@ -51,7 +51,7 @@ class HealthSimulation extends World implements Scene {
   #writes: Write[] = [];
   #writesInImage = 0;
   #lastRow = 0;
-  #restorePoint: RestorePoint | undefined = undefined;
+  #restorePoints: RestorePoint[] = [];
   #accident = 'no accident';
 
   constructor(options: SimulationOptions) {
@@ -96,7 +96,7 @@ class HealthSimulation extends World implements Scene {
     this.#writesInImage = this.#writes.length;
     await this.write();
     await this.sleep(5000);
-    this.#restorePoint = { time: new Date(this.clientHost.clock.wallMs()), rows: this.#rowsUntil(Infinity) };
+    this.#restorePoints.push({ at: new Date(this.clientHost.clock.wallMs()), rows: this.#rowsUntil(Infinity) });
     await this.sleep(5000);
     const has = { archive: site.options.settings.archive !== undefined, secret: site.secret !== undefined };
     const possible = Object.entries(ACCIDENTS).filter(([, { needs }]) => needs === undefined || has[needs]);
@@ -121,6 +121,7 @@ class HealthSimulation extends World implements Scene {
         const index = Math.max(...site.machines.map(({ node }) => node?.metrics().commitIndex ?? 0));
         this.#writes.push({ row, acknowledgedMs: this.scheduler.nowMs, index });
       }
+      if (random.chance(0.3)) await db.exec('VACUUM', [], { timeoutMs: WRITE_MS });
     }, WRITE_MS);
     await this.answered(writing, 'writes', 20 * WRITE_MS).catch((error: unknown) => {
       if (!(error instanceof DqliteError)) throw error;
@@ -140,10 +141,16 @@ class HealthSimulation extends World implements Scene {
 
   readonly revertToImage = (): void => {
     this.#writes.length = this.#writesInImage;
+    // Log indexes refer to the new history.
+    this.#restorePoints = this.#restorePoints.filter(({ at }) => at instanceof Date);
   };
 
   readonly forgetHistory = (): void => {
-    this.#restorePoint = undefined;
+    this.#restorePoints = [];
+  };
+
+  readonly keepRestorePoint = (): void => {
+    this.#restorePoints.push({ at: this.#writes.at(-1)!.index, rows: this.#rowsUntil(Infinity) });
   };
 
   /** Asks at growing intervals, so that it catches the first moments of health too. */
@@ -180,9 +187,10 @@ class HealthSimulation extends World implements Scene {
     const checks = [checkRestart(claim).then(lost => this.#count(lost ? 'machines destroyed' : 'restarts'))];
     if (site.options.settings.archive !== undefined) {
       checks.push(checkRestore(claim).then(() => this.#count('restores')));
-      const point = this.#restorePoint;
-      if (point !== undefined) checks.push(checkHistory(claim, point).then(() => this.#count('restores by time')));
-      if (point !== undefined && (this.counts['a clone runs with the same settings'] ?? random.chance(0.1))) {
+      const isWaiting = (row: number): boolean => claim.rows.includes(row) && !claim.archivedRows.includes(row);
+      const points = this.#restorePoints.filter(({ rows }) => rows.every(row => !isWaiting(row)));
+      checks.push(...points.map(point => checkHistory(claim, point).then(() => this.#count('earlier restore points'))));
+      if (points.length > 0 && (this.counts['a clone runs with the same settings'] ?? random.chance(0.1))) {
         checks.push(checkAutoRestore(claim).then(did => this.#count(`automatic restores ${did ? 'done' : 'refused'}`)));
       }
     }
