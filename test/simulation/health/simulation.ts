@@ -27,7 +27,7 @@ const PATIENCE_MS = 200_000;
 
 export async function simulateHealth(options: SimulationOptions): Promise<SimulationReport> {
   const simulation = new HealthSimulation(options);
-  const failure = await simulation.scheduler.run(simulation.run()).then(
+  const failure = await simulation.scheduler.run(simulation.run(), Infinity).then(
     () => undefined,
     (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
   );
