@@ -143,6 +143,13 @@ test('one connection keeps its temporary tables and a transaction begun by hand,
   assert.deepEqual(await names(), ['Rex', 'Ada', 'Eve'], 'a transaction that was not committed is rolled back');
 });
 
+test('rejects a transaction begun by hand outside a connection', async () => {
+  for (const text of ['BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT s']) {
+    await assert.rejects(sql.raw(text).execute(db), { code: 'USAGE', message: /its connection was released/ });
+  }
+  assert.equal(client.pool.busy, 0);
+});
+
 test('settings of a connection hold in its transactions, also with one connection', async () => {
   const single = new Kysely<Schema>({
     dialect: new DqliteDialect(await node.connect('keys.db', { maxConnections: 1 })),
@@ -170,6 +177,16 @@ test('settings of a connection hold in its transactions, also with one connectio
       await sql`DELETE FROM pet`.execute(tx);
     });
     await assert.rejects(ended, /the transaction was rolled back: UNIQUE/);
+    const streamed = await one.startTransaction().execute();
+    const insert = streamed
+      .insertInto('pet')
+      .orRollback()
+      .values({ rowid: 1, name: 'Tom' } as never);
+    await assert.rejects(insert.returningAll().stream().next(), /UNIQUE/);
+    await assert.rejects(streamed.deleteFrom('pet').execute(), /the transaction was rolled back: UNIQUE/);
+    await streamed.savepoint('later').execute();
+    await assert.rejects(streamed.commit().execute(), /the transaction was rolled back: UNIQUE/);
+    await streamed.rollback().execute();
     await one.transaction().execute(tx => sql`SELECT 1`.execute(tx));
   });
   assert.deepEqual(await names(single), ['Rex']);

@@ -83,9 +83,7 @@ class DqliteDriver implements Driver {
   }
 
   async commitTransaction(connection: DatabaseConnection): Promise<void> {
-    const { lock, scopes } = connection as KyselyConnection;
-    lock?.signal.throwIfAborted();
-    await scopes.commit();
+    await (connection as KyselyConnection).commit();
   }
 
   async rollbackTransaction(connection: DatabaseConnection): Promise<void> {
@@ -130,6 +128,9 @@ class KyselyConnection implements MigratingConnection {
   #isOptimistic = false;
   /** Set if an error has ended the latest transaction on the reserved connection. */
   #rolledBack: DqliteError | undefined = undefined;
+  #isUsed = false;
+  /** Set while the connection has run exactly one statement, outside Kysely's transactions. */
+  #onlyPlan: Plan | undefined = undefined;
 
   constructor(client: Client, plans: Plans) {
     this.#client = client;
@@ -164,10 +165,15 @@ class KyselyConnection implements MigratingConnection {
   async *streamQuery<R>({ sql, parameters }: CompiledQuery, chunkSize = 1): AsyncIterableIterator<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
     let rows: R[] = [];
-    for await (const row of executor.query<R>(sql, parameters as Parameter[], { signal: this.lock?.signal })) {
-      if (rows.push(row) < chunkSize) continue;
-      yield { rows };
-      rows = [];
+    try {
+      for await (const row of executor.query<R>(sql, parameters as Parameter[], { signal: this.lock?.signal })) {
+        if (rows.push(row) < chunkSize) continue;
+        yield { rows };
+        rows = [];
+      }
+    } catch (error) {
+      if (error instanceof DqliteError) await this.#examine(error);
+      throw error;
     }
     if (rows.length > 0) yield { rows };
   }
@@ -183,6 +189,8 @@ class KyselyConnection implements MigratingConnection {
   async #executorFor(sql: string): Promise<Client | Transaction> {
     this.lock?.signal.throwIfAborted();
     const transaction = this.scopes.current;
+    this.#onlyPlan = this.#isUsed || transaction !== undefined ? undefined : this.#plans.of(sql);
+    this.#isUsed = true;
     if (transaction !== undefined) {
       if (this.#rolledBack !== undefined) throw this.#rolledBack;
       if (this.#isReadOnly) checkRead(this.#plans.of(sql));
@@ -221,6 +229,13 @@ class KyselyConnection implements MigratingConnection {
     await this.scopes.begin(work => this.#client.transaction(work, { mode }));
   }
 
+  async commit(): Promise<void> {
+    this.lock?.signal.throwIfAborted();
+    // A savepoint may have begun another transaction, whose COMMIT would succeed.
+    if (this.#rolledBack !== undefined) throw this.#rolledBack;
+    await this.scopes.commit();
+  }
+
   /**
    * Only a leader responds to the ROLLBACK of an optimistic transaction. Without that response, the application's error
    * may stem from a deposed leader's stale data, so a retryable error replaces it.
@@ -233,8 +248,21 @@ class KyselyConnection implements MigratingConnection {
     throw new DqliteError('CONNECTION', message, { hint: 'retry the transaction', committed: false });
   }
 
+  /**
+   * Outside `connection()`, Kysely takes a connection for each statement. A BEGIN there must fail, because the
+   * statements after it would commit one by one.
+   */
   async release(): Promise<void> {
+    const plan = this.#onlyPlan;
+    const isLeftOpen = plan?.lastControl !== undefined && (await this.#reserved?.transactionStatus()) === 'open';
     await this.#reserved?.release();
+    if (!isLeftOpen) return;
+    const message = `${plan.first.verb}: the transaction was rolled back, because its connection was released`;
+    throw new DqliteError('USAGE', message, {
+      hint: 'use db.transaction(), or run the whole transaction in db.connection()',
+      sql: plan.sql,
+      committed: false,
+    });
   }
 }
 
