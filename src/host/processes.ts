@@ -31,10 +31,13 @@ export function isNodeProcess(pid: number): boolean {
   return program === process.execPath || /^node(?:js)?-?\d*$/.test(path.basename(program));
 }
 
+/** Returns the `NAME=value` entries that a process was started with. */
+export const environmentOf = (pid: number): string[] => textOf(`/proc/${pid}/environ`).split('\0');
+
 /** Returns the processes that were started with this `NAME=value` in their environment, and their descendants. */
 export function processesWith(variable: string): number[] {
   const all = otherProcesses();
-  const found = new Set(all.filter(pid => `\0${textOf(`/proc/${pid}/environ`)}`.includes(`\0${variable}\0`)));
+  const found = new Set(all.filter(pid => environmentOf(pid).includes(variable)));
   if (found.size === 0) return [];
   const parents = all.map(pid => [pid, Number(/\) [^Z] (\d+) [^)]*$/.exec(textOf(`/proc/${pid}/stat`))?.[1])] as const);
   // The loop also visits the processes that it adds.

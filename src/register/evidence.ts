@@ -22,7 +22,9 @@ export class Evidence {
 
   /** Must be called once in each process. */
   recordHook(): void {
-    ignoringErrors(() => fs.openSync(this.hookFile, 'a'));
+    // The file may belong to another user.
+    create(this.hookFile);
+    ignoringErrors(() => fs.openSync(this.hookFile, 'r'));
   }
 
   get hasHook(): boolean {
@@ -30,7 +32,7 @@ export class Evidence {
   }
 
   recordReplicated(): void {
-    ignoringErrors(() => fs.writeFileSync(path.join(this.#directory, 'replicated'), ''));
+    create(path.join(this.#directory, 'replicated'));
   }
 
   /** Whether the instance has opened a replicated database. */
@@ -55,6 +57,15 @@ export class Evidence {
   get #unlistedNames(): string[] {
     return fs.readdirSync(this.#directory).filter(name => name.startsWith(UNLISTED));
   }
+}
+
+/** Creates an empty file that all users can read, unless it exists. Follows no symbolic link. */
+function create(file: string): void {
+  ignoringErrors(() => {
+    const descriptor = fs.openSync(file, 'wx');
+    fs.fchmodSync(descriptor, 0o444);
+    fs.closeSync(descriptor);
+  });
 }
 
 /** A sandboxed process may be unable to write here. It then proves nothing, but it can still run. */

@@ -2,7 +2,14 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import { isNodeProcess, listeners, openFilesOf, otherProcesses, type Listener } from '../host/processes.ts';
+import {
+  environmentOf,
+  isNodeProcess,
+  listeners,
+  openFilesOf,
+  otherProcesses,
+  type Listener,
+} from '../host/processes.ts';
 import type { Concern } from '../lease/index.ts';
 import { hookOption } from './environment.ts';
 import { Evidence } from './evidence.ts';
@@ -14,6 +21,8 @@ const WILDCARDS = ['0.0.0.0', '::'];
 const MAX_NAMED = 3;
 /** How often to look for databases that native code has opened, while no replicated one is in use. */
 const SEARCH_MS = 5000;
+/** How long a process that has inherited its listening socket may take to load the hook. */
+const LOAD_MS = 30_000;
 
 const quoted = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
 
@@ -52,6 +61,8 @@ export class InstanceCheck {
   readonly #processes: () => readonly number[];
   /** The listening sockets whose processes have passed the check. */
   #checked = '';
+  /** For each listener that is still loading the hook, when its time is up. */
+  readonly #loading = new Map<number, number>();
   #searchMs = 0;
 
   /** `processes` returns the processes of the instance. */
@@ -69,9 +80,11 @@ export class InstanceCheck {
       const onPort = all.filter(one => one.port === port);
       const exact = onPort.filter(one => one.host === host);
       const direct = exact.length > 0 ? exact : onPort.filter(one => WILDCARDS.includes(one.host));
-      this.#requireHook(otherProcesses(), direct);
+      if (!this.#requireHook(otherProcesses(), direct)) return false;
       // Behind a proxy, any listener may be the application. Once that has shown itself, the others are sidecars.
-      if (!this.#evidence.hasReplicated && !this.#isServedByNode(direct)) this.#requireHook(this.#processes(), all);
+      const mayBeAny = !this.#evidence.hasReplicated && !this.#isServedByNode(direct);
+      if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
+      this.#loading.clear();
       this.#checked = key;
     }
     return this.hasHook;
@@ -85,16 +98,29 @@ export class InstanceCheck {
     return this.#processes().some(pid => isNodeProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
   }
 
-  #requireHook(pids: readonly number[], sockets: readonly Listener[]): void {
+  /** Returns false while a listener is still loading the hook. */
+  #requireHook(pids: readonly number[], sockets: readonly Listener[]): boolean {
+    let isLoaded = true;
     for (const pid of pids.filter(isNodeProcess)) {
       const open = openFilesOf(pid);
       const listener = listenerOf(open, sockets);
+      if (listener === undefined || open.includes(this.#evidence.hookFile)) continue;
+      isLoaded = false;
       // A process that is exiting loses its files one by one.
-      if (listener === undefined || open.includes(this.#evidence.hookFile) || !isNodeProcess(pid)) continue;
+      if (this.#isLoading(pid) || !isNodeProcess(pid)) continue;
       throw new Error(
         `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${ADVICE}`,
       );
     }
+    return isLoaded;
+  }
+
+  /** With socket activation, or a parent that passes on its socket, a process listens before it has run any code. */
+  #isLoading(pid: number): boolean {
+    const options = environmentOf(pid).find(entry => entry.startsWith('NODE_OPTIONS='));
+    if (options?.includes(hookOption()) !== true) return false;
+    if (!this.#loading.has(pid)) this.#loading.set(pid, performance.now() + LOAD_MS);
+    return performance.now() < this.#loading.get(pid)!;
   }
 
   get concerns(): Concern[] {

@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { chmodSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { constants } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -115,6 +115,9 @@ export class ApplicationProcess implements Instance {
     // The supervisor would otherwise forward connections to a stranger.
     if (to !== undefined && (await probe(to))) throw new Error(`another process listens on ${addressText(to)}`);
     mkdirSync(directory);
+    // The application may run as another user. Only its processes learn the directory's name.
+    chmodSync(instancesDirectory, 0o711);
+    chmodSync(directory, 0o1777);
     const canceled = new Promise<undefined>(resolve => (this.#cancel = () => resolve(undefined)));
     const start: Start = { directory, processes: () => processesOf(directory) };
     const oversight = this.#stopEndMs === undefined ? await Promise.race([prepare(start), canceled]) : undefined;

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { renameSync, rmSync, writeFileSync } from 'node:fs';
+import { chownSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -253,6 +253,44 @@ test('keeps the hook across a start script, and does not serve a Node.js listene
     await child.end();
     assert.equal(child.stderr.includes('the application is running'), node === 'node');
   }
+});
+
+test('serves a process that inherits its listening socket', async t => {
+  const port = await freePort();
+  const child = `require('net').createServer().listen({ fd: 3 })`;
+  const parent = `const server = require('net').createServer().listen(${port}, '127.0.0.1', () => {
+    require('child_process').spawn(process.execPath, ['-e', ${JSON.stringify(child)}], { stdio: [0, 1, 2, server._handle.fd] });
+    server.close();
+  });`;
+  const options = ['--replicate', 'app.db', '--to', `127.0.0.1:${port}`];
+  const supervisor = await single(t, ...options, '--', process.execPath, '-e', parent);
+  await until(() => /is running|ended unexpectedly/.test(supervisor.stderr), 'the start ends', START_MS);
+  supervisor.signal('SIGTERM');
+  await supervisor.end();
+  assert.doesNotMatch(supervisor.stderr, /ended unexpectedly/);
+});
+
+test('serves an application that drops its privileges', { skip: process.getuid?.() !== 0 }, async t => {
+  const [directory, port, nobody] = [temporaryDirectory(t), await freePort(), 65_534];
+  const data = path.join(directory, 'dqlite-data');
+  mkdirSync(data);
+  for (const one of [directory, data]) chownSync(one, nobody, nobody);
+  // The other user must be able to leave evidence, and cannot list the other processes.
+  const program = `const db = new (require('better-sqlite3'))('app.db').exec('CREATE TABLE t (a)');
+    require('fs').chmodSync('dqlite-data/processes', 0o700);
+    process.setuid(${nobody});
+    require('fs').writeFileSync(process.env.DQLITE_INSTANCE + '/evidence', '');
+    setTimeout(() => {
+      console.log('rows', db.exec('INSERT INTO t VALUES (1)').prepare('SELECT count(*) FROM t').pluck().get());
+      require('net').createServer().listen(${port}, '127.0.0.1');
+    }, 50);`;
+  const options = ['--address', `127.0.0.1:${await freePort()}`, '--replicate', 'app.db', '--to', `127.0.0.1:${port}`];
+  const args = [MAIN, 'run', ...options, '--', process.execPath, '-e', program];
+  const child = new Child(t, process.execPath, args, { cwd: directory });
+  await until(() => /is running|ended unexpectedly/.test(child.stderr), 'the start ends', START_MS);
+  child.signal('SIGTERM');
+  await child.end();
+  assert.equal(child.stdout, 'rows 1\n', child.stderr);
 });
 
 test('status names a database that the application uses instead of the listed one', async t => {

@@ -61,10 +61,15 @@ export class Siblings {
     if (nowMs - this.#checkedMs < TRUST_MS && nowMs >= this.#checkedMs) return this.#wasAlone;
     this.#checkedMs = nowMs;
     this.#wasAlone = isMainThread;
-    for (const name of fs.readdirSync(this.#directory)) {
-      if (name === 'tokens' || name === this.#name) continue;
-      if (isAlive(parseInt(name, 10))) this.#wasAlone = false;
-      else fs.rmSync(path.join(this.#directory, name), { force: true });
+    try {
+      for (const name of fs.readdirSync(this.#directory)) {
+        if (name === 'tokens' || name === this.#name) continue;
+        if (isAlive(parseInt(name, 10))) this.#wasAlone = false;
+        else fs.rmSync(path.join(this.#directory, name), { force: true });
+      }
+    } catch {
+      // The process may have dropped its privileges, or run out of descriptors. The open token file still works.
+      this.#wasAlone = false;
     }
     return this.#wasAlone;
   }
