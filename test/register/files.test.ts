@@ -67,6 +67,15 @@ test('imports a template, is current inside the application, and stops after a c
     fs.rmSync('data/uploads', { recursive: true });
     await assert.rejects(fs.promises.copyFile('template.db', 'data/app.db'), { code: 'EROFS' });
     assert.equal((await new Promise(resolve => fs.writeFile('data/app.db', '', resolve))).code, 'EROFS');
+    fs.mkdirSync('seed');
+    for (const name of ['app.db', 'theme.css']) fs.writeFileSync('seed/' + name, 'seed');
+    const recursive = true;
+    fs.cpSync('seed', 'data', { recursive, force: false });
+    fs.cpSync('seed', 'data', { recursive, filter: file => !file.endsWith('.db') });
+    assert.equal(fs.readFileSync('data/theme.css', 'utf8'), 'seed');
+    assert.throws(() => fs.cpSync('seed', 'data', { recursive }), { code: 'EROFS' });
+    assert.throws(() => fs.cpSync('seed', 'data', { recursive, filter: () => true }), { code: 'EROFS' });
+    await assert.rejects(fs.promises.cp('seed', 'data', { recursive, filter: async () => true }), { code: 'EROFS' });
     add('last');`;
   await outputOf(machine.start(source));
   const rows = ['template', 'one', 'two', 'three', 'last'];

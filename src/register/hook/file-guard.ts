@@ -69,6 +69,25 @@ function refuseChange(keeper: Keeper, name: string, given: string, affected: rea
   throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
 }
 
+const copyOptionsOf = (values: readonly unknown[]): fs.CopyOptions => values[2] ?? {};
+
+/** Makes a `cp` with a filter check each file that the filter accepts. Only the filter knows which those are. */
+function guardFilter(keeper: Keeper, values: unknown[]): void {
+  const options = copyOptionsOf(values);
+  const { filter } = options;
+  if (typeof filter !== 'function') return;
+  const guardedFilter: typeof filter = (source, target) => {
+    const check = (isCopied: boolean): boolean => {
+      if (isCopied && keeper.files.mayMatch(target))
+        keeper.inside(() => intercept(keeper, 'cp', 'change', target, values));
+      return isCopied;
+    };
+    const verdict = filter(source, target);
+    return verdict instanceof Promise ? verdict.then(check) : check(verdict);
+  };
+  values[2] = { ...options, filter: guardedFilter };
+}
+
 /** Returns the replicated files that a call deletes or overwrites. */
 function affectedBy({ files }: Keeper, use: Use, given: string, source: string | undefined): ReplicatedFile[] {
   if (use === 'change' || !isDirectory(given)) return (files.mayMatch(given) ? [files.find(given) ?? []] : []).flat();
@@ -89,7 +108,10 @@ export function intercept(
   if (use === 'open' && truncates(values[1])) return intercept(keeper, name, 'change', given, values);
   const one = files.mayMatch(given) ? files.find(given) : undefined;
   if (use === 'change' || use === 'remove' || use === 'merge') {
-    refuseChange(keeper, name, given, affectedBy(keeper, use, given, pathOf(values[0])));
+    const { force = true, filter } = name === 'cp' ? copyOptionsOf(values) : {};
+    if (use === 'merge' && typeof filter === 'function') return undefined;
+    const affected = affectedBy(keeper, use, given, pathOf(values[0]));
+    refuseChange(keeper, name, given, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
     if (one !== undefined && use !== 'remove' && name !== 'unlink') keeper.placed(one);
   } else if (one === undefined) {
     if (use === 'tree' && files.isAbove(given)) keeper.refresh(undefined);
@@ -114,6 +136,7 @@ function guarded(
       if (keeper.isInside) return Reflect.apply(target, self, values);
       let isReplicated = false;
       try {
+        if (name === 'cp') guardFilter(keeper, values);
         for (const [i, use] of USES[name]!.entries()) {
           const file = pathOf(values[i]);
           if (file === undefined || (!ON_DIRECTORIES.has(use) && !keeper.files.mayMatch(file))) continue;
