@@ -60,6 +60,20 @@ export type { ChangeWatcher, WatchOptions } from './watch-types.ts';
 /** node:sqlite's name for `DatabaseSync` since Node.js 26.11. The type of this name is that of the default export. */
 export const Database: typeof DatabaseSync = DatabaseSync;
 export type Database = OwnDatabase;
+export declare namespace Database {
+  export type Database = Driver.Database;
+  export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = Driver.Statement<
+    Parameters,
+    Result
+  >;
+  export type Transaction<F extends Work = Work> = Driver.Transaction<F>;
+  export type Options = Driver.Options;
+  export type RunResult = Driver.RunResult;
+  export type ColumnDefinition = Driver.ColumnDefinition;
+  export type SqliteError = Driver.SqliteError;
+  export type BackupMetadata = Driver.BackupMetadata;
+  export type PragmaOptions = Driver.PragmaOptions;
+}
 /** node:sqlite's name for `StatementSync` since Node.js 26.11. */
 export const Statement: typeof StatementSync = StatementSync;
 export { backup, DatabaseSync, SqliteError, StatementSync, Driver as 'module.exports' };

@@ -63,7 +63,7 @@ import { connect, administer, sql, DqliteError, type Client } from 'dqlite-node/
 import { DqliteDialect } from 'dqlite-node/kysely';
 import { openPast } from 'dqlite-node/past';
 import { PrismaDqlite } from 'dqlite-node/prisma';
-import Database, { DatabaseSync } from 'dqlite-node/sync';
+import Database, { DatabaseSync, type Database as Named } from 'dqlite-node/sync';
 import { Kysely } from 'kysely';
 export async function main(options: NodeOptions): Promise<Client> {
   await using node = await Node.start({ ...options, id: FOUNDER_IDS[0]! });
@@ -71,7 +71,7 @@ export async function main(options: NodeOptions): Promise<Client> {
   const db = await connect({ servers, database: 'app.db' });
   await using past = await openPast({ servers, at: new Date(0) });
   await past.undo('app.db', { tables: ['user'] });
-  const memory: Database.Database = new Database(':memory:');
+  const memory: Database.Database & Named = new Database(':memory:', {} satisfies Named.Options);
   new DatabaseSync(':memory:').exec(String(memory.prepare<[], { a: string }>('SELECT 1 AS a').get()?.a));
   const [user] = await db.sql<{ name: string }>\`SELECT name FROM user WHERE id = \${1} AND \${sql\`true\`}\`;
   const text: string | undefined = user?.name;
