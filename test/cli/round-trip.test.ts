@@ -170,3 +170,22 @@ test('.dump --data-only rejects a contentless index by name, and a pattern inclu
   const loaded = openApplication(fileOf(await ok('sql', ['app', '.dump s'])));
   assert.equal(loaded.prepare("SELECT rowid FROM s('tea')").pluck().get(), 7);
 });
+
+test('.dump compares all pages of a large index with its content', async t => {
+  const { run, ok } = await start(t);
+  await ok('sql', [
+    'app',
+    `CREATE TABLE p (a); CREATE VIRTUAL TABLE s USING fts5(a, content=p);
+    WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 600)
+    INSERT INTO p SELECT replace(hex(zeroblob(100)), '00', 'tea ') || 'w' || i FROM n;
+    INSERT INTO s (s) VALUES ('rebuild')`,
+  ]);
+  const notice = async (input = ''): Promise<string> => {
+    const { code, stderr } = await run('sql', ['app'], `${input}\n.dump\n`);
+    assert.equal(code, 0, stderr);
+    return stderr;
+  };
+  assert.equal(await notice(), '');
+  assert.match(await notice('PRAGMA query_only = ON;'), /"s" cannot be compared/);
+  assert.match(await notice("UPDATE p SET a = a || 'x' WHERE rowid = 599;"), /"s" indexes other text/);
+});

@@ -7,7 +7,7 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { fts5Arguments, optionOf } from '../../lib/sql/virtual-table.ts';
-import { SQLITE_CORRUPT, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 
 /** A connection that may create temporary tables. */
 export interface TextQueries {
@@ -21,7 +21,7 @@ const TRIAL_TERMS = 'temp."dqlite-node index terms"';
 const STORED_TERMS = 'temp."dqlite-node stored terms"';
 /** These keep each statement below the time limit for one step, and the temporary index small. */
 const BATCH_ROWS = 250;
-const PAGE_TERMS = 5000;
+const PAGE_OCCURRENCES = 50_000;
 const PRIME = 2_147_483_647;
 
 /** Returns the table and a WHERE clause that select the rows in the index. */
@@ -43,7 +43,7 @@ export async function fts5Obstacle(db: TextQueries, name: string, sql: string): 
   } catch (error) {
     // For example, the content table is missing, or is a view that calls a function of the application.
     const code = error instanceof DqliteError ? (error.sqliteCode ?? 0) & 0xff : 0;
-    if (code !== SQLITE_ERROR && code !== SQLITE_CORRUPT) throw error;
+    if (![SQLITE_ERROR, SQLITE_CORRUPT, SQLITE_READONLY].includes(code)) throw error;
     return `${table} cannot be compared with its content table`;
   } finally {
     for (const temporary of [STORED_TERMS, TRIAL_TERMS, `temp.${quoteName(TRIAL)}`]) {
@@ -76,15 +76,22 @@ async function matchesContent(db: TextQueries, name: string, sql: string): Promi
 
 /** Returns a sum over all occurrences of all terms, so the checksums of the batches add up to that of the index. */
 async function checksumOf(db: TextQueries, vocabulary: string, columns: readonly string[]): Promise<bigint> {
+  const termsOf = (rest: string): Promise<string[][]> =>
+    db.texts(
+      `SELECT hex(term), CAST(${positionChecksum(columns)} AS TEXT)
+       FROM (SELECT * FROM ${vocabulary} ${rest}) GROUP BY term ORDER BY term`,
+    );
   let sum = 0n;
   for (let after = ''; ;) {
-    const terms = await db.texts(
-      `SELECT hex(term), CAST(${positionChecksum(columns)} AS TEXT) FROM ${vocabulary} ${after}
-       GROUP BY term ORDER BY term LIMIT ${PAGE_TERMS}`,
-    );
-    for (const [term, checksum] of terms) sum += (BigInt(`0x1${term}`) % BigInt(PRIME)) * BigInt(checksum!);
-    if (terms.length < PAGE_TERMS) return sum;
-    after = `WHERE term > CAST(x'${terms.at(-1)![0]}' AS TEXT)`;
+    const terms = await termsOf(`${after} ORDER BY term LIMIT ${PAGE_OCCURRENCES}`);
+    // The page can end within its last term, so read that term separately.
+    const last = terms.pop();
+    if (last === undefined) return sum;
+    const text = `CAST(x'${last[0]}' AS TEXT)`;
+    for (const [term, checksum] of [...terms, ...(await termsOf(`WHERE term = ${text}`))]) {
+      sum += (BigInt(`0x1${term}`) % BigInt(PRIME)) * BigInt(checksum!);
+    }
+    after = `WHERE term > ${text}`;
   }
 }
 
