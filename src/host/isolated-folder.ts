@@ -21,6 +21,8 @@ const SILENCE_MS = 60_000;
 /** How long `close` waits for a killed helper. The kernel cannot interrupt every call. */
 const EXIT_MS = 500;
 const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
+/** Makes glibc return the memory of large objects to the system when they are freed. */
+const ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
 /** What Node.js may need to start. The helper inherits no secrets and none of the application's preloaded modules. */
 const INHERITED = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
 
@@ -187,8 +189,9 @@ function startChild(folder: string): Child | undefined {
     const isOther = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
     if (isOther || process.getBuiltinModule('node:sea').isSea()) return undefined;
     const script = fileURLToPath(firstModule());
+    const inherited = Object.entries(process.env).filter(([name]) => INHERITED.test(name));
     const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, folder], {
-      env: Object.fromEntries(Object.entries(process.env).filter(([name]) => INHERITED.test(name))),
+      env: { ...Object.fromEntries(inherited), ...ENVIRONMENT },
       stdio: ['pipe', 'pipe', 'ignore'],
       windowsHide: true,
     }) as Child;
