@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
 import { readRecord, updateRecord } from '../../src/archive/cluster-record.ts';
+import { Archive } from '../../src/archive/index.ts';
 import { DqliteError } from '../../src/lib/errors.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import { Workload } from '../support/archive/model.ts';
@@ -66,6 +67,32 @@ for (const years of [1, -1]) {
     });
   });
 }
+
+for (const years of [1, -1]) {
+  test(`a clock that was off by ${years} year for a while hides no other time`, async () => {
+    const world = newWorld(1, 30);
+    await world.run(async () => {
+      const before = await writeFor(world, 0.75);
+      world.nodes[0]!.clock.moveWall(years * YEAR_MS);
+      await writeFor(world, 0.5);
+      world.nodes[0]!.clock.moveWall(-years * YEAR_MS);
+      const after = await writeFor(world, 0.5);
+      for (const point of [before[1]!, ...after]) await world.assertRestores(point, new Date(point.timeMs + 1000));
+    });
+  });
+}
+
+test('a cluster that was restored under an old clock rejects the times of its origin', async () => {
+  const world = newWorld(1, 30);
+  const objects = world.objects.at('copy', world.clock);
+  await world.run(async () => {
+    const [first, last] = await writeFor(world, 0.5);
+    const origin = { kind: 'restored', cluster: CLUSTER, entry: last!.index, timeline: 0 } as const;
+    await updateRecord(objects, 'c'.repeat(32), async () => ({ addresses: ['n1'], beganMs: 0, origin }));
+    const restored = await Archive.open(objects, 'c'.repeat(32), [], world.clock);
+    await assert.rejects(restored.logsAt(new Date(first!.timeMs)), /is ambiguous, because a clock was wrong/);
+  });
+});
 
 test('restarts and leader changes with ever later clocks expire nothing', async () => {
   const world = newWorld(2, 2);

@@ -12,7 +12,8 @@ import { localRunner } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change } from './changes.ts';
-import { entryAt } from './moments.ts';
+import { newestExtent } from './clusters.ts';
+import { entryAt, SKEW_MS } from './moments.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader } from './reader.ts';
 import { oldestObjects, spansOf, type Span } from './spans.ts';
@@ -215,7 +216,9 @@ export class Archive {
   }
 
   async #entryOf(timeline: Timeline, moment: Moment): Promise<Index | undefined> {
-    return moment instanceof Date ? entryAt(this.reader, timeline, moment.getTime()) : moment;
+    return moment instanceof Date
+      ? entryAt(this.reader, timeline, moment.getTime(), this.#opening.clock.wallMs())
+      : moment;
   }
 
   async #logsIn(timeline: Timeline, moment: Moment): Promise<ArchivedLog[]> {
@@ -254,10 +257,23 @@ export class Archive {
     if (from !== undefined && moment instanceof Date && moment.getTime() < from.untilMs) {
       return (await this.#archiveOf(from)).#locate(moment);
     }
+    if (from !== undefined && moment instanceof Date) await this.#checkAfterRestore(from, moment.getTime());
     if (from?.timeline !== undefined && typeof moment === 'number' && moment < from.entry) {
       return (await this.#archiveOf(from)).#locate(moment, from.timeline);
     }
     return [this, await this.#timelineAt(moment, lastTimeline)];
+  }
+
+  /** Rejects a time before the restored entry was committed. This cluster covers it only if a clock was wrong. */
+  async #checkAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
+    const end = await newestExtent(this.reader.objects, from.cluster);
+    const isFuture = (ms: number): boolean => ms > this.#opening.clock.wallMs() + SKEW_MS;
+    if (end?.last !== from.entry || end.toMs <= timeMs + SKEW_MS || isFuture(end.toMs)) return;
+    const [time, ended, began] = [timeMs, end.toMs, from.untilMs].map(ms => new Date(ms).toISOString());
+    const message = `the time ${time} is ambiguous, because a clock was wrong: cluster ${from.cluster} ends at ${ended}, but its restore is dated ${began}`;
+    throw new DqliteError('CONFIGURATION', message, {
+      hint: `to read the original cluster, add --from LOCATION --cluster ${from.cluster.slice(0, 8)}. Otherwise use an entry number`,
+    });
   }
 
   /** A log index refers to the current history. A time refers to the history that was current at that time. */

@@ -5,13 +5,10 @@
  */
 
 import { DqliteError } from '../../lib/errors.ts';
-import { MINUTE_MS } from '../archived-node.ts';
+import { SKEW_MS } from './moments.ts';
 import type { ArchiveReader } from './reader.ts';
 import { extentOf } from './spans.ts';
 import type { Timeline } from './timeline.ts';
-
-/** Correct clocks differ by less than this. */
-const SKEW_MS = MINUTE_MS;
 
 /** Rejects with DqliteError CONFIGURATION if the time could belong to two timelines. */
 export async function timelineAt(
