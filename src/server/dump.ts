@@ -6,7 +6,7 @@
 import { encodeUtf8, type Writer } from '../lib/bytes.ts';
 import { DQLITE_NOTFOUND } from '../lib/sqlite-codes.ts';
 import { SqliteError, type DatabaseImage, type RowSource } from '../engine/index.ts';
-import { responseType, writeHeader } from '../protocol/client/index.ts';
+import { MAX_BODY_WORDS, responseType, writeHeader } from '../protocol/client/index.ts';
 
 /** C dqlite shortens file names to this many bytes. */
 const MAX_FILE_NAME_SIZE = 1019;
@@ -69,7 +69,8 @@ export class DumpStream implements PieceSource {
     writer.textBytes(walName(name));
     const suffix = writer.offset - body - prefix + 8;
     writer.offset = body + prefix;
-    writer.view.setUint32(header, (prefix + size + suffix) / 8, true);
+    // From 32 GiB on, only the file sizes say where the message ends.
+    writer.view.setUint32(header, Math.min((prefix + size + suffix) / 8, MAX_BODY_WORDS), true);
   }
 }
 

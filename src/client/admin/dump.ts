@@ -6,7 +6,7 @@
 import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../lib/bytes.ts';
 import { ByteQueue } from '../../lib/byte-queue.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import { decodeFailure, responseType } from '../../protocol/client/index.ts';
+import { decodeFailure, MAX_BODY_WORDS, responseType } from '../../protocol/client/index.ts';
 import type { RawReceiver, ServerConnection } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 
@@ -37,7 +37,8 @@ export class Dump implements RawReceiver {
     connection.divert({ kind: 'dump', name: encodeUtf8(database) }, dump);
     const header = await dump.#take(WORD_SIZE);
     const type = header[4]!;
-    dump.#size = uint32At(header, 0) * WORD_SIZE;
+    const words = uint32At(header, 0);
+    dump.#size = words === MAX_BODY_WORDS ? Number.MAX_SAFE_INTEGER : words * WORD_SIZE;
     if (type === responseType.files) {
       dump.#filesLeft = await dump.#number();
       return dump;

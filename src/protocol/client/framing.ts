@@ -12,7 +12,7 @@ import { transactionStatusOf, type TransactionStatus } from './transaction-statu
 const HEADER_SIZE = WORD_SIZE;
 
 /** The header has 32 bits for the number of words. */
-const MAX_BODY_WORDS = 0xffffffff;
+export const MAX_BODY_WORDS = 0xffffffff;
 
 export interface FrameHeader {
   readonly type: number;

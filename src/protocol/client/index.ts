@@ -7,6 +7,7 @@ export {
   type Frame,
   type FrameHeader,
   FrameParser,
+  MAX_BODY_WORDS,
   MessageTooLargeError,
   beginMessage,
   endMessage,

@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Dump } from '../../src/client/admin/dump.ts';
+import { Writer } from '../../src/lib/bytes.ts';
+import { DumpStream } from '../../src/server/dump.ts';
+
+test('a client accepts the size of a dump below, at and above 32 GiB', async () => {
+  for (const size of [2 ** 35 - 4096, 2 ** 35, 2 ** 40]) {
+    const writer = new Writer();
+    const pages = function* (): Generator<Uint8Array> {
+      for (;;) yield new Uint8Array(4096);
+    };
+    DumpStream.of({ name: Buffer.from('a'), size, pages, release() {} }).fill(writer, 8192);
+    const dump = await Dump.begin(
+      {
+        address: 'test',
+        call: () => Promise.resolve({ kind: 'empty' }),
+        divert: (_request, receiver) => receiver.received(writer.copy()),
+        pause() {},
+        resume() {},
+      },
+      'a',
+    );
+    assert.deepEqual(await dump.nextFile(), { name: 'a', size });
+  }
+});
