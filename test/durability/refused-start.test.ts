@@ -13,8 +13,8 @@ const PAGED = { flushBytes: 32_768 };
 const SECRET = createSecret();
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'refused-start-'));
 const occupied = net.createServer();
-/** Only `bind` is listened on. */
-const BASE = { address: '127.0.0.1:9', bind: '127.0.0.1:0', thread: false, stderrLevel: 'fatal' } as const;
+/** The node listens on `bind`. Its address is only its name. */
+const BASE = { bind: '127.0.0.1:0', thread: false, stderrLevel: 'fatal' } as const;
 const taken = (): string => `127.0.0.1:${(occupied.address() as net.AddressInfo).port}`;
 
 /** Directories as a killed node leaves them, so that a successful start would change them. */
@@ -22,7 +22,7 @@ const SOURCES = ['root files', 'whole snapshots', 'whole snapshots and unused pa
 
 async function prepare(name: string, engine: NodeOptions['engine']): Promise<void> {
   const directory = path.join(root, 'running');
-  const options = { ...BASE, directory, engine, secret: SECRET, snapshotTrailing: 0 };
+  const options = { ...BASE, address: taken(), directory, engine, secret: SECRET, snapshotTrailing: 0 };
   const write = async (node: Node): Promise<void> => {
     const db = await node.connect('a');
     await db.exec('CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (randomblob(200000))');
@@ -80,9 +80,9 @@ const REFUSALS: Readonly<Record<string, Refusal>> = {
   'a gap in the log': { message: /missing/, change: put('0000000000000900-0000000000000901', 'x') },
   'an unfinished restore': { message: /incomplete restore/, change: put('dqlite-node-unfinished', '') },
   'a damaged id file': { message: /does not identify/, change: put('dqlite-node-id', '?') },
-  'the info.yaml of another node': { message: /info\.yaml/, change: put('info.yaml', 'Address: 127.0.0.1:7\n') },
+  'the info.yaml of another node': { message: /info\.yaml/, change: put('info.yaml', 'Address: other.invalid:1\n') },
   'another id': { message: /belongs to node 1/, options: () => ({ id: 7n }) },
-  'another address': { message: /belongs to node 1/, options: () => ({ address: '127.0.0.1:7' }) },
+  'another address': { message: /belongs to node 1/, options: () => ({ address: 'other.invalid:1' }) },
   'the option new': { message: /already belongs/, options: () => ({ id: 7n, new: true }) },
   'a forgotten secret': { message: /was encrypted/, options: () => ({ secret: undefined }) },
   'an invalid certificate': {
@@ -106,7 +106,7 @@ function copyOf(source: string): string {
 
 // With these limits, a start converts the whole snapshots into the page file.
 const start = (directory: string, options?: Partial<NodeOptions>): Promise<Node> =>
-  Node.start({ ...BASE, directory, engine: PAGED, secret: SECRET, ...options });
+  Node.start({ ...BASE, address: taken(), directory, engine: PAGED, secret: SECRET, ...options });
 
 async function assertRefused(directory: string, message: RegExp, options?: Partial<NodeOptions>): Promise<void> {
   const content = contentOf(directory);
