@@ -1,3 +1,4 @@
+export { isSharedContent } from '../protocol/disk/index.ts';
 export { addDamagedPage, readPastDamage, rootsOf, type DamagedPages } from './damaged-pages.ts';
 export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
 export { describe } from './load-segments.ts';

@@ -49,7 +49,7 @@ import { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
 import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
 import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from './snapshot-store.ts';
-import type { SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
+import type { ReceiveOptions, SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { UselessSegments } from './useless-segments.ts';
@@ -555,8 +555,12 @@ export class Log {
   }
 
   /** Starts to receive a snapshot of `size` bytes from another node. Several can be received at the same time. */
-  receiveSnapshot(snapshot: Omit<Snapshot, 'timestampMs'>, size: number): Promise<ReceivedSnapshot> {
-    return this.#snapshots.receive(snapshot, size);
+  receiveSnapshot(
+    snapshot: Omit<Snapshot, 'timestampMs'>,
+    size: number,
+    options?: ReceiveOptions,
+  ): Promise<ReceivedSnapshot> {
+    return this.#snapshots.receive(snapshot, size, options);
   }
 
   /**
@@ -587,10 +591,10 @@ export class Log {
     });
   }
 
-  /** Opens the newest snapshot to send it to another node. The caller must close it. */
-  openSnapshot(): Promise<SnapshotStream> {
+  /** Opens the newest snapshot to send it to another node. The caller must close it. `mayShare`: see `openStored`. */
+  openSnapshot(mayShare = false): Promise<SnapshotStream> {
     assert(this.snapshot !== undefined, 'there is no snapshot');
-    return this.#snapshots.open(this.snapshot);
+    return this.#snapshots.open(this.snapshot, mayShare);
   }
 
   /** Returns the bytes of entry data after an index. */

@@ -24,6 +24,8 @@ export class PageStorage {
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
+  /** Whether free slots that only a sweep can find might make room for a snapshot. */
+  isSweepWanted = false;
   /** Whether the file was removed, moved or replaced at the last `checkPlace`. It stays usable until the node stops. */
   isDetached = false;
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
@@ -96,6 +98,7 @@ export class PageStorage {
   /** Finds the free slots, unless `isCanceled` returns true first. */
   async sweep(isCanceled: () => boolean): Promise<void> {
     const { slots } = this.file;
+    this.isSweepWanted = false;
     const sweep = slots.sweep();
     try {
       for (let step = sweep.next(); step.done !== true && !isCanceled();) {

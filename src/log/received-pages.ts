@@ -20,12 +20,19 @@ export class ReceivedPages implements SnapshotSink {
 
   beginDatabase(name: Uint8Array, size: number): void {
     this.#current = { name: name.slice(), writer: new VersionWriter(this.#file), size };
+    this.#current.writer.resize(size);
   }
 
   page(page: number, bytes: Uint8Array): void {
     // The pages of a WAL can extend the database.
     this.#current!.size = Math.max(this.#current!.size, page);
     if (this.#buffered.set(page, new Uint8Array(bytes)).size >= BUFFERED_PAGES) this.#write();
+  }
+
+  sharedPage(page: number, database: number): void {
+    // Only a write limits the tables in memory.
+    if (page % BUFFERED_PAGES === 0) this.#write();
+    this.#current!.writer.link(page, this.databases[database]!.stored);
   }
 
   endDatabase(size: number): void {

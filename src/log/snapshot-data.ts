@@ -9,6 +9,7 @@ import { DecodeError } from '../lib/bytes.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../protocol/disk/index.ts';
 import { PAGES } from './own-files.ts';
+import { sharedContent } from './shared-content.ts';
 import { contentChunks, contentSize } from './stored-content.ts';
 
 /** Bytes that are read and decoded at once, which takes a few milliseconds. */
@@ -73,14 +74,25 @@ async function* wholeChunks(file: File, fileSize: number, isFrame: boolean): Asy
 
 export const missingPages = (): DecodeError => new DecodeError(`the file "${PAGES}" is missing`, 0);
 
-/** Returns the content of a root file's databases. Their slots must not be reused before `close`. */
+/**
+ * Returns the content of a root file's databases. Their slots must not be reused before `close`. `mayShare`: the
+ * reader accepts content that leaves out shared pages.
+ */
 export async function openStored(
   files: Files,
   directory: string,
   databases: readonly StoredDatabase[],
+  mayShare = false,
 ): Promise<SnapshotStream> {
   const file = await openPageFile(files, directory);
-  return { size: contentSize(databases), chunks: () => contentChunks(file, databases), close: () => file.close() };
+  try {
+    const shared = mayShare ? await sharedContent(file, databases) : undefined;
+    const content = shared ?? { size: contentSize(databases), chunks: () => contentChunks(file, databases) };
+    return { ...content, close: () => file.close() };
+  } catch (error) {
+    await file.close();
+    throw error;
+  }
 }
 
 export function openPageFile(files: Files, directory: string): Promise<File> {

@@ -14,7 +14,7 @@ import {
   type SnapshotName,
   type SnapshotSink,
 } from '../protocol/disk/index.ts';
-import { readSmallFile } from '../host/index.ts';
+import { FileError, readSmallFile } from '../host/index.ts';
 import type { Clock, Files, Logger } from '../host/types.ts';
 import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
@@ -61,6 +61,13 @@ export interface ReceivedSnapshot {
   discard(): Promise<void>;
 }
 
+export interface ReceiveOptions {
+  /** Whether the content leaves out shared pages. It then goes to the page file, whatever its size. */
+  readonly isShared?: boolean;
+  /** Rejects at once if the snapshot cannot fit. Otherwise it would fill the disk before it fails. */
+  readonly checksSpace?: boolean;
+}
+
 export interface Latest extends Leftovers {
   /** The newest snapshot that can be read. */
   readonly snapshot: Snapshot | undefined;
@@ -85,6 +92,8 @@ export class SnapshotStore {
   readonly #logger: Logger;
   readonly #clock: Clock;
   #lastTimestampMs = 0;
+  /** Whether the last whole snapshot from another node has filled the disk. */
+  #wasFull = false;
   /** Undefined unless the page file is open for writing. All new snapshots are whole then. */
   #roots: SnapshotRoots | undefined = undefined;
 
@@ -241,7 +250,7 @@ export class SnapshotStore {
    * Opens a snapshot. Its content stays readable even if this store removes the snapshot meanwhile. Reading it rejects
    * with DqliteError DAMAGED.
    */
-  async open(snapshot: SnapshotName): Promise<SnapshotStream> {
+  async open(snapshot: SnapshotName, mayShare = false): Promise<SnapshotStream> {
     const stored = this.storedIn(snapshot);
     const explain = (error: unknown): unknown => this.#explained(snapshot, error);
     const release = (): void => this.pages?.release(stored ?? []);
@@ -250,7 +259,7 @@ export class SnapshotStore {
       const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
       // `openPages` has created an empty file in place of the missing one.
       if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPages();
-      const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data);
+      const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data, mayShare);
       return {
         size: stream.size,
         async *chunks() {
@@ -331,21 +340,36 @@ export class SnapshotStore {
   }
 
   /** Starts to receive a snapshot of `size` bytes. */
-  async receive(meta: Omit<Snapshot, 'timestampMs'>, size: number): Promise<ReceivedSnapshot> {
+  async receive(
+    meta: Omit<Snapshot, 'timestampMs'>,
+    size: number,
+    { isShared = false, checksSpace = false }: ReceiveOptions = {},
+  ): Promise<ReceivedSnapshot> {
     const snapshot = this.#named(meta);
-    if (this.pages?.isDamaged === true) checkRepairSpace(this.pages, size);
-    if (this.#isLarge(size) && (await this.pages!.checkPlace())) return this.#receivePages(snapshot, this.pages!);
+    const { pages } = this;
+    const isPaged = (isShared || this.#isLarge(size)) && (await pages?.checkPlace()) === true;
+    if (isShared && !isPaged) throw new Error(`the file "${PAGES}" was removed or replaced: restart this node`);
+    // A whole snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
+    if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasFull)) {
+      checkSpace(pages, size, isPaged);
+    }
+    if (isPaged) return this.#receivePages(snapshot, pages!);
+    this.#wasFull = false;
+    const noteFull = (error: unknown): never => {
+      this.#wasFull = error instanceof FileError && error.code === 'ENOSPC';
+      throw error;
+    };
     const file = await this.#createTemporary(snapshot, size);
     const reader = new SnapshotContentReader(checkOnly());
     return {
       snapshot,
       push: async bytes => {
         reader.push(bytes);
-        await file.push(bytes);
+        await file.push(bytes).catch(noteFull);
       },
       finish: async () => {
         reader.finish();
-        await file.finish();
+        await file.finish().catch(noteFull);
       },
       discard: async () => {
         await file.abandon();
@@ -519,9 +543,12 @@ export class SnapshotStore {
   }
 }
 
-/** A damaged member can still store entries, so a repair that would fill its disk must not begin. */
-function checkRepairSpace({ file: { file, slots } }: PageStorage, size: number): void {
-  const [needed, room] = [Math.ceil(size * CONVERSION_RATIO), file.freeBytes() + slots.freeCount * PAGE_SIZE];
+function checkSpace(pages: PageStorage, size: number, isPaged: boolean): void {
+  const { file, slots } = pages.file;
+  const needed = Math.ceil(size * CONVERSION_RATIO);
+  const room = file.freeBytes() + (isPaged ? slots.freeCount * PAGE_SIZE : 0);
   if (room >= needed) return;
-  throw new Error(`the repair needs ${needed} bytes of free disk space, but ${room} are free: enlarge the disk`);
+  pages.isSweepWanted = true;
+  const what = pages.isDamaged ? 'repair' : 'snapshot';
+  throw new Error(`the ${what} needs ${needed} bytes of free disk space, but ${room} are free: enlarge the disk`);
 }

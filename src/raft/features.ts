@@ -9,6 +9,7 @@
  * fourth one promises that it can apply forks (design rules, "Forks"). The fifth one asks the leader for a
  * snapshot, because the member's databases are damaged (design rules, "Repair").
  * Bit 5 allows the leader to send page deltas. The core never sets it: `peers` does (design rules, "Page deltas").
+ * Bit 9 allows snapshots that contain shared pages once (design rules, "Forks").
  * Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules, "Fencing").
  */
 
@@ -23,12 +24,13 @@ const HAS_PAGE_FILE = 4n;
 const ACCEPTS_FORKS = 8n;
 const IS_DAMAGED = 16n;
 const ACCEPTS_DELTAS = 32n;
+const ACCEPTS_SHARED_PAGES = 1n << 9n;
 const FENCES = 1n << 12n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
   const requests = (wantsCommits ? WANTS_COMMITS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
-  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | FENCES | requests;
+  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | ACCEPTS_SHARED_PAGES | FENCES | requests;
   return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
@@ -52,6 +54,10 @@ export function hasPageFile(features: bigint | undefined): boolean {
 
 export function acceptsForks(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & ACCEPTS_FORKS) !== 0n;
+}
+
+export function acceptsSharedPages(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & ACCEPTS_SHARED_PAGES) !== 0n;
 }
 
 export function withDeltas(features: bigint): bigint {

@@ -16,6 +16,7 @@
 import { Queue } from '../lib/queue.ts';
 import {
   acceptsForks,
+  acceptsSharedPages,
   acceptsParts,
   electionTimeoutOf,
   fences,
@@ -24,6 +25,10 @@ import {
   wantsCommits,
 } from './features.ts';
 import type { Index, Peer } from './types.ts';
+
+/** Each snapshot sends all databases, so the pause doubles with each failure. */
+const SNAPSHOT_PAUSE_MS = 1000;
+const MAX_SNAPSHOT_PAUSE_MS = 600_000;
 
 interface Sent {
   readonly lastIndex: Index;
@@ -77,6 +82,9 @@ export class Progress {
    */
   snapshotIndex: Index = 0;
   snapshotDeadlineMs: number = Infinity;
+  /** How many snapshots in a row the member has not installed, and when the next one may be sent. */
+  failedSnapshots = 0;
+  nextSnapshotMs: number = -Infinity;
   /** The election timeout that a dqlite-node member announced; undefined for a C member and before the first reply. */
   electionTimeoutMs: number | undefined = undefined;
   /**
@@ -105,6 +113,8 @@ export class Progress {
   withheldFork: Index = 0;
   /** Whether the member has reported that its databases are damaged. */
   isDamaged = false;
+  /** Whether a snapshot for the member may omit the pages that databases share. */
+  acceptsSharedPages = false;
   /** The member gets a snapshot instead of the entries up to here, to repair it (`repair.ts`). */
   repairIndex: Index = 0;
   /** When a running repair is given up unless its snapshot is on the way, or when the next one may begin. */
@@ -172,6 +182,7 @@ export class Progress {
     this.electionTimeoutMs = electionTimeoutOf(features);
     this.acceptsParts = acceptsParts(features);
     this.acceptsForks = acceptsForks(features);
+    this.acceptsSharedPages = acceptsSharedPages(features);
     this.isDamaged = isDamaged(features);
     if (!this.isDamaged) this.failedRepairs = 0;
     this.hasPageFile = hasPageFile(features);
@@ -192,6 +203,15 @@ export class Progress {
     this.state = 'pipeline';
     this.next = this.match + 1;
     this.isWaiting = false;
+  }
+
+  /** Notes that the member has rejected a snapshot, or has not acknowledged it in time. The first retry is immediate. */
+  snapshotFailed(nowMs: number): void {
+    if (this.failedSnapshots > 0) {
+      this.nextSnapshotMs = nowMs + Math.min(SNAPSHOT_PAUSE_MS * 2 ** this.failedSnapshots, MAX_SNAPSHOT_PAUSE_MS);
+    }
+    this.failedSnapshots++;
+    this.probe(this.match + 1);
   }
 
   startSnapshot(index: Index): void {

@@ -32,7 +32,7 @@ export class Replicator {
     const core = this.#core;
     const { nowMs, settings } = core;
     if (progress.state === 'snapshot') {
-      if (nowMs >= progress.snapshotDeadlineMs) progress.probe(progress.match + 1);
+      if (nowMs >= progress.snapshotDeadlineMs) progress.snapshotFailed(nowMs);
       else this.#sendLivenessProbe(progress);
       return;
     }
@@ -61,7 +61,11 @@ export class Replicator {
     progress.refusedMatches = 0;
     const index = Math.min(progress.provenMatch(lastIndex, this.#barrierIndex), log.lastIndex);
     const isMore = index > progress.match;
-    if (isMore) progress.acknowledged(index);
+    if (isMore) {
+      progress.acknowledged(index);
+      progress.failedSnapshots = 0;
+      progress.nextSnapshotMs = -Infinity;
+    }
     if (progress.state === 'snapshot') {
       if (progress.match < progress.snapshotIndex) return isMore;
       progress.probe(progress.match + 1);
@@ -98,8 +102,8 @@ export class Replicator {
         return;
       case 'snapshot':
         if (rejected !== progress.snapshotIndex) return;
-        progress.probe(progress.match + 1);
-        // Try again at the next heartbeat.
+        progress.snapshotFailed(this.#core.nowMs);
+        // Try again at the next heartbeat at the earliest.
         progress.isWaiting = true;
     }
   }
@@ -263,8 +267,9 @@ export class Replicator {
       return;
     }
     const wanted = Math.max(1, this.#unsafeIndex(progress));
-    if (snapshot === undefined || snapshot.index < wanted) {
-      core.emit({ kind: 'takeSnapshot', index: wanted });
+    const isMissing = snapshot === undefined || snapshot.index < wanted;
+    if (isMissing || nowMs < progress.nextSnapshotMs) {
+      if (isMissing) core.emit({ kind: 'takeSnapshot', index: wanted });
       progress.probe(progress.match + 1);
       // Every answer leads here again, so send at most one probe per heartbeat interval.
       if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);

@@ -30,10 +30,10 @@ export class CatchUp {
   }
 
   async sendSnapshot(to: Peer, message: InstallSnapshot): Promise<void> {
-    const { log, logger } = this.#loop;
+    const { log, logger, raft } = this.#loop;
     try {
       if (log.snapshot?.index !== message.lastIndex) throw new Error('a newer snapshot has replaced it');
-      const stream = await log.openSnapshot();
+      const stream = await log.openSnapshot(raft.progress?.get(to.id)?.acceptsSharedPages);
       try {
         logger.info({ to: to.address, index: message.lastIndex, bytes: stream.size }, 'a snapshot is being sent');
         await this.#peers.sendSnapshot(to, message, stream.size, stream.chunks());

@@ -1,7 +1,8 @@
 /** Receives snapshots from other members, and keeps them in files until the core installs or discards them. */
 
 import { messageOf } from '../lib/errors.ts';
-import type { ReceivedSnapshot } from '../log/index.ts';
+import type { Finding } from '../lib/finding.ts';
+import { isSharedContent, type ReceivedSnapshot } from '../log/index.ts';
 import type { Complaints, SnapshotReceiver } from '../peers/index.ts';
 import { findServer, type Index, type InstallSnapshot, type Peer, type Sender, type Term } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
@@ -20,6 +21,8 @@ export class IncomingSnapshots {
   readonly #complete: ReceivedSnapshot[] = [];
   /** Whether the core wants the snapshot that was just offered. */
   #isWanted = false;
+  /** The last snapshot that this node could not store. */
+  #failure: { readonly index: Index; readonly reason: string } | undefined = undefined;
 
   constructor(loop: CoreLoop, complaints: Complaints) {
     this.#loop = loop;
@@ -46,6 +49,13 @@ export class IncomingSnapshots {
     return this.#receive(from, message, size);
   }
 
+  /** Explains why this node stays behind, until it has the entries of the failed snapshot. */
+  get findings(): Finding[] {
+    if (this.#failure === undefined || this.#loop.log.lastIndex >= this.#failure.index) return [];
+    const message = `this node cannot catch up, because it could not store the leader's snapshot: ${this.#failure.reason}`;
+    return [{ kind: 'snapshot-not-stored', severity: 'problem', message }];
+  }
+
   /** Called by the loop, during `offer`, if the core wants the snapshot. */
   accept(): void {
     this.#isWanted = true;
@@ -55,8 +65,10 @@ export class IncomingSnapshots {
     const { lastIndex, lastTerm, configuration, configurationIndex } = message;
     const meta = { index: lastIndex, term: lastTerm, configuration, configurationIndex };
     const { log, logger } = this.#loop;
-    const file = log.receiveSnapshot(meta, size);
-    file.catch(() => {}); // the first push reports the error
+    let file: Promise<ReceivedSnapshot> | undefined;
+    // The first byte of the content decides where it is stored.
+    const fileFor = (start: Uint8Array): Promise<ReceivedSnapshot> =>
+      (file ??= log.receiveSnapshot(meta, size, { isShared: isSharedContent(start), checksSpace: true }));
     let isOver = false;
     const giveUp = (error: unknown): void => {
       if (isOver) return;
@@ -64,15 +76,16 @@ export class IncomingSnapshots {
       if (error !== undefined) {
         const fields = { from: from.address, index: lastIndex, error: messageOf(error) };
         logger.warn(fields, 'a snapshot could not be received');
+        this.#failure = { index: lastIndex, reason: fields.error };
       }
-      void file.then(received => received.discard()).catch(() => {});
+      void file?.then(received => received.discard()).catch(() => {});
       this.#loop.guardedStep({ kind: 'snapshotNotReceived', from, message });
     };
     return {
       push: async bytes => {
-        if (isOver) return;
+        if (isOver || bytes.length === 0) return;
         try {
-          await (await file).push(bytes);
+          await (await fileFor(bytes)).push(bytes);
           if (!isOver) this.#loop.guardedStep({ kind: 'snapshotProgress', from });
         } catch (error) {
           giveUp(error);
@@ -81,7 +94,7 @@ export class IncomingSnapshots {
       finish: async () => {
         if (isOver) return;
         try {
-          const received = await file;
+          const received = await fileFor(new Uint8Array(0));
           await received.finish();
           isOver = true;
           this.#complete.push(received);

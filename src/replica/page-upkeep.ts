@@ -216,7 +216,7 @@ export class PageUpkeep {
     const stored = Math.min(needed, slots.count);
     const isDue = slots.takenCount > SWEEP_SHARE * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
     const startMs = clock.monotonicMs();
-    if (!isDue || startMs < this.#nextSweepMs) return;
+    if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
     await this.#pages.sweep(() => this.#loop.isStopped);
     const endMs = clock.monotonicMs();
     this.#nextSweepMs = endMs + SWEEP_PAUSE_RATIO * (endMs - startMs);

@@ -212,7 +212,7 @@ export class Replica implements Replicator, CoreLoop {
 
   /** What is wrong with the data directory. */
   get storageFindings(): Finding[] {
-    return this.#fileWatch.findings;
+    return [...this.#fileWatch.findings, ...this.#incoming.findings];
   }
 
   get deltaMetrics(): Peers['deltaMetrics'] {

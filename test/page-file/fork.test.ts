@@ -127,3 +127,28 @@ test('forks neither delay the reuse of free slots, nor multiply the reads of the
     const tables = verified.mock.callCount();
     assert.ok(tables >= FORKS + 5 && tables < 2 * FORKS, `${tables} tables were verified`);
   }));
+
+test('a snapshot sends and stores the pages that forks share once', () =>
+  PagedWorld.run(3, async world => {
+    const member = world.follower;
+    await member.stop();
+    await world.fill('a', ROWS);
+    await world.replaceSnapshots();
+    for (const copy of ['b', 'c', 'd']) await fork(world, 'a', copy);
+    await world.exec('b', "UPDATE t SET body = 'changed' WHERE id IN (3, 550)", insertRows(ROWS + 1, ROWS + 9));
+    await fork(world, 'b', 'e');
+    await world.replaceSnapshots();
+    // A new leader has no log for the member.
+    const others = world.nodes.filter(node => node !== member);
+    await Promise.all(others.map(node => node.stop()));
+    await Promise.all(others.map(node => node.start()));
+    await world.replaceSnapshots();
+    await member.start();
+    await member.logged(/installed a snapshot from another node/);
+    const [, bytes] = /a snapshot is being received.*"bytes":(\d+)/.exec(member.records.join('\n'))!;
+    assert.ok(Number(bytes) < 1.2 * ROWS * PAGE_SIZE, `${bytes} bytes were sent`);
+    assert.ok(member.file().size < 1.5 * ROWS * PAGE_SIZE);
+    member.cutPower();
+    await member.start();
+    for (const database of 'abcde') await world.converged(database);
+  }));

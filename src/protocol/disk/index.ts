@@ -40,7 +40,10 @@ export {
 export { findLaterBatch, scanSegment, type Batch, type SegmentVerdict } from './segment-scan.ts';
 export {
   encodeDatabaseHeader,
+  encodePageSources,
   encodeSnapshotHeader,
+  isSharedContent,
+  pageSourcesSize,
   snapshotContentSize,
   SnapshotContentReader,
   type DatabaseExtent,

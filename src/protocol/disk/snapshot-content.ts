@@ -10,6 +10,10 @@ import { PieceCutter } from './piece-cutter.ts';
 import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from './wal.ts';
 
 const FORMAT = 1n;
+/** Only in InstallSnapshot between dqlite-nodes: pages that an earlier database has too are left out. */
+const SHARED_FORMAT = 0xd7n;
+/** In that format, each group of this many pages begins with their sources. */
+const GROUP_PAGES = 512;
 const HEADER_SIZE = 16;
 /** After the name of a database: the size of its main file and of its WAL. */
 const SIZES_SIZE = 16;
@@ -24,9 +28,9 @@ export interface DatabaseExtent {
 }
 
 /** Returns the bytes before the first database. */
-export function encodeSnapshotHeader(databaseCount: number): Uint8Array {
+export function encodeSnapshotHeader(databaseCount: number, isShared = false): Uint8Array {
   const writer = new Writer(HEADER_SIZE);
-  writer.uint64(FORMAT);
+  writer.uint64(isShared ? SHARED_FORMAT : FORMAT);
   writer.safeUint64(databaseCount);
   return writer.written();
 }
@@ -37,6 +41,21 @@ export function encodeDatabaseHeader({ name, pageCount }: DatabaseExtent): Uint8
   writer.textBytes(name);
   writer.safeUint64(pageCount * PAGE_SIZE);
   writer.safeUint64(0);
+  return writer.written();
+}
+
+/** Returns whether content that begins with these bytes leaves out shared pages. */
+export function isSharedContent(start: Uint8Array): boolean {
+  return start[0] === Number(SHARED_FORMAT);
+}
+
+export const pageSourcesSize = (pageCount: number): number => pad8(4 * pageCount);
+
+/** A source is 0 if the page follows, or else the number, from 1, of an earlier database that has the same page. */
+export function encodePageSources(sources: Int32Array): Uint8Array {
+  const writer = new Writer(pageSourcesSize(sources.length));
+  for (const source of sources) writer.uint32(source);
+  if (sources.length % 2 === 1) writer.uint32(0);
   return writer.written();
 }
 
@@ -58,6 +77,8 @@ export interface SnapshotSink {
    * ones.
    */
   page(pageNumber: number, bytes: Uint8Array): void;
+  /** Called instead of `page` if an earlier database, counted from 0, has the same page. Without it, that is an error. */
+  sharedPage?(pageNumber: number, database: number): void;
   /** The database has `pageCount` pages. Pages after them must be dropped. */
   endDatabase(pageCount: number): void;
 }
@@ -76,6 +97,8 @@ export class SnapshotContentReader {
   readonly #pieces: PieceCutter;
   /** The names of all databases so far, as byte strings. */
   readonly #names = new Set<string>();
+  /** The sizes of all complete databases in pages; undefined unless shared pages are left out. */
+  #sizes: number[] | undefined = undefined;
 
   constructor(sink: SnapshotSink) {
     this.#sink = sink;
@@ -106,7 +129,8 @@ export class SnapshotContentReader {
   *#content(): Parser<void> {
     const header = new Reader(yield HEADER_SIZE);
     const format = header.uint64('format');
-    if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
+    if (format === SHARED_FORMAT && this.#sink.sharedPage !== undefined) this.#sizes = [];
+    else if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
     const databaseCount = header.uint64('database count');
     for (let i = 0n; i < databaseCount; i++) yield* this.#database();
   }
@@ -123,16 +147,35 @@ export class SnapshotContentReader {
       throw new DecodeError(`invalid database size ${mainSize}`, this.#offset);
     }
     const framesSize = walSize - BigInt(WAL_HEADER_SIZE);
-    if (walSize !== 0n && (framesSize < 0n || framesSize % BigInt(WAL_FRAME_SIZE) !== 0n)) {
+    if (
+      walSize !== 0n &&
+      (this.#sizes !== undefined || framesSize < 0n || framesSize % BigInt(WAL_FRAME_SIZE) !== 0n)
+    ) {
       throw new DecodeError(`invalid WAL size ${walSize}`, this.#offset + 8);
     }
 
     const mainPages = Number(mainSize) / PAGE_SIZE;
     this.#sink.beginDatabase(name, mainPages);
-    for (let pageNumber = 1; pageNumber <= mainPages; pageNumber++) this.#sink.page(pageNumber, yield PAGE_SIZE);
+    if (this.#sizes !== undefined) yield* this.#sharedPages(mainPages, this.#sizes);
+    else for (let pageNumber = 1; pageNumber <= mainPages; pageNumber++) this.#sink.page(pageNumber, yield PAGE_SIZE);
     this.#sink.endDatabase(
       walSize === 0n ? mainPages : yield* this.#wal(Number(framesSize) / WAL_FRAME_SIZE, mainPages),
     );
+  }
+
+  *#sharedPages(pageCount: number, sizes: number[]): Parser<void> {
+    for (let before = 0; before < pageCount; before += GROUP_PAGES) {
+      const length = Math.min(GROUP_PAGES, pageCount - before);
+      const reader = new Reader(yield pageSourcesSize(length));
+      const sources = Array.from({ length }, () => reader.uint32('page source'));
+      for (const [position, source] of sources.entries()) {
+        const pageNumber = before + position + 1;
+        if (source === 0) this.#sink.page(pageNumber, yield PAGE_SIZE);
+        else if (pageNumber <= (sizes[source - 1] ?? 0)) this.#sink.sharedPage!(pageNumber, source - 1);
+        else throw new DecodeError(`database ${source} has no page ${pageNumber} to share`, this.#offset);
+      }
+    }
+    sizes.push(pageCount);
   }
 
   *#name(): Parser<Uint8Array> {
