@@ -278,9 +278,11 @@ test('a listener outlasts a pool that is busy for longer than acquireTimeoutMs',
   const news = await listening(db, 'news');
   const connection = await db.reserve();
   const taken = take(news, 1);
+  // New messages come from the change feed. Only a gap makes the listener query the table.
+  await sender.exec('DELETE FROM dqlite_message');
   await sender.notify('news', 1);
   // The listener begins to wait at about the same time as the first query, so it times out before the second.
   for (let i = 0; i < 2; i++) await assert.rejects(db.query('SELECT 1'), { code: 'TIMEOUT' });
   await connection.release();
-  assert.deepEqual(await taken, [1]);
+  assert.deepEqual(await taken, [GAP]);
 });

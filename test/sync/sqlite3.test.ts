@@ -137,8 +137,10 @@ for (const place of ['in memory', 'replicated']) {
     test('runs the nested statements of the first serialized call before the second, on an idle database', async () => {
       const db = open();
       await call(db, 'wait');
-      const insert = (then = (): unknown => undefined): unknown => db.run('INSERT INTO t (v) VALUES (1)', then);
-      db.serialize(() => db.run('BEGIN', () => insert(() => insert())).run('ROLLBACK'));
+      const insert = (then = (): unknown => undefined): unknown => db.run('INSERT INTO t (v) VALUES (NULL)', then);
+      await new Promise(resolve =>
+        db.serialize(() => db.run('BEGIN', () => insert(() => insert())).run('ROLLBACK', resolve)),
+      );
       await call(db, 'wait');
       assert.deepEqual(await result(db, 'all', 'SELECT v FROM t'), []);
     });
