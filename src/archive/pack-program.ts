@@ -1,6 +1,6 @@
 /** The thread that runs the archive's `Jobs`. It runs at low priority, so that client requests take precedence. */
 
-import type { ThreadMain } from '../host/index.ts';
+import { freeBuffers, type ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
 import { Jobs } from './jobs.ts';
 
@@ -31,6 +31,8 @@ export const main: ThreadMain = port => {
       const { code, hint } = error instanceof DqliteError ? error : { code: 'IO' as const, hint: undefined };
       port.post({ id, error: { code, hint, message: messageOf(error) } } satisfies FromPacker);
     }
+    // The caller has transferred these, and no job keeps its arguments.
+    freeBuffers(largeBuffers(parameters));
   };
 };
 

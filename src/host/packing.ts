@@ -4,6 +4,7 @@
  */
 
 import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto';
+import { MessageChannel, type MessagePort } from 'node:worker_threads';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 
@@ -49,6 +50,18 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   } catch (error) {
     throw damaged(messageOf(error));
   }
+}
+
+let closedPort: MessagePort | undefined;
+
+/**
+ * Frees buffers now and detaches them. The garbage collector lets more than 100 MiB of large buffers accumulate. Node.js
+ * 20 has no `ArrayBuffer.prototype.transfer`, so they are sent to a closed port, which drops them.
+ */
+export function freeBuffers(buffers: readonly ArrayBuffer[]): void {
+  if (buffers.length === 0) return;
+  if (closedPort === undefined) (closedPort = new MessageChannel().port1).close();
+  closedPort.postMessage(undefined, buffers);
 }
 
 function sumOf(bytes: Uint8Array): Buffer {
