@@ -329,7 +329,7 @@ export class ArchiveWorld {
     return { index: log.lastIndex, digest: model.digest() };
   }
 
-  /** Applies every entry as verification does. `pauseMs`: the time that this takes for each object. */
+  /** Applies every entry in order. `pauseMs`: the time that this takes for each object. */
   async replay(moment: Moment, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
     const log = await (await this.open()).logAt(moment);
     const model = new Model();

@@ -46,7 +46,7 @@ const MUTANTS: readonly Mutant[] = [
   [
     'retention trusts its base snapshot',
     'upkeep/retention',
-    'await readSnapshot(reader, snapshot, DISCARD, () => { });',
+    'await checkSnapshot(reader, snapshot);',
     '',
     'damaged base snapshot',
   ],

@@ -5,7 +5,7 @@ import { PAGE_SIZE } from '../../pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../protocol/disk/index.ts';
 import { decodeSnapshotIndex, PART_SLOTS, slotCount, type SnapshotDatabase } from '../format/snapshot.ts';
 import { decoding } from '../jobs.ts';
-import { UNREAD, type PageSums } from '../page-sums.ts';
+import { PageSums, UNREAD } from '../page-sums.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { BaseSnapshot, SnapshotPart } from './timeline.ts';
@@ -85,6 +85,17 @@ export function sumSnapshot(
     }
     decoding(source, () => slots.finish());
   });
+}
+
+/** Reads a whole snapshot without keeping its pages. Rejects with DqliteError if it is unreadable. */
+export function checkSnapshot(reader: ArchiveReader, snapshot: BaseSnapshot): Promise<void> {
+  return sumSnapshot(
+    reader,
+    snapshot,
+    new PageSums(),
+    () => true,
+    async () => {},
+  );
 }
 
 interface Slot {

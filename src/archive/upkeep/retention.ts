@@ -7,12 +7,11 @@
 import { encodeHex } from '../../lib/bytes.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { Finding } from '../../lib/finding.ts';
-import type { SnapshotSink } from '../../protocol/disk/index.ts';
 import type { Index } from '../../raft/index.ts';
 import { DAY_MS, HOUR_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
 import type { SnapshotName } from '../format/names.ts';
 import { logAfter } from '../read/archived-log.ts';
-import { readSnapshot } from '../read/base-snapshot.ts';
+import { checkSnapshot } from '../read/base-snapshot.ts';
 import { isDamage, type ArchiveReader } from '../read/reader.ts';
 import type { Stored } from '../read/sorted-folder.ts';
 import { oldestObjects } from '../read/spans.ts';
@@ -28,7 +27,6 @@ import {
   type RetentionRecord,
 } from './retention-record.ts';
 
-const DISCARD: SnapshotSink = { beginDatabase() {}, page() {}, endDatabase() {} };
 /** Retries after a failure do not write a new record each time. */
 const RECORD_MS = HOUR_MS / 2;
 
@@ -130,7 +128,7 @@ export class Retention {
       if (snapshot === undefined || (await logAfter(reader, timeline, snapshot, snapshot.index + 1)) === undefined)
         continue;
       try {
-        await readSnapshot(reader, snapshot, DISCARD, () => {});
+        await checkSnapshot(reader, snapshot);
         return snapshot;
       } catch (error) {
         if (!isDamage(error) && !(error instanceof DqliteError && error.code === 'CONFIGURATION')) throw error;
