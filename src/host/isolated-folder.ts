@@ -1,7 +1,7 @@
 /**
  * An object store in a directory that may hang, like an NFS mount without its server. A helper process makes the file
  * system calls. In this process, a hung call would occupy the thread pool that the log needs, or a worker thread, and
- * Node.js waits for both when it exits. A process can be killed.
+ * Node.js waits for both when it exits. A process can be killed (design rules, "Hung archives").
  */
 
 import { spawn, type ChildProcessByStdio } from 'node:child_process';
