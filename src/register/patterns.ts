@@ -139,6 +139,11 @@ export class ReplicatedFiles {
     return this.#patterns.find(pattern => databaseIn(pattern, file) !== undefined)?.entry;
   }
 
+  /** Whether a file is listed by its own path, and not only by a glob. */
+  isNamed(file: string): boolean {
+    return this.#patterns.some(pattern => pattern.glob === undefined && databaseIn(pattern, file) !== undefined);
+  }
+
   /** A cheap test that ignores directories, for paths that are rarely databases. */
   mayMatch(file: string): boolean {
     const name = path.basename(file);

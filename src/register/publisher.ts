@@ -55,8 +55,8 @@ export async function publishFiles(options: PublishOptions): Promise<FilePublish
 }
 
 export class FilePublisher {
-  /** The files that have no database. The application has put the `unopened` ones there through `node:fs`. */
-  strays: { readonly foreign: readonly string[]; readonly unopened: readonly string[] } = { foreign: [], unopened: [] };
+  /** The files that have no database. The application has written the `backups` through `node:fs`, next to a database. */
+  strays: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = { foreign: [], backups: [] };
   readonly #options: PublishOptions;
   readonly #catalog: Catalog;
   readonly #entries = new Map<string, Entry>();
@@ -146,7 +146,7 @@ export class FilePublisher {
   /** Adds new files to the check. If a file has no database, a driver without the hook may own it. */
   async #search(): Promise<void> {
     const counters = new Map<string, number>();
-    const strays = { foreign: [] as string[], unopened: [] as string[] };
+    const strays: ReplicatedFile[] = [];
     const startMs = Date.now();
     for (const one of this.#options.files.existing()) {
       const { database, file } = one;
@@ -155,9 +155,7 @@ export class FilePublisher {
       if (this.#entries.has(database) || (await this.#catalog.importOf(database)) !== undefined) continue;
       const before = this.#counters.get(file);
       counters.set(file, this.#checkStray(one, before));
-      strays[new CopyRecord(this.#options.node.directory, one).placedMs === undefined ? 'foreign' : 'unopened'].push(
-        file,
-      );
+      strays.push(one);
       if (before !== undefined) continue;
       this.#options.report(
         `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
@@ -165,7 +163,16 @@ export class FilePublisher {
     }
     this.#counters = counters;
     this.#searchMs = startMs;
-    this.strays = strays;
+    const sorted = { foreign: [] as string[], backups: [] as string[] };
+    for (const one of strays) sorted[this.#isBackup(one) ? 'backups' : 'foreign'].push(one.file);
+    this.strays = sorted;
+  }
+
+  /** A driver such as sql.js also saves its database through `node:fs`, so that alone does not make a file a backup. */
+  #isBackup(one: ReplicatedFile): boolean {
+    const { files, node } = this.#options;
+    const isPlaced = new CopyRecord(node.directory, one).placedMs !== undefined;
+    return isPlaced && this.#entries.size > 0 && !files.isNamed(one.file);
   }
 
   /** Returns the change counter of a file that has no database. Throws FileChanged if SQLite is writing to it. */

@@ -58,14 +58,14 @@ export class SupervisedFiles {
   get concerns(): Concern[] {
     const obstacle = this.#obstacle;
     if (obstacle !== undefined) return [obstacle];
-    const { foreign, unopened } = this.publisher!.strays;
+    const { foreign, backups } = this.publisher!.strays;
     const concernOf = (severity: Concern['severity'], files: readonly string[]): Concern[] => {
       const message = `${named(files)} matches --replicate, but is not replicated, because the application has not opened it with a supported driver. If it is a backup, declare it with --local`;
       return files.length === 0 ? [] : [{ severity, message }];
     };
     return [
       ...concernOf(this.#hasRun ? 'problem' : 'warning', foreign),
-      ...concernOf('warning', unopened),
+      ...concernOf('warning', backups),
       ...this.#sharing,
     ];
   }

@@ -308,6 +308,20 @@ test('status names a database that the application uses instead of the listed on
   await until(isNamed, 'status names the file', START_MS);
 });
 
+test('status reports a database that the application saves through node:fs', async t => {
+  const [address, directory] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
+  const program = `require('fs').writeFileSync('app.db', Buffer.from(process.argv[1], 'hex')); setInterval(() => {}, 1000);`;
+  const command = [process.execPath, '-e', program, Buffer.from(fileWith('row')).toString('hex')];
+  const args = [MAIN, 'run', '--address', address, '--replicate', 'app.db', '--', ...command];
+  const child = new Child(t, process.execPath, args, { cwd: directory });
+  await until(() => child.stderr.includes('but is not replicated'), 'the file is found', START_MS);
+  const isReported = async (): Promise<boolean> => {
+    const { code, stdout } = await run(t, process.execPath, [MAIN, 'status', '-s', address]);
+    return code === 1 && /app\.db matches --replicate, but is not replicated/.test(stdout);
+  };
+  await until(isReported, 'status reports the file', START_MS);
+});
+
 test('kills a process that has left the group of the application', async t => {
   const child = await single(t, '--', 'sh', '-c', `setsid sh -c 'echo $$; exec sleep 100' & wait`);
   const pid = Number(await child.line(/^\d+$/));
