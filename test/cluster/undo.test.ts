@@ -459,6 +459,19 @@ test('names newer rows whose parent is reverted if a lowered counter may have re
   );
 });
 
+test('recognizes an edited parent after a migration has filled a new column in every row', async () => {
+  const scene = await play(
+    `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, visits); CREATE TABLE post (user REFERENCES user);
+     INSERT INTO user VALUES (1, 'Ada', 0), (2, 'Ben', 0); INSERT INTO post VALUES (1), (2)`,
+    'DELETE FROM post',
+    'ALTER TABLE user ADD COLUMN handle',
+    'UPDATE user SET handle = lower(name)',
+    'UPDATE user SET visits = 1 WHERE id = 1',
+  );
+  await scene.undo({ tables: ['post'], missing: true });
+  assert.deepEqual(await scene.rows('SELECT user FROM post'), ['1', '2']);
+});
+
 test('compares parents by a column that was renamed', async () => {
   const scene = await play(
     `CREATE TABLE user (id INTEGER PRIMARY KEY, name); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);

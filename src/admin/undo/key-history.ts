@@ -70,10 +70,11 @@ export class KeyHistory {
         for (const change of batch) this.#addCounter(change, table => diff.after.schema.tables.has(table));
         continue;
       }
+      const original = past.schema.table(name)!;
       const returned: Row[] = [];
       for (const { before, after } of batch) {
         const rowid = before?.rowid ?? after?.rowid;
-        if (rowid === undefined || (before && after && hasSameColumns(before, after))) continue;
+        if (rowid === undefined || (before && after && hasSameColumns(before, after, original))) continue;
         const id = idOf([rowid]);
         if (before === undefined && history.vacated.has(id)) returned.push(after!);
         history.touched.add(id);
@@ -86,7 +87,7 @@ export class KeyHistory {
         if (lowest !== undefined) history.vacated.add(idOf([rowid > lowest ? rowid : lowest]));
         if (lowest === undefined || rowid < lowest) lowestUpdated.set(history, rowid);
       }
-      if (returned.length > 0) await findReused(past, past.schema.table(name)!, returned, history.reused);
+      if (returned.length > 0) await findReused(past, original, returned, history.reused);
     }
   }
 
@@ -102,22 +103,28 @@ export class KeyHistory {
 
 export const hasRowid = ({ key }: Table): boolean => key[0] !== undefined && key[0].collation === undefined;
 
+const keyColumnsOf = ({ columns }: Table): KeyColumn[] => columns.map(name => ({ name }));
+
 const storedColumns = (row: Row, columns: readonly KeyColumn[]): KeyColumn[] =>
   columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
 
-/** A commit that changes the definition of a table can rewrite its rows without changing them. */
-function hasSameColumns(before: Row, after: Row): boolean {
-  if (before.table.sql === after.table.sql) return false;
-  const columns = storedColumns(after, before.table.columns);
+/** A migration can rewrite rows without changing them, or fill a column that `original` does not have. */
+function hasSameColumns(before: Row, after: Row, original: Table): boolean {
+  let columns: KeyColumn[];
+  if (before.table.sql === after.table.sql) {
+    if (after.table.columns.length <= original.columns.length) return false;
+    columns = storedColumns(after, keyColumnsOf(original));
+    // A renamed column may be the only one that tells two rows apart.
+    if (columns.length < original.columns.length) return false;
+  } else {
+    columns = storedColumns(after, before.table.columns);
+  }
   return isSameRow(keyValues(before, columns), keyValues(after, columns));
 }
 
 /** An undo inserts the row of the restore point again. Any other row has taken over its key. */
 async function findReused({ reader }: Side, table: Table, rows: readonly Row[], reused: RowIds): Promise<void> {
-  const columns = storedColumns(
-    rows[0]!,
-    table.columns.map(name => ({ name })),
-  );
+  const columns = storedColumns(rows[0]!, keyColumnsOf(table));
   const names = columns.map(({ name }) => name);
   const ids = rows.map(({ rowid }) => idOf([rowid!]));
   const originals = await rowsById(reader, table, names, ids);
