@@ -364,6 +364,7 @@ export class Log {
     const { directory, logger } = this.#options;
     await this.pages?.checkPlace();
     await this.#watched.inspect();
+    await this.#checkOpenFiles();
     const { lost, unexpected } = this.#watched;
     const files = [...lost, ...unexpected];
     if (files.length > 0 && files.join() !== this.#loggedFiles) {
@@ -382,6 +383,17 @@ export class Log {
     await this.#closer.idle;
     await this.#useless.remove();
     for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
+  }
+
+  /** The stamps of files that the node keeps writing cannot show that another program wrote to them too. */
+  async #checkOpenFiles(): Promise<void> {
+    const { pages } = this;
+    if (pages !== undefined && this.#watched.wasWritten(PAGES)) pages.isEndCheckDue = true;
+    const active = this.#active;
+    if (active === undefined || this.#state === 'failed' || !this.#watched.wasWritten(active.writer.name)) return;
+    if (await active.writer.hasBatches()) return;
+    await active.index.renamed;
+    this.#watched.giveUp(active.index.name);
   }
 
   /** The files because of which a restart may fail or miss data, as of the last `checkFiles`. */

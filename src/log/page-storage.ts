@@ -26,6 +26,8 @@ export class PageStorage {
   isDamaged = false;
   /** Whether free slots that only a sweep can find might make room for a snapshot. */
   isSweepWanted = false;
+  /** Whether the file has changed since `checkEnd`, perhaps because another program truncated or overwrote it. */
+  isEndCheckDue = false;
   /** Whether the file was removed, moved or replaced at the last `checkPlace`. It stays usable until the node stops. */
   isDetached = false;
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */

@@ -17,6 +17,11 @@ const SPARE_SIZE = 16;
 
 const zeros = new Uint8Array(FILL_STEP + SPARE_SIZE);
 
+interface Batch {
+  readonly offset: number;
+  readonly header: Uint8Array;
+}
+
 export class SegmentWriter {
   readonly name: string;
   readonly #file: File;
@@ -26,6 +31,10 @@ export class SegmentWriter {
   #allocated = 0;
   #filling: Promise<void> = Promise.resolve();
   #fillWanted = false;
+  #lastBatch: Batch | undefined = undefined;
+  /** The batch that was the last one at the previous `hasBatches`. */
+  #checkedBatch: Batch | undefined = undefined;
+  #checking: Promise<unknown> = Promise.resolve();
   #finished = false;
   #closed = false;
   /** The offset where the last batch ends. */
@@ -97,6 +106,7 @@ export class SegmentWriter {
       pieces.push(zeros.subarray(0, allocated - end));
     }
     await this.#file.write(pieces, this.used, blocking);
+    this.#lastBatch = { offset: this.batchOffset, header };
     this.used = end;
     this.#allocated = allocated;
   }
@@ -125,6 +135,26 @@ export class SegmentWriter {
     return this.#file.isInPlace();
   }
 
+  /**
+   * Returns false if another program has truncated the file, or overwritten it with an older copy. It reads the header of
+   * the last batch, and of the one that was the last at the previous call, because appends go on after such a gap.
+   */
+  hasBatches(): Promise<boolean> {
+    const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);
+    const check = async (): Promise<boolean> => {
+      for (const { offset, header } of batches) {
+        const found = new Uint8Array(header.length);
+        await this.#file.read(found, offset);
+        if (found.some((byte, position) => byte !== header[position])) return false;
+      }
+      this.#checkedBatch = batches.at(-1);
+      return true;
+    };
+    const result = check();
+    this.#checking = result.catch(() => {});
+    return result;
+  }
+
   /** Copies all batches. The file stays readable after another program has removed or replaced it. */
   async copyTo(target: File): Promise<void> {
     for (let offset = 0; offset < this.used; offset += FILL_STEP) {
@@ -136,6 +166,7 @@ export class SegmentWriter {
   async abandon(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;
+    await this.#checking;
     await this.#file.close();
   }
 }

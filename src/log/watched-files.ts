@@ -8,7 +8,7 @@ import type { OpenOptions } from '../host/types.ts';
 import { isLogFile, METADATA } from './own-files.ts';
 
 interface Expected {
-  /** Undefined if the file was gone before its first stamp. */
+  /** Undefined if no file can match. */
   stamp: FileStamp | undefined;
   /** Whether the node is writing to the file, so that only its identity is known. */
   isGrowing: boolean;
@@ -28,8 +28,9 @@ export class WatchedFiles implements Files {
   #changed: Set<string> | undefined = undefined;
   /** Files that a start would read, but that the node has not written, as of the last `inspect`. */
   unexpected: readonly string[] = [];
-  /** All names in the directory at the last `inspect`. */
-  names: readonly string[] = [];
+  /** All files in the directory at the last `inspect`, and at the one before. */
+  #found = new Map<string, FileStamp>();
+  #foundBefore = new Map<string, FileStamp>();
 
   /** Takes the files that exist now as the expected ones. */
   static async of(files: Files, directory: string): Promise<WatchedFiles> {
@@ -55,6 +56,22 @@ export class WatchedFiles implements Files {
     return [...this.#expected].filter(([, { isLost }]) => isLost).map(([name]) => name);
   }
 
+  /** All names in the directory at the last `inspect`. */
+  get names(): string[] {
+    return [...this.#found.keys()];
+  }
+
+  /** Whether anybody wrote to a file between the last two inspections. */
+  wasWritten(name: string): boolean {
+    return this.#found.get(name)?.version !== this.#foundBefore.get(name)?.version;
+  }
+
+  /** Makes a file count as lost, also under a new name, until the node removes it. */
+  giveUp(name: string): void {
+    const expected = this.#expected.get(name);
+    if (expected !== undefined) Object.assign(expected, { stamp: undefined, isLost: true });
+  }
+
   isLost(name: string): boolean {
     return this.#expected.get(name)?.isLost === true;
   }
@@ -68,7 +85,7 @@ export class WatchedFiles implements Files {
     for (const [name, expected] of this.#expected) {
       if (isJudged(name)) expected.isLost = !matches(expected, stamps.get(name));
     }
-    this.names = [...stamps.keys()];
+    [this.#foundBefore, this.#found] = [this.#found, stamps];
     this.unexpected = this.names.filter(name => isJudged(name) && !this.#expected.has(name));
   }
 

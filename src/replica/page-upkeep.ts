@@ -160,6 +160,13 @@ export class PageUpkeep {
     this.#loop.logger.warn({ hint: DETACHED }, 'the page file was removed or replaced');
   }
 
+  async #checkEnd(): Promise<void> {
+    const databases = this.#loop.log.storedDatabases;
+    if (!this.#pages.isEndCheckDue || databases === undefined || this.damage !== undefined) return;
+    this.#pages.isEndCheckDue = false;
+    await this.#verify(() => this.#pages.checkEnd(databases));
+  }
+
   async #work(): Promise<void> {
     const { slots } = this.#pages.file;
     await this.#checkPlace();
@@ -168,6 +175,7 @@ export class PageUpkeep {
       this.#syncedCount = slots.takenCount;
       await this.#pages.sync();
     }
+    await this.#checkEnd();
     await this.#verifySuspect();
     if (this.#loop.isStopped) return;
     await this.#reclaim();

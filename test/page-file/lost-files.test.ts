@@ -108,3 +108,26 @@ test('keeps all rows when random files are moved aside and put back during write
     await PagedWorld.run(1, work, options);
   }
 });
+
+test('repairs an open segment that was overwritten with an older copy, although writes went on', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await fill(world, node);
+    const name = FILES['the open segment']!(node);
+    const copy = node.bytesOf(name);
+    await world.exec('a', insertRows(ROWS + 1, ROWS + 1));
+    await world.sleep(NOTICED_MS);
+    node.file(name).synced(node.file(name).write([copy], 0));
+    await world.exec('a', insertRows(ROWS + 2, ROWS + 2));
+    await world.sleep(NOTICED_MS);
+    await untilHealthy(world, node);
+    await restartsWith(world, node, ROWS + 2);
+  }));
+
+test('reports a page file that was truncated', () =>
+  PagedWorld.run(1, async (world, node) => {
+    await fill(world, node);
+    await world.sleep(NOTICED_MS);
+    node.file().truncate(0);
+    await world.sleep(2 * NOTICED_MS);
+    assert.match(await problems(world, node), /"pages"/);
+  }));
