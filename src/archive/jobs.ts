@@ -57,6 +57,20 @@ export class Jobs {
     return decoding(packed.source, () => joined([...this.#blocks(packed, number)]));
   }
 
+  /** Returns whether an object is readable and has this content. `part`: its number, if it is a part with blocks. */
+  hasContent(packed: Packed, content: Uint8Array, part: number | undefined): boolean {
+    let offset = 0;
+    try {
+      for (const piece of part === undefined ? [this.unpack(packed)] : this.#blocks(packed, part)) {
+        for (let i = 0; i < piece.length; i++) if (piece[i] !== content[offset++]) return false;
+      }
+    } catch (error) {
+      if (error instanceof DecodeError || error instanceof DqliteError) return false;
+      throw error;
+    }
+    return offset === content.length;
+  }
+
   /** Returns the checksums of a snapshot part, holding one block at a time. `pages`: the page number of each slot. */
   sumPart(packed: Packed, number: number, pages: readonly number[]): number[] {
     return decoding(packed.source, () => {

@@ -11,6 +11,8 @@ import { ArchiveReader } from '../../src/archive/read/reader.ts';
 import { Timeline } from '../../src/archive/read/timeline.ts';
 import { SnapshotWriter } from '../../src/archive/upkeep/snapshot-writer.ts';
 import { silentLogger, type Objects } from '../../src/host/index.ts';
+import { encodeUtf8 } from '../../src/lib/bytes.ts';
+import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/protocol/disk/index.ts';
 import { Model, ZEROS } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
 
@@ -22,6 +24,7 @@ class Uploader {
   mayRemove = true;
   freeBytes = Infinity;
   openSnapshots = 0;
+  key: Uint8Array | undefined = undefined;
   readonly #writer: SnapshotWriter;
   readonly #timeline: Timeline;
 
@@ -55,19 +58,28 @@ class Uploader {
   async attempt(format = 2): Promise<number | undefined> {
     this.world.commit();
     this.world.nodes[0]!.takeSnapshot();
+    return this.upload(format);
+  }
+
+  async upload(format: number): Promise<number | undefined> {
     try {
-      return (await this.#writer.upload({ timeline: this.#timeline, format, run: localRunner(), key: undefined }))
-        .index;
+      return (await this.#writer.upload({ timeline: this.#timeline, format, run: localRunner(), key: this.key })).index;
     } catch (error) {
       assert.match(String(error), /slow down/);
       return undefined;
     }
   }
 
+  /** Forgets the interrupted upload, as a restart does. */
+  restart(): Promise<void> {
+    return this.#writer.close();
+  }
+
   async archivedDigest(): Promise<string> {
     const { objects, snapshots } = this.#timeline;
-    const reader = new ArchiveReader({ objects, clock: this.world.clock, keys: [], run: localRunner(), parallel: 1 });
-    const snapshot = await this.#timeline.complete((await snapshots.page()).items[0]!);
+    const keys = this.key === undefined ? [] : [this.key];
+    const reader = new ArchiveReader({ objects, clock: this.world.clock, keys, run: localRunner(), parallel: 1 });
+    const snapshot = await this.#timeline.complete((await snapshots.page()).items.at(-1)!);
     const model = new Model();
     await readSnapshot(reader, snapshot!, model, () => {});
     return model.digest();
@@ -94,6 +106,43 @@ for (const [format, parts] of [
       assert.equal(await uploader.attempt(format), first.index);
       assert.deepEqual([uploader.written, uploader.folders.length, uploader.openSnapshots], [parts, 1, 0]);
       assert.equal(await uploader.archivedDigest(), first.digest);
+    });
+  });
+}
+
+for (const [format, change] of [
+  [1, 'nothing'],
+  [2, 'nothing'],
+  [2, 'the order of the databases'],
+  [2, 'the key'],
+] as const) {
+  test(`an upload in format ${format} is restorable after a restart that changes ${change}`, async () => {
+    const uploader = new Uploader(2);
+    const { world } = uploader;
+    const node = world.nodes[0]!;
+    uploader.key = new Uint8Array(32);
+    uploader.fails = name => name.includes('00002.');
+    await world.run(async () => {
+      await uploader.attempt(format);
+      const { index, digest } = world.checkpoint();
+      await uploader.restart();
+      await world.sleep(1000);
+      uploader.fails = () => false;
+      if (change === 'the key') uploader.key = new Uint8Array(32).fill(1);
+      if (change === 'the order of the databases') {
+        const databases = [...world.workload.model.databases].toSorted(([a], [b]) => (a < b ? 1 : -1));
+        const pieces = databases.flatMap(([name, pages]) => [
+          encodeDatabaseHeader({ name: encodeUtf8(name), pageCount: pages.length }),
+          ...pages,
+        ]);
+        node.snapshot = {
+          ...node.snapshot!,
+          content: Buffer.concat([encodeSnapshotHeader(databases.length), ...pieces]),
+        };
+      }
+      assert.equal(await uploader.upload(format), index);
+      assert.equal(await uploader.archivedDigest(), digest);
+      assert.equal(uploader.folders.length, change === 'nothing' ? 1 : 2);
     });
   });
 }

@@ -43,7 +43,7 @@ interface Progress {
   readonly parts: AsyncIterator<Part, void>;
   /** The parts that the archive had when the snapshot was opened. */
   readonly present: ReadonlySet<string>;
-  /** A packed part whose write has not succeeded yet. */
+  /** The part whose request has not succeeded yet. It is packed unless it is `present`. */
   unsent: Part | undefined;
   /** The monotonic time of the last successful write. */
   writtenMs: number | undefined;
@@ -53,6 +53,8 @@ export class SnapshotWriter {
   readonly #options: ArchiverOptions;
   /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
   #paused: { readonly progress: Progress; readonly timer: Timer } | undefined = undefined;
+  /** The folder of an unfinished upload whose parts turned out to have other content. */
+  #unusable: string | undefined = undefined;
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
@@ -70,12 +72,15 @@ export class SnapshotWriter {
     const { name, stream } = progress;
     try {
       const parts = await this.#send(progress, upload);
-      logger.info({ index: name.index, bytes: stream.size, parts }, 'archived a base snapshot');
-      return name;
+      if (parts !== undefined) {
+        logger.info({ index: name.index, bytes: stream.size, parts }, 'archived a base snapshot');
+        return name;
+      }
     } finally {
       if (progress.unsent === undefined || progress.writtenMs === undefined) await release(progress);
       else this.#pause(progress);
     }
+    return this.upload(upload);
   }
 
   /** Keeps an upload until it is resumed, has waited too long, or the log needs its disk space. */
@@ -114,7 +119,8 @@ export class SnapshotWriter {
         throw new DqliteError('IO', 'a newer snapshot replaced the one that was being archived');
       const listed = await timeline.snapshots.around(name => name.index <= index);
       const begun = listed.findLast(name => name.index === index && name.term === term && name.node === node.id);
-      const isResumed = begun !== undefined && (await timeline.complete(begun)) === undefined;
+      const isResumed =
+        begun !== undefined && begun.path !== this.#unusable && (await timeline.complete(begun)) === undefined;
       const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
       const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
       const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
@@ -130,8 +136,9 @@ export class SnapshotWriter {
     }
   }
 
-  /** Returns the number of parts. */
-  async #send(progress: Progress, { run, key }: SnapshotUpload): Promise<number> {
+  /** Returns the number of parts, or undefined if the upload must start over. */
+  async #send(progress: Progress, upload: SnapshotUpload): Promise<number | undefined> {
+    const { run, key } = upload;
     const { objects, clock } = this.#options;
     const folder = progress.timeline.snapshots.path + formatSnapshot(progress.name);
     for (;;) {
@@ -146,10 +153,29 @@ export class SnapshotWriter {
         };
         await objects.write(folder + formatPart(number, kind), progress.unsent.content);
         progress.unsent = undefined;
+      } else if (!(await this.#isStored(progress, folder, part, upload))) {
+        this.#unusable = folder;
+        return undefined;
       }
       progress.writtenMs = clock.monotonicMs();
       if (kind === 'index' || kind === 'last') return number;
     }
+  }
+
+  /**
+   * Returns whether the archive has exactly this part. Two snapshots of the same entry can list their databases in
+   * different orders, and the key of an earlier upload may be lost.
+   */
+  async #isStored(progress: Progress, folder: string, part: Part, { run, key }: SnapshotUpload): Promise<boolean> {
+    const { number, kind, content } = part;
+    const { objects } = this.#options;
+    const path = folder + formatPart(number, kind);
+    progress.unsent = part;
+    const bytes = await objects.read(path);
+    progress.unsent = undefined;
+    if (bytes === undefined) return false;
+    const packed = { source: path, bytes, keys: key === undefined ? [] : [key] };
+    return run('hasContent', packed, content, kind === 'pages' ? number : undefined);
   }
 
   /**
