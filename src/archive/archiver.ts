@@ -160,7 +160,7 @@ export class Archiver {
       restoredFrom: node.restoredFrom,
       days: this.#options.days,
       entry: end,
-      lagMs: this.#isOnDuty ? this.#unprotectedAge.ms : waitedMs,
+      lagMs: this.#isOnDuty ? this.#unarchivedAge.ms : waitedMs,
       problem: this.#writeProblem,
       gap: writer?.gap,
       proof: this.#proofs.last,
@@ -186,11 +186,10 @@ export class Archiver {
     return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_MS / 1000} s` : undefined);
   }
 
-  /** The age of the oldest commit that a restore cannot reach. */
-  get #unprotectedAge(): Age {
-    const { writer, check } = this.#cluster ?? {};
-    const shortfall = check?.shortfall;
-    return this.#lag.ageOf(shortfall?.first ?? (writer?.end ?? 0) + 1, shortfall?.sinceMs ?? writer?.floorMs);
+  /** The age of the oldest commit after the end of the archive. A gap before that end is a finding of its own. */
+  get #unarchivedAge(): Age {
+    const writer = this.#cluster?.writer;
+    return this.#lag.ageOf((writer?.end ?? 0) + 1, writer?.floorMs);
   }
 
   /** Why a restore may not reach a recent state. Only the node on duty has the evidence. */
@@ -209,7 +208,7 @@ export class Archiver {
     if (doubt !== undefined) {
       return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${doubt}` };
     }
-    const { ms, isKnown } = this.#unprotectedAge;
+    const { ms, isKnown } = this.#unarchivedAge;
     if (isKnown && ms <= MAX_LAG_MS) return undefined;
     const state = isKnown ? `more than ${MAX_LAG_MS / 1000} s behind` : 'missing entries of unknown age';
     return { kind: 'archive-behind', message: `the archive is ${state}` };
@@ -370,7 +369,7 @@ export class Archiver {
       const options = { ...this.#options, objects: this.#writerObjects };
       const run = this.#packer.runPromptly;
       const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#stamps, run, index => {
-        check.skipped({ first: writer.end! + 1, last: index, sinceMs: writer.floorMs });
+        check.skipped({ first: writer.end! + 1, last: index });
         upkeep.wantSnapshot(index);
       });
       const check: RestoreCheck = new RestoreCheck(options, writer, {

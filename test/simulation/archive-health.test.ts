@@ -74,7 +74,6 @@ test('reports and repairs an older copy of the archive that was put back under a
       await commitFor(world, 1);
     }
     assert.deepEqual(kindsOf(world.leader!), ['archive-incomplete']);
-    assert.ok(world.leader!.archiver!.report.lagMs >= 100_000);
     await commitFor(world, 60);
     assert.deepEqual(kindsOf(world.leader!), []);
     await world.assertRestores(world.checkpoint(), undefined);

@@ -28,12 +28,6 @@ const VALID_MS = 90_000;
 const CONFIRM_MS = 10_000;
 const RETRY_MS = 2000;
 
-/** Entries that a restore needs and cannot get. If `first` is 1, the archive has no usable base snapshot. */
-export interface Shortfall extends Gap {
-  /** A wall-clock time at or before the commit of `first`, if one is known. */
-  readonly sinceMs: number | undefined;
-}
-
 export interface RestoreCheckLinks {
   readonly run: RunJob;
   readonly isSnapshotWanted: () => boolean;
@@ -45,7 +39,8 @@ export interface RestoreCheckLinks {
 }
 
 export class RestoreCheck {
-  shortfall: Shortfall | undefined = undefined;
+  /** Entries that a restore needs and cannot get. If `first` is 1, the archive has no usable base snapshot. */
+  shortfall: Gap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
   readonly #links: RestoreCheckLinks;
@@ -87,7 +82,7 @@ export class RestoreCheck {
   }
 
   /** Records that the writer had to skip entries. */
-  skipped(shortfall: Shortfall): void {
+  skipped(shortfall: Gap): void {
     this.shortfall ??= shortfall;
     this.#outdate();
   }
@@ -211,9 +206,7 @@ export class RestoreCheck {
       logger.error(gap, 'objects have disappeared from the archive: repairing it');
       this.#links.onLoss();
     }
-    const before = chain.findLast(slice => slice.last < gap.first && !slice.object.isLate)?.object;
-    const known = this.shortfall?.first === gap.first ? this.shortfall.sinceMs : undefined;
-    [this.#checkedMs, this.shortfall] = [startMs, { ...gap, sinceMs: known ?? before?.toMs }];
+    [this.#checkedMs, this.shortfall] = [startMs, gap];
     if (this.#links.isSnapshotWanted()) return INTERVAL_MS;
     // The writer gets the first chance, because rewriting entries from the log is cheaper than a base snapshot.
     this.#links.distrust();
