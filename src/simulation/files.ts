@@ -15,7 +15,6 @@
  * can try every moment: this operation has been called, and nothing happens after it.
  */
 
-import { assert } from '../lib/assert.ts';
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SeededRandom } from '../lib/random.ts';
@@ -224,13 +223,12 @@ export class SimulatedFiles implements Files, Performer {
       begin: place => {
         const source = this.#find(place, from);
         const target = this.#find(place, to);
-        assert(source.folder === target.folder, 'the simulated disk renames within one folder only');
         const content = source.folder.get(source.name);
         if (content === undefined) throw simulatedError('ENOENT', from);
-        source.folder.change([
-          [source.name, undefined],
-          [target.name, content],
-        ]);
+        const removal = [source.name, undefined] as const;
+        // Between two folders, a power failure can keep either half of the change.
+        if (source.folder !== target.folder) source.folder.change([removal]);
+        target.folder.change([...(source.folder === target.folder ? [removal] : []), [target.name, content]]);
       },
     });
   }

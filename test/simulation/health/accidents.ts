@@ -188,7 +188,7 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
   },
   'a clone runs with the same settings': {
     needs: 'archive',
-    async happen({ site, random, write }) {
+    async happen({ site, random, write, observe }) {
       const clone = site.another('clone', site.options.store, {
         settings: { ...site.options.settings, archive: { to: 'archive', autoRestore: true } },
       });
@@ -204,6 +204,7 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
         if (!(error instanceof DqliteError)) throw error;
       }
       clone.destroy();
+      await observe(IDLE_ARCHIVE_NOTICE_MS);
     },
     isLasting: true,
   },
