@@ -221,10 +221,13 @@ export class NodeFiles implements Files {
     }
   }
 
-  async stamps(directory: string, names?: readonly string[]): Promise<Map<string, FileStamp>> {
+  async stamps(
+    directory: string,
+    wanted: readonly string[] | ((name: string) => boolean),
+  ): Promise<Map<string, FileStamp>> {
     const stamps = new Map<string, FileStamp>();
     // One at a time, so that the log's writes find a free thread.
-    for (const name of names ?? (await this.list(directory))) {
+    for (const name of typeof wanted === 'function' ? (await this.list(directory)).filter(wanted) : wanted) {
       const target = path.join(directory, name);
       try {
         const stats = await call<fs.BigIntStats>(target, done => fs.stat(target, { bigint: true }, done));

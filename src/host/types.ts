@@ -108,8 +108,8 @@ export interface Files {
   renameToNew?(from: string, to: string): Promise<void>;
   /** Returns the file type without following symbolic links, or undefined if the path does not exist. */
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
-  /** Returns the stamps of all files in a directory, or of those among `names` that exist. */
-  stamps?(directory: string, names?: readonly string[]): Promise<Map<string, FileStamp>>;
+  /** Returns the stamps of the files in a directory that have one of these names, or whose name passes the test. */
+  stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
   /** Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
   /** Makes the files that were created, renamed or removed in a folder durable. */

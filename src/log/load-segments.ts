@@ -352,17 +352,7 @@ export class SegmentLoader {
   }
 
   #scan(segment: SegmentIndex): Promise<SegmentVerdict> {
-    return this.#withFile(segment.name, async file =>
-      runScan(
-        file,
-        scanSegment(await file.size(), batch => {
-          segment.beginBatch(batch.offset);
-          for (const entry of batch.entries) {
-            segment.add(entry.term, entry.type, entry.dataOffset, entry.dataSize);
-          }
-        }),
-      ),
-    );
+    return this.#withFile(segment.name, file => scanInto(segment, file));
   }
 
   async #withFile<Result>(name: string, work: (file: File) => Promise<Result>): Promise<Result> {
@@ -420,4 +410,26 @@ export function describe(verdict: SegmentVerdict): string {
     case 'complete':
       return 'the segment is complete';
   }
+}
+
+async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentVerdict> {
+  return runScan(
+    file,
+    scanSegment(await file.size(), batch => {
+      segment.beginBatch(batch.offset);
+      for (const entry of batch.entries) segment.add(entry.term, entry.type, entry.dataOffset, entry.dataSize);
+    }),
+  );
+}
+
+/** Returns whether a start would read these entries from a closed segment. Rejects with `FileError`. */
+export async function isReadableAs(known: SegmentIndex, file: File): Promise<boolean> {
+  const found = new SegmentIndex(known.name, known.firstIndex);
+  const verdict = await scanInto(found, file);
+  if (verdict.kind !== 'complete' || found.lastIndex !== known.lastIndex) return false;
+  for (let index = known.firstIndex; index <= known.lastIndex; index++) {
+    const [a, b] = [known.locate(index), found.locate(index)];
+    if (a.term !== b.term || a.offset !== b.offset || a.size !== b.size) return false;
+  }
+  return true;
 }

@@ -36,7 +36,7 @@ import {
 import type { StoredDatabase } from '../pages/index.ts';
 import { dataChecksum, SLICE_SIZE } from './data-checksum.ts';
 import { loadDirectory, type LoadedDirectory } from './load-directory.ts';
-import type { SegmentLoader } from './load-segments.ts';
+import { isReadableAs, type SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
@@ -363,7 +363,7 @@ export class Log {
   async checkFiles(): Promise<void> {
     const { directory, logger } = this.#options;
     await this.pages?.checkPlace();
-    await this.#watched.inspect();
+    await this.#watched.inspect(name => this.#isUnchanged(name).catch(() => false));
     await this.#checkOpenFiles();
     const { lost, unexpected } = this.#watched;
     const files = [...lost, ...unexpected];
@@ -383,6 +383,14 @@ export class Log {
     await this.#closer.idle;
     await this.#useless.remove();
     for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
+  }
+
+  /** The repair of a closed segment drops entries that a member or the archive may need, so `touch` must not cause one. */
+  async #isUnchanged(name: string): Promise<boolean> {
+    const segment = this.#segments.find(other => other.name === name);
+    if (segment === undefined || parseFileName(name)?.kind !== 'closed') return false;
+    const file = await this.#files.open(this.#path(name), { mode: 'read' });
+    return isReadableAs(segment, file).finally(() => file.close());
   }
 
   /** The stamps of files that the node keeps writing cannot show that another program wrote to them too. */

@@ -29,5 +29,10 @@ export function isSetAside(name: string): boolean {
   );
 }
 
+/** Whether the node may have created the file. Any other name can be a broken link, or a mount that hangs. */
+export function isNodeFile(name: string): boolean {
+  return isDirectoryFile(name) || isSetAside(name) || name.startsWith('dqlite-node-');
+}
+
 /** A file that is there while a directory is being restored. What is written so far looks like an empty cluster. */
 export const UNFINISHED = 'dqlite-node-unfinished';

@@ -5,7 +5,7 @@
 
 import { FileError, type DirectoryLock, type File, type Files, type FileStamp } from '../host/types.ts';
 import type { OpenOptions } from '../host/types.ts';
-import { isLogFile, METADATA } from './own-files.ts';
+import { isLogFile, isNodeFile, METADATA } from './own-files.ts';
 
 interface Expected {
   /** Undefined if no file can match. */
@@ -28,14 +28,14 @@ export class WatchedFiles implements Files {
   #changed: Set<string> | undefined = undefined;
   /** Files that a start would read, but that the node has not written, as of the last `inspect`. */
   unexpected: readonly string[] = [];
-  /** All files in the directory at the last `inspect`, and at the one before. */
+  /** The node's files in the directory at the last `inspect`, and at the one before. */
   #found = new Map<string, FileStamp>();
   #foundBefore = new Map<string, FileStamp>();
 
   /** Takes the files that exist now as the expected ones. */
   static async of(files: Files, directory: string): Promise<WatchedFiles> {
     const watched = new WatchedFiles(files, directory);
-    for (const [name, stamp] of (await files.stamps?.(directory)) ?? []) {
+    for (const [name, stamp] of (await files.stamps?.(directory, isNodeFile)) ?? []) {
       watched.#expected.set(name, { stamp, isGrowing: false, isLost: false });
     }
     return watched;
@@ -56,7 +56,7 @@ export class WatchedFiles implements Files {
     return [...this.#expected].filter(([, { isLost }]) => isLost).map(([name]) => name);
   }
 
-  /** All names in the directory at the last `inspect`. */
+  /** The names of the node's files at the last `inspect`. */
   get names(): string[] {
     return [...this.#found.keys()];
   }
@@ -76,12 +76,25 @@ export class WatchedFiles implements Files {
     return this.#expected.get(name)?.isLost === true;
   }
 
-  /** Compares the directory with the record. Only one call may run at a time. Rejects with `FileError`. */
-  async inspect(): Promise<void> {
+  /**
+   * Compares the directory with the record. `isUnchanged` reads a file that may only have a new modification time. Only
+   * one call may run at a time. Rejects with `FileError`.
+   */
+  async inspect(isUnchanged: (name: string) => Promise<boolean>): Promise<void> {
     if (this.#files.stamps === undefined) return;
     const changed = (this.#changed = new Set([...this.#busy].flat()));
-    const stamps = await this.#files.stamps(this.#directory).finally(() => (this.#changed = undefined));
     const isJudged = (name: string): boolean => this.#isWatched(name) && !changed.has(name);
+    let stamps: Map<string, FileStamp>;
+    try {
+      stamps = await this.#files.stamps(this.#directory, isNodeFile);
+      for (const [name, stamp] of stamps) {
+        const expected = this.#expected.get(name);
+        if (!isJudged(name) || expected?.stamp?.identity !== stamp.identity || expected.isLost) continue;
+        if (!matches(expected, stamp) && (await isUnchanged(name)) && isJudged(name)) expected.stamp = stamp;
+      }
+    } finally {
+      this.#changed = undefined;
+    }
     for (const [name, expected] of this.#expected) {
       if (isJudged(name)) expected.isLost = !matches(expected, stamps.get(name));
     }

@@ -191,10 +191,10 @@ export class SimulatedFiles implements Files, Performer {
   }
 
   /** Takes no time and never fails, like `File.isInPlace`. */
-  stamps(directory: string, names?: readonly string[]): Promise<Map<string, FileStamp>> {
+  stamps(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>> {
     const folder = this.disk.folder(resolvePath(directory));
     const stamps = new Map<string, FileStamp>();
-    for (const name of names ?? folder?.names ?? []) {
+    for (const name of typeof wanted === 'function' ? [...(folder?.names ?? [])].filter(wanted) : wanted) {
       const content = folder?.get(name);
       if (content !== undefined) stamps.set(name, { identity: content.identity, version: String(content.lastChange) });
     }

@@ -133,3 +133,12 @@ test('a start that is refused for a lock changes no byte, and the next one does'
     assert.notDeepEqual(contentOf(directory), contentOf(path.join(root, source)));
   }
 });
+
+test("another program's unreadable link in the directory does not prevent a start", async () => {
+  const directory = path.join(root, 'with-link');
+  fs.mkdirSync(directory);
+  fs.symlinkSync('loop', path.join(directory, 'loop'));
+  const node = await Node.start({ ...BASE, address: taken(), directory, secret: SECRET });
+  await node.close();
+  assert.equal(fs.readlinkSync(path.join(directory, 'loop')), 'loop');
+});

@@ -131,3 +131,18 @@ test('reports a page file that was truncated', () =>
     await world.sleep(2 * NOTICED_MS);
     assert.match(await problems(world, node), /"pages"/);
   }));
+
+for (const isDamaged of [false, true]) {
+  test(`${isDamaged ? 'repairs a' : 'keeps an intact'} closed segment with a new modification time`, () =>
+    PagedWorld.run(1, async (world, node) => {
+      await fill(world, node);
+      const name = FILES['a closed segment']!(node);
+      const offset = node.file(name).size >> 1;
+      node.flipBit(offset, name);
+      if (!isDamaged) node.flipBit(offset, name);
+      await world.sleep(2 * NOTICED_MS);
+      assert.equal(await problems(world, node), '');
+      assert.equal(node.names.includes(name), !isDamaged);
+      await restartsWith(world, node, ROWS);
+    }));
+}
