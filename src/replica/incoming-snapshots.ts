@@ -7,6 +7,9 @@ import type { Complaints, SnapshotReceiver } from '../peers/index.ts';
 import { findServer, type Index, type InstallSnapshot, type Peer, type Sender, type Term } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
+/** The leader retries sooner than this, unless it has made this node a spare, which needs no snapshot. */
+const REPORTED_MS = 15 * 60_000;
+
 /** The size of a snapshot without databases. */
 const EMPTY_SNAPSHOT_BYTES = 16;
 
@@ -22,7 +25,7 @@ export class IncomingSnapshots {
   /** Whether the core wants the snapshot that was just offered. */
   #isWanted = false;
   /** The last snapshot that this node could not store. */
-  #failure: { readonly index: Index; readonly reason: string } | undefined = undefined;
+  #failure: { readonly index: Index; readonly reason: string; readonly ms: number } | undefined = undefined;
 
   constructor(loop: CoreLoop, complaints: Complaints) {
     this.#loop = loop;
@@ -52,6 +55,7 @@ export class IncomingSnapshots {
   /** Explains why this node stays behind, until it has the entries of the failed snapshot. */
   get findings(): Finding[] {
     if (this.#failure === undefined || this.#loop.log.lastIndex >= this.#failure.index) return [];
+    if (this.#loop.clock.monotonicMs() - this.#failure.ms > REPORTED_MS) return [];
     const message = `this node cannot catch up, because it could not store the leader's snapshot: ${this.#failure.reason}`;
     return [{ kind: 'snapshot-not-stored', severity: 'problem', message }];
   }
@@ -76,7 +80,7 @@ export class IncomingSnapshots {
       if (error !== undefined) {
         const fields = { from: from.address, index: lastIndex, error: messageOf(error) };
         logger.warn(fields, 'a snapshot could not be received');
-        this.#failure = { index: lastIndex, reason: fields.error };
+        this.#failure = { index: lastIndex, reason: fields.error, ms: this.#loop.clock.monotonicMs() };
       }
       void file?.then(received => received.discard()).catch(() => {});
       this.#loop.guardedStep({ kind: 'snapshotNotReceived', from, message });

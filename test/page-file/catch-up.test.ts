@@ -52,3 +52,24 @@ test('a member rejects a snapshot that cannot fit, says why, and gets it when it
     await world.until(async () => (await problems()) === '', 'the cluster is healthy');
     await world.converged('a');
   }));
+
+test('a member stops reporting a failed snapshot when it has become a spare', () =>
+  PagedWorld.run(
+    3,
+    async world => {
+      const member = await leaveBehind(world, () => world.fill('a', 100));
+      const { disk } = member.host.files;
+      disk.capacity = disk.usedBytes + 300_000;
+      await member.start({ roles: false });
+      await member.logged(/could not be received/);
+      await world.answered(world.cluster.assign(member.node!.id, 'spare'), 'the demotion');
+      await world.sleep(5000);
+      // Simulating these minutes would take seconds.
+      const { clock } = member.host;
+      const monotonicMs = clock.monotonicMs.bind(clock);
+      clock.monotonicMs = () => monotonicMs() + 16 * 60_000;
+      const { problems } = await world.answered(world.leader!.node!.status(), 'the status');
+      assert.doesNotMatch(problems.join(), /cannot catch up/);
+    },
+    { roles: false },
+  ));

@@ -33,7 +33,7 @@ export class CopyWatch {
       severity: 'warning',
       message:
         `cluster ${copy.slice(0, 8)} is a copy of this cluster and archives to the same location, so an automatic restore may refuse to choose: ` +
-        `give the copy its own --archive, and delete ${this.#options.objects.name}/${copy}`,
+        `if it has replaced this cluster, stop this one. If it is a test, give it its own --archive, and delete ${this.#options.objects.name}/${copy}`,
     }));
   }
 
