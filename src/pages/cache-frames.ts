@@ -30,9 +30,10 @@ export class CacheFrames {
     return Atomics.load(this.#words, USED);
   }
 
-  /** Returns a frame, or -1 if there is none. */
-  take(): number {
-    return this.#move(RELEASED, -1, 0) < 0 ? this.#move(USED, 1, this.#count) : this.#takeReleased();
+  /** Returns a frame, or -1 if there is none. It is a new one only while fewer than `limit` were ever taken. */
+  take(limit: number = Infinity): number {
+    if (this.#move(RELEASED, -1, 0) >= 0) return this.#takeReleased();
+    return this.usedCount < limit ? this.#move(USED, 1, this.#count) : -1;
   }
 
   release(frame: number): void {

@@ -90,13 +90,14 @@ export class PageCache {
     return this.#lines[LINE_WORDS * (slot % this.#count) + SLOT] === 0;
   }
 
-  fill(slot: number, checksum: number, content: Uint8Array): void {
+  /** The slot stays uncached if the cache would have to grow beyond `maxBytes` for it. */
+  fill(slot: number, checksum: number, content: Uint8Array, maxBytes: number = Infinity): void {
     const line = slot % this.#count;
     const counter = this.#lock(line);
     if (counter < 0) return;
     const lines = this.#lines;
     const start = LINE_WORDS * line;
-    const frame = lines[start + SLOT] === 0 ? this.#frames.take() : lines[start + FRAME]!;
+    const frame = lines[start + SLOT] === 0 ? this.#frames.take(maxBytes / PAGE_SIZE) : lines[start + FRAME]!;
     if (frame >= 0) {
       lines[start + SLOT] = slot;
       lines[start + CHECKSUM] = checksum;

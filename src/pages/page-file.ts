@@ -23,6 +23,8 @@ const SUSPECT = 2;
 
 /** The cache size if the process may not reserve the configured size. */
 const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
+/** Only reads grow the cache beyond this size. It never shrinks, and a bulk load may never be read. */
+const WRITTEN_CACHE_BYTES = 64 * 2 ** 20;
 /** Consecutive slots are written with one system call, up to this many. */
 const RUN_PAGES = 64;
 
@@ -164,7 +166,7 @@ export class PageFile {
       const copy = buffer.subarray(end - PAGE_SIZE, end);
       copy.set(content(i));
       checksums[i] = checksumOf(copy);
-      if (fillsCache) cache?.fill(slot, checksums[i], copy);
+      if (fillsCache) cache?.fill(slot, checksums[i], copy, WRITTEN_CACHE_BYTES);
       else this.uncache(slot);
       if (slots[i + 1] === slot + 1 && end < buffer.length) continue;
       this.file.write(buffer.subarray(0, end), slots[first]! * PAGE_SIZE);

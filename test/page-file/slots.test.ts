@@ -16,6 +16,7 @@ import { SimulatedFiles } from '../../src/simulation/index.ts';
 import { CLOCK } from './model-process.ts';
 import { metaOf } from './model-tasks.ts';
 
+const MIB = 2 ** 20;
 const OPTIONS = { cacheBytes: 64 * PAGE_SIZE, flushBytes: 0 };
 const PAGES = Int32Array.of(1, 2, 3, 4);
 /** Adding the polynomial of CRC-32 to a page does not change its checksum. */
@@ -68,6 +69,22 @@ test('the cache reuses the memory of replaced pages before it grows', async () =
     // Replaced tables stay until a sweep.
     assert.equal(file.heldCacheBytes, (PAGES.length + round) * PAGE_SIZE);
   }
+});
+
+test('a bulk load takes at most 64 MiB of the cache, and pages that are read stay cached through updates', async () => {
+  const options = { ...OPTIONS, cacheBytes: 128 * MIB };
+  const { file } = await PageStorage.open(new SimulatedFiles(), '/', 'missing', options);
+  const pages = Int32Array.from({ length: (66 * MIB) / PAGE_SIZE }, (_, i) => i + 1);
+  const [loaded, found] = [pageOf(1), pageOf(0)];
+  const writer = new VersionWriter(file);
+  writer.resize(pages.length);
+  writer.write(pages, () => loaded, true);
+  const version = writer.finish();
+  assert.equal(file.heldCacheBytes, 64 * MIB);
+  const readsDisk = (stored: StoredVersion): boolean => file.read(stored, pages.length, found, 0);
+  assert.deepEqual([readsDisk(version), readsDisk(version), found], [true, false, loaded]);
+  writer.write(Int32Array.of(pages.length), () => pageOf(2), true);
+  assert.deepEqual([readsDisk(writer.finish()), found], [false, pageOf(2)]);
 });
 
 test('the cache reuses the memory of slots that a sweep has freed', async () => {
