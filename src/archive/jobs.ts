@@ -3,7 +3,7 @@
  * are plain data. Jobs throw DqliteError: DAMAGED, or CONFIGURATION if no key decrypts the object.
  */
 
-import { pack, unpack } from '../host/index.ts';
+import { freeBuffers, largeBuffers, pack, unpack } from '../host/index.ts';
 import { DecodeError } from '../lib/bytes.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
@@ -108,8 +108,10 @@ export class Jobs {
   /** Decodes every entry of a merged object, verifies them against the source checksum, and returns their terms. */
   verify(packed: Packed, object: MergedName): Terms {
     return decoding(packed.source, () => {
-      const content = this.#merged(packed, object);
+      const blocks: Uint8Array[] = [];
+      const content = this.#merged(packed, object, blocks);
       content.verify();
+      freeBuffers(largeBuffers(blocks));
       return content.index.terms;
     });
   }
@@ -172,8 +174,12 @@ export class Jobs {
     return { previousTerm, timeOf, entries: content.entries(first, last) };
   }
 
-  #merged(packed: Packed, name: MergedName): MergedContent {
-    return MergedContent.whole(name, packed.bytes, bytes => this.unpack({ ...packed, bytes }));
+  /** `unpacked` receives the buffers that the result uses. */
+  #merged(packed: Packed, name: MergedName, unpacked: Uint8Array[] = []): MergedContent {
+    return MergedContent.whole(name, packed.bytes, bytes => {
+      unpacked.push(this.unpack({ ...packed, bytes }));
+      return unpacked.at(-1)!;
+    });
   }
 }
 

@@ -1,6 +1,6 @@
 /** The thread that runs the archive's `Jobs`. It runs at low priority, so that client requests take precedence. */
 
-import { freeBuffers, type ThreadMain } from '../host/index.ts';
+import { freeBuffers, largeBuffers, type ThreadMain } from '../host/index.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../lib/errors.ts';
 import { Jobs } from './jobs.ts';
 
@@ -15,9 +15,6 @@ export interface FromPacker {
   readonly result?: unknown;
   readonly error?: { readonly code: ErrorCode; readonly message: string; readonly hint: string | undefined };
 }
-
-/** Smaller arrays may share a buffer with others, and are cheap to copy. */
-const MIN_TRANSFER_BYTES = 64 * 1024;
 
 export const main: ThreadMain = port => {
   const jobs = new Jobs();
@@ -35,15 +32,3 @@ export const main: ThreadMain = port => {
     freeBuffers(largeBuffers(parameters));
   };
 };
-
-/** Returns the buffers in a message that are worth transferring. */
-export function largeBuffers(value: unknown): ArrayBuffer[] {
-  const found = new Set<ArrayBuffer>();
-  const visit = (item: unknown): void => {
-    if (item instanceof Uint8Array) {
-      if (item.length >= MIN_TRANSFER_BYTES) found.add(item.buffer as ArrayBuffer);
-    } else if (typeof item === 'object' && item !== null) Object.values(item).forEach(visit);
-  };
-  visit(value);
-  return [...found];
-}

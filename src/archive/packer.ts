@@ -1,11 +1,17 @@
 /** Runs the archive's `Jobs` in order on a background thread, which starts with the first job. */
 
+import { largeBuffers } from '../host/index.ts';
 import type { Thread, Threads } from '../host/types.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { localRunner, type RunJob } from './jobs.ts';
-import { largeBuffers, main, type FromPacker, type ToPacker } from './pack-program.ts';
+import { main, type FromPacker, type ToPacker } from './pack-program.ts';
 
-const PROGRAM = { module: new URL('./pack-program.js', import.meta.url).href, main, isBackground: true };
+const PROGRAM = {
+  module: new URL('./pack-program.js', import.meta.url).href,
+  main,
+  isBackground: true,
+  hasSmallHeap: true,
+};
 
 interface Waiting {
   resolve(result: unknown): void;

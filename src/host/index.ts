@@ -18,7 +18,7 @@ export { readExactly, readSmallFile, type Readable } from './read-file.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { answerKeys, RemoteKeys, withoutKeySource, type KeysMessage } from './s3-credentials.ts';
 export { keysFrom, s3LocationOf, type S3Options } from './s3-keys.ts';
-export { decrypted, encrypted, freeBuffers, pack, unpack } from './packing.ts';
+export { decrypted, encrypted, freeBuffers, largeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { BorrowedStream, LentStream, type StreamMessage } from './shared-stream.ts';
 export { temporaryDirectory } from './temporary-file.ts';

@@ -52,6 +52,21 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   }
 }
 
+/** Smaller arrays may share a buffer with others, and are cheap to copy. */
+const MIN_TRANSFER_BYTES = 64 * 1024;
+
+/** Returns the buffers in a message that are worth transferring or freeing. */
+export function largeBuffers(value: unknown): ArrayBuffer[] {
+  const found = new Set<ArrayBuffer>();
+  const visit = (item: unknown): void => {
+    if (item instanceof Uint8Array) {
+      if (item.length >= MIN_TRANSFER_BYTES) found.add(item.buffer as ArrayBuffer);
+    } else if (typeof item === 'object' && item !== null) Object.values(item).forEach(visit);
+  };
+  visit(value);
+  return [...found];
+}
+
 let closedPort: MessagePort | undefined;
 
 /**

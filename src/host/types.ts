@@ -208,7 +208,7 @@ export interface Objects {
   list(folder: string, options?: ListOptions): Promise<ListedObject[]>;
   /** Returns undefined if the object does not exist. A range is cut off at the end of the object. */
   read(name: string, range?: ByteRange): Promise<Uint8Array | undefined>;
-  /** Writes an object completely or not at all. It is durable when this resolves. */
+  /** Writes an object completely or not at all. When this resolves, it is durable and `bytes` may be freed. */
   write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void>;
   /** Removes any number of objects, in any order. Missing ones are ignored. After a failure, some may be removed. */
   remove(names: readonly string[]): Promise<void>;

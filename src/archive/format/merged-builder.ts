@@ -1,13 +1,13 @@
 /** Builds one merged object from consecutive entries, losslessly and in bounded memory. */
 
-import { pack } from '../../host/index.ts';
-import { DecodeError, Writer } from '../../lib/bytes.ts';
+import { freeBuffers, largeBuffers, pack } from '../../host/index.ts';
+import { DecodeError, Reader, Writer } from '../../lib/bytes.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import { decodeCommand, framesSize, type FramesCommand } from '../../protocol/disk/index.ts';
 import type { Entry, Index, Term } from '../../raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, type Moment } from './chunk.ts';
-import { writeDelta } from './delta.ts';
+import { applyDelta, writeDelta } from './delta.ts';
 import {
   encodeCommits,
   encodeIndex,
@@ -38,7 +38,8 @@ export interface BuiltObject {
 }
 
 interface PageHistory {
-  readonly image: Uint8Array;
+  /** The newest version, from the second one on. A bulk load writes most pages only once. */
+  image?: Uint8Array;
   readonly entries: Index[];
   readonly deltas: Writer;
 }
@@ -67,6 +68,7 @@ export class MergedBuilder {
   readonly #counts: number[] = [];
   readonly #pages: number[] = [];
   readonly #rest = new Writer();
+  readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new Writer() };
   #lastEntry: Entry | undefined = undefined;
   #sum = 0;
   #isLate = false;
@@ -126,21 +128,28 @@ export class MergedBuilder {
     writeDelta(this.#rest, database.envelope, envelope);
     for (let i = 0; i < count; i++) {
       const page = command.pageNumber(i);
-      let history = database.pages.get(page);
-      if (history === undefined) {
-        history = { image: new Uint8Array(PAGE_SIZE), entries: [], deltas: new Writer(64) };
-        database.pages.set(page, history);
-        this.#pageCount++;
-      }
       this.#pages.push(page);
-      history.entries.push(index);
-      this.#deltaBytes -= history.deltas.offset;
-      writeDelta(history.deltas, history.image, command.pageData(i));
-      this.#deltaBytes += history.deltas.offset;
+      this.#addVersion(database, page, index, command.pageData(i));
     }
   }
 
-  /** Requires at least one entry. */
+  #addVersion({ pages }: DatabaseHistory, page: number, index: Index, content: Uint8Array): void {
+    const { image, delta } = this.#scratch;
+    let history = pages.get(page);
+    if (history !== undefined && history.image === undefined)
+      applyDelta(new Reader(history.deltas.written()), (history.image = new Uint8Array(PAGE_SIZE)));
+    delta.clear();
+    writeDelta(delta, history?.image ?? image.fill(0), content);
+    if (history === undefined) {
+      pages.set(page, (history = { entries: [], deltas: new Writer(delta.offset) }));
+      this.#pageCount++;
+    }
+    history.entries.push(index);
+    history.deltas.raw(delta.written());
+    this.#deltaBytes += delta.offset;
+  }
+
+  /** Requires at least one entry. Frees the pages, so it can be called only once. */
   finish(key: Uint8Array | undefined): BuiltObject {
     const [first, last, terms, moments] = [this.#first, this.last, this.#terms, this.#moments];
     const table = { moments, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
@@ -149,8 +158,10 @@ export class MergedBuilder {
     const sums = { sum: this.#sum, lastSum: entrySum(this.#lastEntry!) };
     const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
     const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), QUALITY, key);
+    const bytes = joined([index, commits, ...blocks]);
+    freeBuffers(largeBuffers(blocks));
     return {
-      bytes: joined([index, commits, ...blocks]),
+      bytes,
       name: {
         ...{ kind: 'merged', first, last, previousTerm: terms.values[0]!, term: this.term, isLate: this.#isLate },
         fromMs: moments.reduce((earliest, { ms }) => Math.min(earliest, ms), Infinity),
@@ -164,7 +175,10 @@ export class MergedBuilder {
     const blocks: Uint8Array[] = [];
     const block = new Writer();
     let pageCount = 0;
+    const copied: ArrayBuffer[] = [];
     const endBlock = (): void => {
+      // The packed blocks then reuse this memory.
+      freeBuffers(copied.splice(0));
       if (block.offset > 0) blocks.push(pack(block.written(), QUALITY, key));
       block.clear();
       pageCount = 0;
@@ -172,10 +186,12 @@ export class MergedBuilder {
     const databases = [...this.#databases.values()].map(({ number, name, boundaries, pages: histories }) => {
       const pages = [...histories.keys()].toSorted((a, b) => a - b);
       const blockOfPage = pages.map(page => {
-        const { entries, deltas } = histories.get(page)!;
+        const { image, entries, deltas } = histories.get(page)!;
         if (block.offset + deltas.offset > (pageCount < FEW_PAGES ? FEW_PAGES_BLOCK_BYTES : BLOCK_BYTES)) endBlock();
         pageCount++;
         writeVersions(block, { database: number, page, entries, deltas: deltas.written() });
+        copied.push(deltas.bytes.buffer as ArrayBuffer);
+        if (image !== undefined) copied.push(image.buffer as ArrayBuffer);
         return blocks.length;
       });
       return { name, boundaries, pages, blocks: blockOfPage };

@@ -192,7 +192,8 @@ function entryOf(step: Step): Entry {
   const pagesOffset = headerSize + pages.length * PAGE_NUMBER_SIZE;
   for (const [i, page] of pages.entries()) {
     view.setUint32(headerSize + i * PAGE_NUMBER_SIZE, page, true);
-    data.set(cursorOf(database, page).advance(index), pagesOffset + i * PAGE_SIZE);
+    const offset = pagesOffset + i * PAGE_SIZE;
+    cursorOf(database, page).advanceInto(index, data.subarray(offset, offset + PAGE_SIZE));
   }
   return { term, type: 'command', data };
 }

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
 import { framesEntry, headerPage, Model, Workload } from '../../../test/support/archive/model.ts';
 import { freshSeed } from '../../../test/support/fresh-seed.ts';
@@ -104,6 +105,19 @@ test('an object is full after a bounded number of distinct pages', () => {
   const page = headerPage(1);
   while (!builder.isFull) builder.add(framesEntry(1, 'a', [[builder.last + 1, page]]), 0, false);
   assert.equal(builder.last, 8192);
+});
+
+test('merging a bulk load holds each page once', () => {
+  const pages = Array.from({ length: 4000 }, (_, i): [number, Uint8Array] => [i + 2, randomBytes(4096)]);
+  const entry = framesEntry(1, 'a', pages);
+  const builder = new MergedBuilder(1, 0);
+  const before = process.memoryUsage().arrayBuffers;
+  builder.add(entry, 0, false);
+  const grown = process.memoryUsage().arrayBuffers - before;
+  assert.ok(grown < 1.25 * entry.data.length, `${grown} bytes for ${entry.data.length}`);
+  const { name, bytes } = builder.finish(undefined);
+  const [decoded] = contentOf({ name: { ...name, node: 1n, writtenMs: 0 }, bytes }).entries(1, 1);
+  assert.equal(Buffer.compare(decoded!.data, entry.data), 0);
 });
 
 test('damage anywhere in a merged object is found, also behind correct checksums', () => {

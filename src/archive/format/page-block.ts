@@ -39,8 +39,7 @@ export function decodeBlock(bytes: Uint8Array): PageVersions[] {
 
 /** Steps through the versions of one page. */
 export class PageCursor {
-  /** The current version. `advance` changes it in place. */
-  readonly image: Uint8Array = new Uint8Array(PAGE_SIZE);
+  #image: Uint8Array | undefined = undefined;
   readonly #entries: readonly Index[];
   readonly #deltas: Reader;
   #position = 0;
@@ -50,10 +49,25 @@ export class PageCursor {
     this.#deltas = new Reader(deltas);
   }
 
+  /** The current version. `advance` changes it in place. */
+  get image(): Uint8Array {
+    return (this.#image ??= new Uint8Array(PAGE_SIZE));
+  }
+
   /** Advances to the next version. Throws DecodeError if that version was not written by `entry`. */
   advance(entry: Index): Uint8Array {
+    return this.#apply(entry, this.image);
+  }
+
+  /** Like `advance`, into a page of zeros. A page with only one version then needs no image, so `image` is invalid. */
+  advanceInto(entry: Index, target: Uint8Array): void {
+    if (this.#entries.length === 1) this.#apply(entry, target);
+    else target.set(this.advance(entry));
+  }
+
+  #apply(entry: Index, image: Uint8Array): Uint8Array {
     if (this.#entries[this.#position++] !== entry) throw new DecodeError(`no page version for entry ${entry}`, 0);
-    applyDelta(this.#deltas, this.image);
-    return this.image;
+    applyDelta(this.#deltas, image);
+    return image;
   }
 }

@@ -4,7 +4,7 @@
  * DecodeError.
  */
 
-import { pack } from '../../host/index.ts';
+import { freeBuffers, largeBuffers, pack } from '../../host/index.ts';
 import { DecodeError, Reader, uint32At, Writer } from '../../lib/bytes.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
 import { joined } from './merged-builder.ts';
@@ -57,14 +57,17 @@ export function decodeSnapshotIndex(bytes: Uint8Array): SnapshotDatabase[] {
 export function packPart(number: number, pages: Uint8Array, quality: number, key: Uint8Array | undefined): Uint8Array {
   const table = new Writer(BLOCK_TABLE_SIZE);
   const blocks: Uint8Array[] = [];
+  const content = new Writer(8 + BLOCK_SLOTS * PAGE_SIZE);
   for (let slot = 0; slot * PAGE_SIZE < pages.length; slot += BLOCK_SLOTS) {
-    const content = new Writer(8 + BLOCK_SLOTS * PAGE_SIZE);
+    content.clear();
     content.safeUint64((number - 1) * PART_SLOTS + slot);
     content.raw(pages.subarray(slot * PAGE_SIZE, (slot + BLOCK_SLOTS) * PAGE_SIZE));
     blocks.push(pack(content.written(), quality, key));
     table.uint32(blocks.at(-1)!.length);
   }
-  return joined([table.bytes, ...blocks]);
+  const part = joined([table.bytes, ...blocks]);
+  freeBuffers(largeBuffers(blocks));
+  return part;
 }
 
 /** Returns the byte ranges of a part's blocks, given its block table. */

@@ -5,6 +5,11 @@ import type { Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
+/** Merging is slower than fetching, so more would only take memory. */
+const PREFETCH_BYTES = 8 * 1024 * 1024;
+
+const sizeOf = ({ object }: Slice): number => object.size;
+
 /**
  * Starts a new object when the current one is full, and after a gap. An error ends the merge unless `maySkip` accepts
  * it. Entries merged before the error are still yielded, so a long merge makes progress on an unreliable store. Only
@@ -21,7 +26,7 @@ export async function* mergeSlices(
   await reader.run('finishMerge', undefined);
   let failure: { error: unknown } | undefined;
   const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
-  for (const [slice, prefetch] of prefetched(slices, reader.parallel, ({ object }) => object.size, fetch)) {
+  for (const [slice, prefetch] of prefetched(slices, reader.parallel, sizeOf, fetch, PREFETCH_BYTES)) {
     try {
       // A job may take ownership of the bytes, so the rest of a slice is fetched again.
       for (let { first } = slice, fetched = prefetch; ; fetched = fetch(slice)) {

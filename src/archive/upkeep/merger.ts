@@ -6,6 +6,7 @@
  * decoded completely.
  */
 
+import { freeBuffers, largeBuffers } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
 import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
@@ -119,6 +120,7 @@ export class Merger {
         continue;
       const name = formatMerged({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
       await objects.write(this.timeline.merged.path + name, built.bytes, { mayUseReserve: true });
+      freeBuffers(largeBuffers(built.bytes));
       hasWritten = true;
       if (shouldYield()) break;
     }

@@ -1,5 +1,6 @@
 /** Uploads the node's local snapshot as a base snapshot. This does not involve the engine and uses little memory. */
 
+import { freeBuffers, largeBuffers } from '../../host/index.ts';
 import type { Timer } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
@@ -152,6 +153,7 @@ export class SnapshotWriter {
             : run('pack', content, QUALITY, key)),
         };
         await objects.write(folder + formatPart(number, kind), progress.unsent.content);
+        freeBuffers(largeBuffers(progress.unsent.content));
         progress.unsent = undefined;
       } else if (!(await this.#isStored(progress, folder, part, upload))) {
         this.#unusable = folder;
