@@ -245,7 +245,7 @@ test("a clock in the future does not hide another member's failed verification",
   });
   const problemsAt = (entry: number): readonly string[] =>
     statusOf([
-      checkingLeader(),
+      checkingLeader({ archive: { place: 'archive', entry: 9, lagMs: 0 } }),
       checking(2, verified(entry, '2030-01-01T00:00:00Z')),
       checking(3, verified(5, '2026-01-01T00:00:00Z', 'a page differs')),
     ]).problems;

@@ -25,7 +25,12 @@ const RECOVERY_MS = 900_000;
 /** How long a run waits after an accident that may need an operator. */
 const PATIENCE_MS = 200_000;
 
-export async function simulateHealth(options: SimulationOptions): Promise<SimulationReport> {
+interface HealthOptions extends SimulationOptions {
+  /** Draw only this accident. The checks stay the same. */
+  readonly accident?: string | undefined;
+}
+
+export async function simulateHealth(options: HealthOptions): Promise<SimulationReport> {
   const simulation = new HealthSimulation(options);
   const failure = await simulation.scheduler.run(simulation.run(), Infinity).then(
     () => undefined,
@@ -48,13 +53,14 @@ class HealthSimulation extends World implements Scene {
   readonly random: SeededRandom;
   image: readonly Disk[] = [];
   readonly #steps: number;
+  readonly #only: string | undefined;
   #writes: Write[] = [];
   #writesInImage = 0;
   #lastRow = 0;
   #restorePoints: RestorePoint[] = [];
   #accident = 'no accident';
 
-  constructor(options: SimulationOptions) {
+  constructor(options: HealthOptions) {
     const { seed, onTrace, steps = DEFAULT_ACCIDENTS } = options;
     const hash = createHash('sha256');
     super(seed, what => {
@@ -64,6 +70,7 @@ class HealthSimulation extends World implements Scene {
     });
     this.hash = hash;
     this.#steps = steps;
+    this.#only = options.accident;
     const random = (this.random = streamOf(seed, 'health'));
     const paging = Paging.of(options)?.options;
     this.site = new Site(this, {
@@ -99,8 +106,10 @@ class HealthSimulation extends World implements Scene {
     this.#restorePoints.push({ at: new Date(this.clientHost.clock.wallMs()), rows: this.#rowsUntil(Infinity) });
     await this.sleep(5000);
     const has = { archive: site.options.settings.archive !== undefined, secret: site.secret !== undefined };
-    const possible = Object.entries(ACCIDENTS).filter(([, { needs }]) => needs === undefined || has[needs]);
-    for (let step = 0; step < this.#steps; step++) {
+    const possible = Object.entries(ACCIDENTS).filter(
+      ([name, { needs }]) => (needs === undefined || has[needs]) && name === (this.#only ?? name),
+    );
+    for (let step = 0; step < this.#steps && possible.length > 0; step++) {
       const [name, accident] = random.pick(possible);
       this.#accident = name;
       this.#count(name);

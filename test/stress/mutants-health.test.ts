@@ -1,0 +1,121 @@
+/** Bugs with which a healthy cluster loses data or its backup. The health simulation alone must find each one. */
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { describe, test } from 'node:test';
+import { promisify } from 'node:util';
+import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+
+const SEEDS = 200;
+/** Prints the first seed that fails, and its violation. */
+const search = ({ accident, seed: firstSeed }: Mutant): string => `
+  import { simulateHealth } from './dist/test/simulation/health/simulation.js';
+  for (let seed = ${firstSeed}; seed < ${firstSeed + SEEDS}; seed++) {
+    const { failure } = await simulateHealth({ seed, steps: 1, accident: '${accident}' });
+    if (failure === undefined) continue;
+    console.log('seed ' + seed + ': ' + failure.message);
+    break;
+  }`;
+
+interface Mutant {
+  readonly patches: readonly Patch[];
+  /** The search draws only this accident, to save time. */
+  readonly accident: string;
+  readonly violation: RegExp;
+  /** Where the search starts. A seed that is known to find the bug saves time. */
+  readonly seed: number;
+}
+
+const LOST_DATA = /healthy, but (?:a restart|n\d restarts|a query|the cluster|the restarted)/;
+const LOST_HISTORY = /healthy, but a restore to /;
+
+const MUTANTS: Readonly<Record<string, Mutant>> = {
+  'a removed page file goes unnoticed': {
+    patches: [{ file: 'log/page-storage', find: '!(await this.#file.isInPlace())', replace: 'false' }],
+    accident: 'files are removed',
+    violation: LOST_DATA,
+    seed: 1,
+  },
+  'a removed segment or snapshot goes unnoticed': {
+    patches: [{ file: 'log/watched-files', find: '!matches(expected, stamps.get(name));', replace: 'false;' }],
+    accident: 'files are removed',
+    violation: LOST_DATA,
+    seed: 1,
+  },
+  'a refused start erases the page file': {
+    patches: [{ file: 'log/load-directory', find: 'const checked = isEmptied ?', replace: 'const checked = false ?' }],
+    accident: 'a node is started without its snapshots',
+    violation: /a refused start has changed|healthy, but/,
+    seed: 1,
+  },
+  'an archive without a base snapshot, or with a gap, counts as restorable': {
+    patches: [{ file: 'archive/write/restore-check', find: 'if (gap === undefined) {', replace: 'if (true) {' }],
+    accident: 'archived objects are removed',
+    violation: /healthy, but a restore/,
+    seed: 1,
+  },
+  'a restart during an outage drops the waiting entries': {
+    patches: [
+      { file: 'replica/snapshots', find: 'isStopped ? this.#loop.archiveNeeds()', replace: 'isStopped ? undefined' },
+    ],
+    accident: 'a permission is missing',
+    violation: LOST_HISTORY,
+    seed: 1,
+  },
+  'a rotated secret does not reach the keys': {
+    patches: [{ file: 'archive/archiver', find: 'this.#keyCheck = new KeyCheck(', replace: 'void new KeyCheck(' }],
+    accident: 'the secret is rotated',
+    violation: /healthy, but a restore/,
+    seed: 1,
+  },
+  'retention believes the date': {
+    patches: [
+      {
+        file: 'archive/upkeep/retention-record',
+        find: 'function elapsedMs(from, to) {',
+        replace: 'function elapsedMs(from, to) { return Math.max(0, to.wallMs - from.wallMs);',
+      },
+    ],
+    accident: 'a clock jumps',
+    violation: LOST_HISTORY,
+    seed: 1,
+  },
+  "an old image's clock hides the real history": {
+    patches: [{ file: 'archive/read/timeline-at', find: 'if (endMs <= beganMs ||', replace: 'if (true ||' }],
+    accident: 'an old image is started',
+    violation: LOST_HISTORY,
+    seed: 1,
+  },
+  'one member shortens the retention period': {
+    patches: [{ file: 'archive/upkeep/retention-record', find: 'Math.max(...Object', replace: 'Math.min(...Object' }],
+    accident: 'a node runs with other flags',
+    violation: LOST_HISTORY,
+    seed: 1,
+  },
+  'an automatic restore prefers a clone': {
+    patches: [
+      {
+        file: 'node/bootstrap/archive-check',
+        find: 'const rival = successor ?? unrelated;',
+        replace: 'const rival = successor;',
+      },
+    ],
+    accident: 'a clone runs with the same settings',
+    violation: /healthy, but an automatic restore/,
+    seed: 1,
+  },
+};
+
+describe('the health simulation finds that', { concurrency: 2 }, () => {
+  for (const [what, mutant] of Object.entries(MUTANTS)) {
+    test(what, async t => {
+      const folder = patchedBuild(t, mutant.patches);
+      writeFileSync(path.join(folder, 'search.js'), search(mutant));
+      const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
+      t.diagnostic(stdout.trim());
+      assert.match(stdout, mutant.violation);
+    });
+  }
+});
