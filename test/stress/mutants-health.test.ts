@@ -36,7 +36,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     patches: [{ file: 'log/page-storage', find: '!(await this.#file.isInPlace())', replace: 'false' }],
     accident: 'files are removed',
     violation: LOST_DATA,
-    seed: 1,
+    seed: 41,
   },
   'a removed segment or snapshot goes unnoticed': {
     patches: [{ file: 'log/watched-files', find: '!matches(expected, stamps.get(name));', replace: 'false;' }],
@@ -48,19 +48,24 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     patches: [{ file: 'log/load-directory', find: 'const checked = isEmptied ?', replace: 'const checked = false ?' }],
     accident: 'a node is started without its snapshots',
     violation: /a refused start has changed|healthy, but/,
-    seed: 1,
+    seed: 2,
   },
   'an archive without a base snapshot, or with a gap, counts as restorable': {
     patches: [{ file: 'archive/write/restore-check', find: 'if (gap === undefined) {', replace: 'if (true) {' }],
     accident: 'archived objects are removed',
     violation: /healthy, but a restore/,
-    seed: 1,
+    seed: 32,
   },
   'a restart during an outage drops the waiting entries': {
     patches: [
       { file: 'replica/snapshots', find: 'isStopped ? this.#loop.archiveNeeds()', replace: 'isStopped ? undefined' },
+      {
+        file: 'replica/snapshots',
+        find: 'if ((this.#loop.archiveNeeds() ?? Infinity) <=',
+        replace: 'if (!this.#loop.isStopped && (this.#loop.archiveNeeds() ?? Infinity) <=',
+      },
     ],
-    accident: 'a permission is missing',
+    accident: 'all nodes restart during an archive outage',
     violation: LOST_HISTORY,
     seed: 1,
   },
@@ -68,7 +73,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     patches: [{ file: 'archive/archiver', find: 'this.#keyCheck = new KeyCheck(', replace: 'void new KeyCheck(' }],
     accident: 'the secret is rotated',
     violation: /healthy, but a restore/,
-    seed: 1,
+    seed: 2,
   },
   'retention believes the date': {
     patches: [
@@ -80,19 +85,19 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     ],
     accident: 'a clock jumps',
     violation: LOST_HISTORY,
-    seed: 1,
+    seed: 2,
   },
   "an old image's clock hides the real history": {
     patches: [{ file: 'archive/read/timeline-at', find: 'if (endMs <= beganMs ||', replace: 'if (true ||' }],
     accident: 'an old image is started',
     violation: LOST_HISTORY,
-    seed: 1,
+    seed: 2,
   },
   'one member shortens the retention period': {
     patches: [{ file: 'archive/upkeep/retention-record', find: 'Math.max(...Object', replace: 'Math.min(...Object' }],
     accident: 'a node runs with other flags',
     violation: LOST_HISTORY,
-    seed: 1,
+    seed: 9,
   },
   'an automatic restore prefers a clone': {
     patches: [
@@ -104,7 +109,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     ],
     accident: 'a clone runs with the same settings',
     violation: /healthy, but an automatic restore/,
-    seed: 1,
+    seed: 2,
   },
 };
 

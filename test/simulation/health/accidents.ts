@@ -10,8 +10,8 @@ import { Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
 import type { Machine, Site } from './site.ts';
 
-const HOUR_MS = 3_600_000;
-const DAY_MS = 24 * HOUR_MS;
+export const HOUR_MS = 3_600_000;
+export const DAY_MS: number = 24 * HOUR_MS;
 const YEAR_MS = 365 * DAY_MS;
 /** How long faults may go unnoticed, as docs/operations/monitoring.md states it. */
 export const FILE_NOTICE_MS = 10_000;
@@ -251,6 +251,18 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
       await write();
       if (random.chance(0.7)) await restart(random.pick(site.machines), random);
       await observe();
+      store.denied = [];
+    },
+  },
+  'all nodes restart during an archive outage': {
+    needs: 'archive',
+    async happen({ site, random, write, keepRestorePoint }) {
+      const { store } = site.options;
+      store.denied = ['list', 'read', 'write', 'remove'];
+      await write();
+      keepRestorePoint();
+      await write();
+      for (const machine of site.machines) await restart(machine, random);
       store.denied = [];
     },
   },

@@ -11,7 +11,7 @@ import { Violation } from '../history.ts';
 import { Paging } from '../paging.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { World } from '../world.ts';
-import { ACCIDENTS, secretFrom, type Scene } from './accidents.ts';
+import { ACCIDENTS, DAY_MS, HOUR_MS, secretFrom, type Scene } from './accidents.ts';
 import { checkAutoRestore, checkHistory, checkRestart, checkRestore, type Claim, type RestorePoint } from './checks.ts';
 import { Site, Store } from './site.ts';
 
@@ -105,6 +105,8 @@ class HealthSimulation extends World implements Scene {
     await this.sleep(5000);
     this.#restorePoints.push({ at: new Date(this.clientHost.clock.wallMs()), rows: this.#rowsUntil(Infinity) });
     await this.sleep(5000);
+    // A base snapshot after the restore point gives retention something to delete.
+    if (random.chance(0.3)) for (const ms of [DAY_MS, HOUR_MS, HOUR_MS]) await this.write().then(() => this.skip(ms));
     const has = { archive: site.options.settings.archive !== undefined, secret: site.secret !== undefined };
     const possible = Object.entries(ACCIDENTS).filter(
       ([name, { needs }]) => (needs === undefined || has[needs]) && name === (this.#only ?? name),
@@ -130,7 +132,7 @@ class HealthSimulation extends World implements Scene {
         const index = Math.max(...site.machines.map(({ node }) => node?.metrics().commitIndex ?? 0));
         this.#writes.push({ row, acknowledgedMs: this.scheduler.nowMs, index });
       }
-      if (random.chance(0.3)) await db.exec('VACUUM', [], { timeoutMs: WRITE_MS });
+      if (random.chance(0.3)) await db.exec('UPDATE t SET filling = NULL; VACUUM', [], { timeoutMs: WRITE_MS });
     }, WRITE_MS);
     await this.answered(writing, 'writes', 20 * WRITE_MS).catch((error: unknown) => {
       if (!(error instanceof DqliteError)) throw error;
