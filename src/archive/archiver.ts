@@ -46,6 +46,8 @@ const MAX_PAUSE_MS = MINUTE_MS;
 const MAX_LAG_MS = MINUTE_MS;
 /** A request that the writer has waited for this long is reported as an outage. */
 const HUNG_MS = 30_000;
+/** A repair is too quick for anyone to see the problem, so a warning remains for this long. */
+const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
 
@@ -68,6 +70,8 @@ export class Archiver {
   /** The term in which this node has been writing as leader or deputy. */
   #termOnDuty: Term | undefined = undefined;
   #checkedMs = -Infinity;
+  /** When this node last noticed that objects had disappeared. */
+  #lossMs = -Infinity;
   #aheadSinceMs: number | undefined = undefined;
   /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
   #alone: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined = undefined;
@@ -173,6 +177,11 @@ export class Archiver {
   get findings(): Finding[] {
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#proofs.findings];
     findings.push(...(this.#cluster?.upkeep.findings ?? []));
+    if (this.#options.clock.monotonicMs() - this.#lossMs < LOSS_WARNING_MS) {
+      const message =
+        'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
+      findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
+    }
     // A write failure is the cause of whatever else the node would report here.
     const risk = this.#isOnDuty && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
@@ -380,7 +389,10 @@ export class Archiver {
           writer.distrust(suspect);
           this.#wake();
         },
-        onLoss: () => upkeep.checkRecord(),
+        onLoss: () => {
+          this.#lossMs = options.clock.monotonicMs();
+          upkeep.checkRecord();
+        },
       });
       const upkeep: Upkeep = new Upkeep({ ...this.#options, objects: this.#upkeepObjects }, writer, {
         onSnapshot: () => check.again(),

@@ -20,7 +20,8 @@ const ACCIDENTS: Record<string, (world: ArchiveWorld) => void> = {
 for (const [name, accident] of Object.entries(ACCIDENTS)) {
   test(`reports a risk and repairs the archive when ${name}`, async () => {
     const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, secret: new Uint8Array(32) });
-    const risk = (): string | undefined => world.leader!.archiver!.findings[0]?.message;
+    const risk = (): string | undefined =>
+      world.leader!.archiver!.findings.find(({ severity }) => severity !== 'warning')?.message;
     const until = async (isDone: () => boolean): Promise<void> => {
       for (let ms = 0; !isDone(); ms += 100) await world.sleep(100).then(() => assert.ok(ms < IDLE_NOTICE_MS, risk()));
     };
@@ -31,6 +32,7 @@ for (const [name, accident] of Object.entries(ACCIDENTS)) {
       accident(world);
       await until(() => risk() !== undefined);
       await until(() => risk() === undefined);
+      assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost']);
       await world.assertRestores(world.checkpoint(), undefined);
     });
   });
@@ -73,9 +75,9 @@ test('reports and repairs an older copy of the archive that was put back under a
       assert.ok(seconds < 90, 'the loss is not reported');
       await commitFor(world, 1);
     }
-    assert.deepEqual(kindsOf(world.leader!), ['archive-incomplete']);
+    assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost', 'archive-incomplete']);
     await commitFor(world, 60);
-    assert.deepEqual(kindsOf(world.leader!), []);
+    assert.deepEqual(kindsOf(world.leader!), ['archive-objects-lost']);
     await world.assertRestores(world.checkpoint(), undefined);
   });
 });

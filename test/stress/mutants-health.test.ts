@@ -36,7 +36,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     patches: [{ file: 'log/page-storage', find: '!(await this.#file.isInPlace())', replace: 'false' }],
     accident: 'files are removed',
     violation: LOST_DATA,
-    seed: 41,
+    seed: 113,
   },
   'a removed segment or snapshot goes unnoticed': {
     patches: [{ file: 'log/watched-files', find: '!matches(expected, stamps.get(name));', replace: 'false;' }],
@@ -67,7 +67,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     ],
     accident: 'all nodes restart during an archive outage',
     violation: LOST_HISTORY,
-    seed: 1,
+    seed: 5,
   },
   'a rotated secret does not reach the keys': {
     patches: [{ file: 'archive/archiver', find: 'this.#keyCheck = new KeyCheck(', replace: 'void new KeyCheck(' }],

@@ -97,13 +97,13 @@ export class ArchivedLog {
       const { name } = reader.objects;
       if (extent === undefined || (entry === undefined && base === 0 && extent.first > 1)) {
         throw new DqliteError('CONFIGURATION', `${name}: nothing can be restored yet`, {
-          hint: 'a base snapshot is missing or still being written: --list shows what the archive contains',
+          hint: 'a base snapshot is missing or still being written: restore --list shows what the archive contains',
         });
       }
       if (gap === undefined || last > extent.last || (base === 0 && extent.first > 1)) {
         const range = `the archive contains entries ${extent.first} to ${extent.last}`;
         throw new DqliteError('CONFIGURATION', `entry ${last} is not in the archive: ${range}`, {
-          hint: '--list shows what can be restored',
+          hint: 'restore --list shows what can be restored',
         });
       }
       throw missingEntries(name, gap.first, gap.last);
@@ -199,6 +199,6 @@ async function listedWithoutGaps(
 export function missingEntries(location: string, first: Index, last: Index): MissingError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
   return new MissingError('DAMAGED', `${entries} missing from ${location}`, {
-    hint: `--at ${first - 1} restores the state before the gap; --list shows all restore points`,
+    hint: `--at ${first - 1} restores the state before the gap; restore --list shows all restore points`,
   });
 }

@@ -65,7 +65,7 @@ export class ArchiveReader {
     const bytes = await this.objects.read(path, range);
     if (bytes !== undefined) return { source, bytes, keys: this.#keys };
     throw new MissingError('DAMAGED', `${source} is missing`, {
-      hint: 'choose another restore point: --list shows them',
+      hint: 'choose another restore point: restore --list shows them',
     });
   }
 

@@ -51,7 +51,7 @@ export class Retention {
       if (days !== undefined && days <= own) return [];
       const message =
         days === undefined
-          ? `retention is paused until ${address} responds or is removed, because its --archive-days is not known`
+          ? `retention is paused until ${address} responds to its hourly check or is removed, because its --archive-days is not known`
           : `retention keeps ${days} days instead of ${own}, because ${address} last ran with --archive-days ${days}`;
       return [{ kind: 'archive-retention', severity: 'warning', message }];
     });
