@@ -59,11 +59,14 @@ export function healthOf(evidence: Evidence): Health {
 }
 
 /** Returns what a member has found wrong with itself. A member that does not check cannot be vouched for. */
-function selfReported({ id, address, hasAnswered }: MemberStatus, answers: readonly Answer[]): Verdict[] {
+function selfReported({ id, address, state, hasAnswered }: MemberStatus, answers: readonly Answer[]): Verdict[] {
   const report = answers.find(answer => answer.report?.id === id)?.report;
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
+  // The leader's report may predate a restart in which the member lost its log.
+  const isEmpty = state === 'upToDate' && report?.metrics.lastIndex === 0;
   return [
+    ...rated('unsafe-restart', isEmpty ? [`${address} is behind: its log is empty`] : []),
     ...rated('unsafe-restart', pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`]),
     ...(findings ?? []).map(({ severity, message }) => ({ severity, message: `${address}: ${message}` })),
     ...rated(

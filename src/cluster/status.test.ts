@@ -260,3 +260,9 @@ test('an archive that no node writes is a problem', () => {
   assert.deepEqual(problemsWith(true), []);
   assert.match(problemsWith(false).join(), /^no node is writing the archive: n1:1 leads without one/);
 });
+
+test('a member with an empty log is not up to date, whatever the leader remembers', () => {
+  const metrics = { term: 1, lastIndex: 0 } as NodeReport['metrics'];
+  const { restartBlockers } = statusOf([checkingLeader(), checking(2, { metrics }), checking(3)]);
+  assert.deepEqual(restartBlockers, ['n2:1 is behind: its log is empty']);
+});
