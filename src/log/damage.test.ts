@@ -501,6 +501,27 @@ test('the segment before an open one is missing, however many entries it had', a
   }
 });
 
+test('an open segment that is put back after it was closed is refused', async () => {
+  for (const laterSegments of [0, 1, 3]) {
+    const files = new SimulatedFiles();
+    let log = await newLog(files);
+    await log.append([entryOf(2, 8)]);
+    const name = (await listDirectory(files)).find(other => other.startsWith('open-'))!;
+    const copy = await readFile(files, name);
+    await log.append([entryOf(3, 8)]);
+    for (let i = 0; i < laterSegments; i++) {
+      await log.close();
+      log = await openLog(files);
+      await log.append([entryOf(4 + i, 8)]);
+    }
+    await log.close();
+    await writeFile(files, name, copy);
+    await assertDamaged(openLog(files), /open-\d+: it is an old copy of a segment that was closed/);
+    await files.remove(files.join(DIRECTORY, name));
+    assert.equal((await openLog(files)).lastIndex, 3 + laterSegments);
+  }
+});
+
 test('a segment that was prepared before a truncation is not used after it', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 512 });

@@ -100,6 +100,10 @@ export class SegmentLoader {
       const segment = await this.#loadOpen(name, next);
       if (segment.isEmpty) continue;
       if (next < lowestFirstIndex(counter)) this.#misplaced ??= segment;
+      if (await this.#isOldCopy(segment, counter)) {
+        const what = 'it is an old copy of a segment that was closed later, so move it out of the directory';
+        throw this.#damage(name, undefined, what, next);
+      }
       next = segment.lastIndex + 1;
       this.segments.push(segment);
     }
@@ -136,20 +140,34 @@ export class SegmentLoader {
     const [short, long] = [closed[at]!, closed[at + 1]!];
     const isLater = ({ first }: ClosedName): boolean => first === short.first || first > long.last;
     const later = closed.slice(at + 1);
-    if (!later.every(isLater) || !(await this.#isPrefix(short, long))) {
+    if (!later.every(isLater) || !(await this.#isPrefix(await this.#loadClosed(short), await this.#loadClosed(long)))) {
       throw this.#damage(long.name, undefined, `it overlaps with ${short.name}`, short.first, long.last);
     }
     this.#stale = later;
     return closed.slice(0, at + 1);
   }
 
-  /** Returns whether a closed segment has the first entries of another one. */
-  async #isPrefix(short: ClosedName, long: ClosedName): Promise<boolean> {
-    const [a, b] = [await this.#loadClosed(short), await this.#loadClosed(long)];
+  /**
+   * Returns whether an open segment was put back after it was closed, for example by a second `rsync` without `--delete`.
+   * Its entries would be applied twice. The segment before a genuine one had begun when that one got its number.
+   */
+  async #isOldCopy(open: SegmentIndex, counter: number): Promise<boolean> {
+    const previous = this.segments.at(-1);
+    const lowest = lowestFirstIndex(counter);
+    // C dqlite counts its segments, so its numbers do not exceed the index by much.
+    if (previous === undefined || lowest === 0 || counter <= open.firstIndex) return false;
+    if (previous.firstIndex !== lowest) return previous.firstIndex > lowest;
+    return this.#isPrefix(open, previous);
+  }
+
+  /** Returns whether a segment has the first entries of another one. */
+  async #isPrefix(short: SegmentIndex, long: SegmentIndex): Promise<boolean> {
+    const count = short.lastIndex - short.firstIndex + 1;
+    if (long.firstIndex + count - 1 > long.lastIndex) return false;
     return this.#withFile(short.name, async shortFile =>
       this.#withFile(long.name, async longFile => {
-        for (let index = short.first; index <= short.last; index++) {
-          const [one, other] = [a.locate(index), b.locate(index)];
+        for (let i = 0; i < count; i++) {
+          const [one, other] = [short.locate(short.firstIndex + i), long.locate(long.firstIndex + i)];
           if (one.term !== other.term || one.type !== other.type || one.size !== other.size) return false;
           const bytes = await readExactly(shortFile, one.offset, one.size);
           const others = await readExactly(longFile, other.offset, other.size);
