@@ -43,7 +43,7 @@ export function countPageEvents(count: Count): () => void {
     watch(SnapshotRoots, 'add', () => count('root files')),
     watch(Log, 'openSnapshot', (_, log) => {
       if (log.storedDatabases === undefined) return;
-      count(new Error().stack!.includes('uploadSnapshot') ? 'root files archived' : 'root files sent');
+      count(new Error().stack!.includes('snapshot-writer') ? 'root files archived' : 'root files sent');
     }),
     watch(ReceivedPages, 'endDatabase', () => count('databases received into the page file')),
     watch(PageStorage, 'sweep', swept => after(swept, () => count('sweeps'))),
