@@ -151,7 +151,10 @@ export class SnapshotStore {
     if (this.#roots === undefined) return;
     const isOurs = await this.#roots.pages.checkPlace().catch(() => false);
     await this.#roots.pages.close();
-    if (!isUsed && isOurs) await removeIfThere(this.#files, this.#path(PAGES)).catch(() => {});
+    if (isUsed || !isOurs) return;
+    await removeIfThere(this.#files, this.#path(PAGES))
+      .then(() => this.#files.syncDirectory(this.#directory))
+      .catch(() => {});
   }
 
   /**
