@@ -9,7 +9,14 @@ const SEEDS = 200;
 const STATEMENTS = 'engine/session/optimistic-statements';
 const OPTIMISTIC = 'engine/session/concurrent-transaction';
 
-const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
+/** Like a client of 0.6.0, which asks for the transaction status by sending BEGIN. */
+const PROBING_CLIENT: Patch = {
+  file: 'client/transport/session',
+  find: 'this.#status ?? (await this.#probe',
+  replace: '(await this.#probe',
+};
+
+const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonly client?: Patch }>> = {
   'a long read misses the writes of its optimistic transaction': {
     route: 'optimistic-read-handover',
     file: STATEMENTS,
@@ -51,6 +58,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
     file: STATEMENTS,
     find: "kind === 'begin' ? nestedBegin()",
     replace: 'false ? nestedBegin()',
+    client: PROBING_CLIENT,
   },
   'a local read misses the temporary tables of its client': {
     route: 'local-reads',
@@ -67,9 +75,14 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string }>> = {
   },
 };
 
-for (const [what, { route, ...patch }] of Object.entries(MUTANTS)) {
+for (const [what, { route, client, ...patch }] of Object.entries(MUTANTS)) {
   test(what, async t => {
-    const outcome = await runRoute(t, { route, firstSeed: 0, seeds: SEEDS, patches: [patch] });
+    const outcome = await runRoute(t, {
+      route,
+      firstSeed: 0,
+      seeds: SEEDS,
+      patches: client ? [patch, client] : [patch],
+    });
     assert.ok('difference' in outcome, `${SEEDS} seeds have not found it`);
     // Anything else is a mutant that does not even run.
     const [found] = /^SEED=\d+: (?:Expected values|took the lock|inTransaction)/m.exec(outcome.difference) ?? [];

@@ -34,7 +34,7 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
   '0.4.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '0.5.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '0.6.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
-  '0.7.0': { documents: ['README.md'], server: '127.0.0.1:9010' },
+  '0.7.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
 };
 
 for (const release of RELEASES) {
