@@ -137,7 +137,7 @@ export class SegmentWriter {
 
   /**
    * Returns false if another program has truncated the file, or overwritten it with an older copy. It reads the header of
-   * the last batch, and of the one that was the last at the previous call, because appends go on after such a gap.
+   * the last batch, and of the one that was the last at the previous call, because appends continue after such a gap.
    */
   hasBatches(): Promise<boolean> {
     const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);

@@ -15,7 +15,7 @@ const ANY_ARGUMENT_COUNT = -1;
 const MISSING = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
 
 /**
- * Runs `work`. Whenever it fails for lack of a function, defines that function as `call` and runs `work` again. `work`
+ * Runs `work`. Whenever it fails on a missing function, defines that function as `call` and runs `work` again. `work`
  * throws SqliteError, or DqliteError with that cause.
  */
 export function withStandIns<Result>(

@@ -125,7 +125,7 @@ export class SnapshotWriter {
       const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
       const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
       const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
-      // The node may lack permission to delete.
+      // The node may not have permission to delete.
       await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
         logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
       );
