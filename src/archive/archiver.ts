@@ -175,15 +175,18 @@ export class Archiver {
 
   /** What is wrong with the archive, apart from the failures in `report`. */
   get findings(): Finding[] {
+    const { node, clock } = this.#options;
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#proofs.findings];
     findings.push(...(this.#cluster?.upkeep.findings ?? []));
-    if (this.#options.clock.monotonicMs() - this.#lossMs < LOSS_WARNING_MS) {
+    if (clock.monotonicMs() - this.#lossMs < LOSS_WARNING_MS) {
       const message =
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
       findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
     }
+    // A new leader is responsible before it has applied the earlier terms' entries, because no other node is.
+    const isResponsible = this.#isOnDuty || node.leaderId === node.id;
     // A write failure is the cause of whatever else the node would report here.
-    const risk = this.#isOnDuty && this.#writeProblem === undefined ? this.#risk : undefined;
+    const risk = isResponsible && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
     if (this.#writeProblem !== undefined) findings.push(...this.#queue.outageFindings);
     return findings;

@@ -55,6 +55,17 @@ test('reports a request that hangs, and stops without waiting for it', async () 
 
 const kindsOf = ({ archiver }: ModelNode): string[] => archiver!.findings.map(({ kind }) => kind);
 
+test('a new leader does not vouch for the archive before it has applied the entries of earlier terms', async () => {
+  const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0 });
+  await world.run(async () => {
+    await commitFor(world, 5);
+    const follower = world.nodes.find(node => node !== world.leader)!;
+    assert.deepEqual(kindsOf(follower), []);
+    Object.assign(follower, { isJustElected: true, leaderId: follower.id, term: follower.term + 1 });
+    assert.deepEqual(kindsOf(follower), ['archive-unchecked']);
+  });
+});
+
 async function commitFor(world: ArchiveWorld, seconds: number): Promise<void> {
   for (let i = 0; i < seconds; i++) {
     world.commit();

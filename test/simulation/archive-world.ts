@@ -70,6 +70,8 @@ export class ModelNode implements ArchivedNode {
   format: MemberAnswer['format'] = ARCHIVE_FORMAT;
   /** A node that is cut off applies nothing and learns nothing, but still reaches the archive. */
   isCutOff = false;
+  /** Whether this node has yet to apply the entries of earlier terms if it is the leader. */
+  isJustElected = false;
   appliedIndex = 0;
   term = 0;
   leaderId: bigint | undefined = undefined;
@@ -92,7 +94,7 @@ export class ModelNode implements ArchivedNode {
   }
 
   get isLeading(): boolean {
-    return this.leaderId === this.id;
+    return this.leaderId === this.id && !this.isJustElected;
   }
 
   get isBusy(): boolean {
