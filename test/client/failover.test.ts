@@ -287,7 +287,8 @@ test('an answer that is lost: a write is not repeated, a read is', async t => {
 
 test('transactions: what is known about their effect, and when they are run again', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
-  const db = await client(t, [a]);
+  // With a second connection in the pool, a discarded one would not have to be replaced.
+  const db = await client(t, [a], { maxConnections: 1 });
   const outcomes = events(t, 'transaction');
   let runs = 0;
   const work = (retries: number): Promise<void> =>
