@@ -61,6 +61,7 @@ class RecoverySimulation {
   #objection: string | undefined = undefined;
   #hasFaults = false;
   #blocksSnapshots = false;
+  #hasGap = false;
   #autoRestore = true;
 
   constructor(options: SimulationOptions) {
@@ -105,6 +106,7 @@ class RecoverySimulation {
       const isSettled = loss === 0 || random.chance(0.6);
       if (isSettled) await this.#whole();
       await this.#write(loss === 0 || random.chance(0.7));
+      await this.#closeGaps();
       const survivor =
         isSettled && world.members.length > 1 && random.chance(0.5) ? random.pick(world.members) : undefined;
       await this.#lose(survivor);
@@ -294,6 +296,16 @@ class RecoverySimulation {
     if (this.#blocksSnapshots) this.#count('archived without a base snapshot');
   }
 
+  /** An automatic restore refuses a log that has a gap after its last base snapshot. */
+  async #closeGaps(): Promise<void> {
+    while (this.#hasGap) {
+      this.#hasGap = false;
+      this.#count('gaps in the archive');
+      await this.#whole();
+      await this.#verifyArchive();
+    }
+  }
+
   async #verify(): Promise<void> {
     const read = async (db: Client): Promise<string[]> => {
       if ((await db.query('SELECT 1 FROM sqlite_schema')).length === 0) return [];
@@ -329,6 +341,7 @@ class RecoverySimulation {
     const line = `${scheduler.nowMs.toFixed(3)} ${what}`;
     this.#hash.update(line);
     this.#options.onTrace?.(line);
+    this.#hasGap ||= what.includes('log entries were compacted before they were archived');
     const violation = this.#paging?.violationIn(line);
     if (violation !== undefined) this.#world.violated(violation);
     const danger = this.#hasFaults ? DANGERS.find(([message]) => what.endsWith(message)) : undefined;
