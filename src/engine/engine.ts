@@ -20,6 +20,7 @@ import { DatabaseImage } from './database/database-image.ts';
 import { Databases, type DatabaseSize } from './database/databases.ts';
 import { Flusher } from './database/flusher.ts';
 import { Forks } from './database/forks.ts';
+import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
 import { HeapRoom } from './upkeep/heap-room.ts';
@@ -103,6 +104,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly epochs: Epochs = new Epochs(this);
   readonly receipts: CommittedReceipts = new CommittedReceipts();
   readonly unfinished: Unfinished = new Unfinished();
+  readonly lockBarriers: Set<LockBarrier> = new Set();
 
   /** Long statements run on the calling thread until `useThreads`. */
   static async create(options: EngineOptions, clock: Clock, environment: Environment, logger: Logger): Promise<Engine> {
@@ -286,6 +288,18 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   whenReady(ready: () => void): void {
     if (this.#state === 'starting' || this.#isRestarting) this.#waiting.push(ready);
     else ready();
+  }
+
+  /**
+   * Like `whenReady`, for a read outside a session. It also waits until the committed versions include everything that
+   * lock holders see (design rules, "Lock barrier"). Without `key`, this applies to all databases.
+   */
+  whenCurrent(ready: () => void, key?: string): void {
+    const proceed = (): void => this.whenReady(ready);
+    if (key === undefined) return whenAllPassed(this.lockBarriers, proceed);
+    const barrier = this.databases.get(key)?.barrier;
+    if (barrier === undefined) proceed();
+    else barrier.whenPassed(proceed);
   }
 
   /** Calls back when this node can read its local replica: immediately, or after a restart of SQLite. */

@@ -12,6 +12,7 @@ import type { Changes } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
 import type { LongTexts } from './text/long-texts.ts';
 import type { EngineOptions } from './options.ts';
+import type { LockBarrier } from './database/lock-barrier.ts';
 import type { Pause } from './database/pause.ts';
 import type { LongReads } from './runners/remote-read.ts';
 import type { LongWrites } from './runners/write-messages.ts';
@@ -65,6 +66,8 @@ export interface DatabaseEngine<Database> {
   readonly flusher: { consider(): void };
   readonly options: EngineOptions;
   readonly unfinished: Set<DividedDatabase>;
+  /** The lock barriers that are up. */
+  readonly lockBarriers: Set<LockBarrier>;
   readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
   /** Removes the database if it is empty and not in use any more. */
   dropIfUnused(database: Database): void;

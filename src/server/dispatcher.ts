@@ -210,7 +210,7 @@ export class Dispatcher implements Answer {
         this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.image(key, this.#requester.user))),
       );
     };
-    if (this.#hasClaimedToLead) engine.whenReady(() => engine.whenSendable(send));
+    if (this.#hasClaimedToLead) engine.whenCurrent(() => engine.whenSendable(send), key);
     else send();
   }
 

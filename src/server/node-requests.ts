@@ -1,6 +1,6 @@
 /** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
 
-import { lacksRight, SqliteError } from '../engine/index.ts';
+import { bytesKey, lacksRight, SqliteError } from '../engine/index.ts';
 import { readLeaseRequest, type LeaseRequest } from '../lease/index.ts';
 import { unreachable } from '../lib/assert.ts';
 import { decodeUtf8 } from '../lib/bytes.ts';
@@ -132,16 +132,16 @@ function answer(
     case 'report':
       return respond({ kind: 'report', json: node.report() });
     case 'databases':
-      return node.engine.whenReady(() => answerDatabases(node, requester, respond));
+      return node.engine.whenCurrent(() => answerDatabases(node, requester, respond));
     case 'log':
-      return node.engine.whenReady(() => answerLog(request, node, requester, respond));
+      return node.engine.whenCurrent(() => answerLog(request, node, requester, respond), bytesKey(request.name));
     case 'prove':
       return node.prove((json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
     case 'readIndex':
-      return node.engine.whenReady(() => answerReadIndex(node, request.id, respond));
+      return node.engine.whenCurrent(() => answerReadIndex(node, request.id, respond));
     case 'rights':
       // A deposed leader would list outdated grants, and validate a change against them.
       return node.engine.whenSendable(refusal => {

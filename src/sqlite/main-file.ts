@@ -15,7 +15,7 @@ import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
 
 /** Which version a connection reads from its next SHARED lock on. */
-export type View = 'committed' | 'newest';
+export type View = 'committed' | 'newest' | Pin;
 
 /** The error for a transaction that makes a database smaller (design rules, "Shrinking databases"). */
 export const CANNOT_SHRINK: string =
@@ -50,7 +50,8 @@ export class MainFile {
   /** The version that the connection reads. */
   get version(): number {
     if (this.pin !== undefined) return this.pin.version;
-    return this.view === 'committed' ? this.store.committed : this.store.newest;
+    const { view, store } = this;
+    return view === 'committed' ? store.committed : view === 'newest' ? store.newest : view.version;
   }
 
   /**

@@ -89,6 +89,7 @@ export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new
 /** Files with such calls that only serve the paths above. */
 export const SHARED: readonly string[] = [
   'engine/database/database',
+  'engine/database/shadow',
   'engine/database/write-group',
   'engine/rows/bind',
   'sync/cluster/local-statements',

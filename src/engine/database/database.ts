@@ -38,10 +38,12 @@ import type {
 import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
 import { LongTexts } from '../text/long-texts.ts';
 import { Changes } from './changes.ts';
+import { LockBarrier } from './lock-barrier.ts';
 import { inPartOrder, isLast, isPartial, obstacleOf, type Piece } from './pieces.ts';
 import { Readers } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
 import { SchemaSize } from './schema-size.ts';
+import { Shadow } from './shadow.ts';
 import { SharedReaders } from './shared-readers.ts';
 import { keyBytes } from '../text/sql-text.ts';
 import { WriteGroup } from './write-group.ts';
@@ -66,6 +68,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   readonly changes: Changes;
   readonly sharedReaders: SharedReaders;
   readonly lock: WriteLock;
+  readonly barrier: LockBarrier;
+  /** Reads the version of `barrier`. */
+  readonly barrierShadow: Shadow;
   readonly schemaSize: SchemaSize = new SchemaSize();
   readonly longTexts: LongTexts = new LongTexts();
   readonly receipts: PendingReceipts = new PendingReceipts();
@@ -106,6 +111,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedMoved() });
     this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
+    this.barrier = new LockBarrier(this.store, engine.lockBarriers);
+    this.barrierShadow = new Shadow(this.store, this.barrier);
   }
 
   /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
@@ -135,6 +142,17 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** Whether any executed change is not committed yet. */
   get hasUncommitted(): boolean {
     return this.store.newest !== this.store.committed || this.hasGroup;
+  }
+
+  /** Whether large changes are waiting for the log, so that the newest version may not be committed soon. */
+  get hasBacklog(): boolean {
+    return this.#divided !== undefined || this.#sealed.length > 0;
+  }
+
+  /** Whether an uncommitted version has the schema of the committed one. */
+  hasCommittedSchema(version: number): boolean {
+    const { store } = this;
+    return store.schemaCookieAt(version) === store.schemaCookieAt(store.committed);
   }
 
   /** Whether a write group is open. */
@@ -192,7 +210,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   closeShared(): void {
-    if (!this.hasGroup && (this.#readers ?? this.#group) !== undefined) this.#dropShared();
+    const isOpen = (this.#readers ?? this.#group) !== undefined || this.barrierShadow.isOpen;
+    if (isOpen && !this.hasGroup) this.#dropShared();
   }
 
   /** Keeps this object in the engine until `unuse`. */
@@ -304,6 +323,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
       if (answer.isOwn) answer.callback(undefined);
       else this.#engine.whenSendable(answer.callback);
     }
+    this.barrier.committed();
     return obstacleOf(shrinks, isPartial(piece));
   }
 
@@ -392,6 +412,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#engine.guard(() => {
       readers?.retire();
       group?.dispose();
+      this.barrierShadow.close();
     });
   }
 
@@ -437,12 +458,15 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#sealedBytes = 0;
     const members = this.#group?.dispose() ?? [];
     this.#group = undefined;
+    this.#engine.guard(() => this.barrierShadow.close());
+    this.barrier.lower();
     this.#undoVersions(keepsParts ? this.#committedPart : undefined);
     for (const member of members) member.groupLost(executed());
     for (const { version, callback } of this.#waitingAnswers.drain()) {
       callback(version <= this.proposedVersion ? proposed() : executed());
     }
     for (const waiter of waiters) waiter.expired();
+    this.barrier.undone();
   }
 
   /** Keeps the pages up to and including the `committed` part, as if this node had applied them as a follower. */
@@ -469,6 +493,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** Closes the shared connections. */
   close(): void {
     this.sharedReaders.close();
+    this.barrierShadow.close();
     this.#readers?.close();
     this.#readers = undefined;
     this.#group?.dispose();

@@ -28,6 +28,7 @@ interface ForkEngine {
   readonly flusher: { readonly maxBytes: number };
   writeRefusal(): SqliteError | undefined;
   whenSendable(callback: Callback): void;
+  whenCurrent(ready: () => void, key: string): void;
   guard(work: () => void): void;
 }
 
@@ -71,7 +72,10 @@ export class Forks {
       else this.#finish(fork, this.#engine.writeRefusal() ?? notLeader());
     };
     // Deferred, because the callback can run while entries are being applied.
-    const granted = (): void => database.whenAllCommitted(error => clock.defer(() => settled(error)));
+    const granted = (): void =>
+      database.whenAllCommitted(error =>
+        this.#engine.whenCurrent(() => clock.defer(() => settled(error)), request.source),
+      );
     const expired = (): void => this.#finish(fork, this.#engine.writeRefusal() ?? databaseLocked(lock.describeOwner()));
     database.use();
     this.#engine.guard(() => database.closeGroup());

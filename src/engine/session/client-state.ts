@@ -137,7 +137,9 @@ export class ClientState implements ClientCounters {
 
   /** After BEGIN IMMEDIATE, confirms leadership while the response and the next request are in transit. */
   requestEnded(): void {
-    if (this.#isLocked && this.#lockConfirmation === undefined) this.#confirmation().start();
+    if (!this.#isLocked) return;
+    this.database.barrier.raise();
+    if (this.#lockConfirmation === undefined) this.#confirmation().start();
   }
 
   get #isLocked(): boolean {

@@ -1,6 +1,7 @@
 /**
  * Runs the statements of a request in order on the client's dedicated connection. Autocommit reads see the committed
- * version of the database. All other statements see the newest version, which may not be committed yet.
+ * version of the database, unless the lock barrier is up. All other statements see the newest version, which may not be
+ * committed yet.
  *
  * This file compiles each statement and decides what it requires: nothing, the write lock (`lock-wait.ts`), or the
  * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.
@@ -119,10 +120,16 @@ export class DedicatedStatements implements LockedWork {
     if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
     const connection = client.connection();
     const { inTransaction } = client;
-    // The whole script runs on the newest version, because its first write needs that version.
     const isConcurrent = kind === 'begin' && concurrentBegin(sql, offset) !== undefined;
+    const isBeforeBarrier = response.isBeforeBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
+    // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
+    if (isBeforeBarrier && client.concurrent !== undefined && connection.file.pin === undefined) {
+      response.retryAfterBarrier(() => response.guard(() => this.run()));
+      return 'stop';
+    }
+    // The whole script runs on the newest version, because its first write needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
-    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin;
+    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || isBeforeBarrier;
     if (!inTransaction) connection.lookAt(onNewest ? 'newest' : 'committed');
     const compiled = this.#compile(kind, onNewest);
     if (compiled === 'retry') return 'stop';

@@ -17,7 +17,7 @@ import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import { needsRows, refuseTail, type Answer, type ExecutionRequest } from '../request.ts';
 import { Response } from './response.ts';
-import { stepRead, streamRead } from './shared-read.ts';
+import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
 import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait for a pause to end. Shorter ones compile fast enough to run during it. */
@@ -118,6 +118,8 @@ export class Execution {
       read.reader.abandon(read);
       response.seesOnlyCommitted();
       response.prepared(parameterCount, read.tail);
+    } else if (response.isBeforeBarrier) {
+      if (!readBeforeBarrier(read, request, this.#client, response)) response.retryAfterBarrier(() => this.start());
     } else if (mode === 'query') {
       const run = (): void => streamRead(read, request, this.#client, response);
       if (this.#client.isLocal || read.isLong) run();

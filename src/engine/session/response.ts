@@ -37,8 +37,8 @@ export type RequestState =
  */
 const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly RequestState[]>> = {
   /**
-   * The request restarts after a pause. If it failed to compile and may refer to an uncommitted table, it restarts
-   * after the commit.
+   * The request restarts after a pause, or after a commit: if it failed to compile and may refer to an uncommitted
+   * table, or if it waits at the lock barrier.
    */
   waitingToRetry: ['running'],
   /** Its statement is part of a write group. */
@@ -74,6 +74,8 @@ export class Response implements StreamResponse {
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
+  /** The request waits only once, because lock holders that come later started after it. */
+  #hasPassedBarrier = false;
   /** The current statement's receipt. Set if the statement created a version and the client has a tag. */
   #receipt: PendingReceipt | undefined = undefined;
 
@@ -193,13 +195,16 @@ export class Response implements StreamResponse {
     deliver();
   }
 
-  /** Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database. */
-  deliverRows(rows: Writer, atOnce: boolean): void {
+  /**
+   * Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database, and `mayStop` only if their
+   * statement has changed nothing.
+   */
+  deliverRows(rows: Writer, atOnce: boolean, mayStop = false): void {
     this.enter('waitingForCommit');
     this.#receipt?.returned(rows.written());
     let isSent = false;
     this.#answer.rows({
-      mayStop: false,
+      mayStop,
       fill: writer => {
         if (!isSent) writer.raw(rows.written());
         isSent = true;
@@ -309,6 +314,23 @@ export class Response implements StreamResponse {
       this.enter('running');
       if (error === undefined) this.whenReady(start);
       else this.fail(error);
+    });
+  }
+
+  /** Whether a read of the committed version could miss what a lock holder sees (`lock-barrier.ts`). */
+  get isBeforeBarrier(): boolean {
+    const { database, isLocal } = this.#client;
+    return database.barrier.isUp && !isLocal && !this.#hasPassedBarrier;
+  }
+
+  /** Restarts the request from the current statement when the version of the lock barrier is committed or undone. */
+  retryAfterBarrier(start: () => void): void {
+    this.#hasPassedBarrier = true;
+    this.enter('waitingToRetry');
+    this.#client.database.barrier.whenPassed(() => {
+      if (this.#state === 'ended') return;
+      this.enter('running');
+      this.whenReady(start);
     });
   }
 

@@ -5,6 +5,8 @@
 
 import { Writer } from '../../lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import { readForComparison } from '../database/shadow.ts';
 import { bindParameters } from '../rows/bind.ts';
 import type { ClientState } from './client-state.ts';
 import { Cursor } from '../rows/cursor.ts';
@@ -49,6 +51,35 @@ export function streamRead(
       }
     : undefined;
   response.stream(cursor, error => reader.finish(read, error !== undefined), move);
+}
+
+/**
+ * Answers a short read if it has the same rows on the committed version and on the version of the lock barrier.
+ * Otherwise frees the statement and returns false.
+ */
+export function readBeforeBarrier(
+  read: ReadStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+  response: Response,
+): boolean {
+  const { database } = client;
+  const { reader, statement } = read;
+  const isShortQuery = request.mode === 'query' && statement.columnCount > 0 && !read.isLong;
+  let rows: Writer | undefined;
+  try {
+    if (isShortQuery && database.hasCommittedSchema(database.barrier.version)) {
+      rows = readForComparison(statement, request, client);
+    }
+  } catch (error) {
+    // The error may not occur on the other version.
+    if (!(error instanceof SqliteError)) throw error;
+  }
+  reader.finish(read, rows === undefined);
+  if (rows === undefined || !database.barrierShadow.reads(rows, request, client)) return false;
+  response.seesOnlyCommitted();
+  response.deliverRows(rows, false, true);
+  return true;
 }
 
 function runRemotely(read: ReadStatement, request: ExecutionRequest, client: ClientState): RemoteRead {

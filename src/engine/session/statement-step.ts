@@ -62,7 +62,8 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
   // which confirms that transaction's reads.
   const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
-  const atOnce = position.offset === 0 && revealsNothing;
+  // A response under the lock raises the lock barrier, and other reads must not wait there for a large transaction.
+  const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
   if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
   else response.deliverRows(outcome.result, atOnce);
   return 'stop';

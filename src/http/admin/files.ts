@@ -16,6 +16,7 @@ const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_
 
 /** Sends the committed content of a database without blocking writes. */
 export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
+  await new Promise<void>(resolve => engine.whenCurrent(resolve, database));
   await sendable(engine);
   const image = engine.image(database, user);
   if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
