@@ -18,6 +18,7 @@ Run a cluster:
 Run an existing application:
   dqlite-node run        run a node, and the application on one machine of the cluster, with failover
   dqlite-node move       move the application to another machine
+  dqlite-node exec       run an administration tool of the application on its databases
 
 Work with databases:
   dqlite-node sql        open an SQL shell, or run SQL from an argument or a script
@@ -57,6 +58,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   found: () => bootstrapAs('found'),
   run: () => import('./run.ts'),
   move: () => import('./move.ts'),
+  exec: () => import('./exec.ts'),
   demo: () => import('./demo.ts'),
   sql: () => import('./sql.ts'),
   watch: () => import('./watch.ts'),

@@ -8,6 +8,7 @@ import {
   fileAgeOf,
   hookOption,
   InstanceCheck,
+  mayDelete,
   pathWithShim,
   ReplicatedFiles,
   SupervisedFiles,
@@ -33,6 +34,8 @@ export interface RunContext {
   readonly application: string;
   readonly to: Endpoint | undefined;
   readonly logger: Logger;
+  /** Called after the first import. */
+  readonly onReady: () => void;
 }
 
 const entriesOf = (lists: readonly string[]): string[] =>
@@ -57,7 +60,9 @@ export class RunFiles {
     const local = entriesOf(values.local ?? [optional(env, 'DQLITE_LOCAL') ?? '']);
     if (patterns.length === 0) throw new UsageError('--replicate requires the path of a database file');
     try {
-      return new RunFiles(new ReplicatedFiles(patterns, process.cwd(), local), age ?? env['DQLITE_FILE_AGE']);
+      const files = new RunFiles(new ReplicatedFiles(patterns, process.cwd(), local), age ?? env['DQLITE_FILE_AGE']);
+      if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
+      return files;
     } catch (error) {
       throw error instanceof TypeError ? new UsageError(error.message) : error;
     }
@@ -80,10 +85,10 @@ export class RunFiles {
   }
 
   /** Imports existing files, and then keeps a copy of each database at its path. Rejects if the first import fails. */
-  run({ node, nodeOptions, machine, application, to, logger }: RunContext): Promise<void> {
+  run({ node, nodeOptions, machine, application, to, logger, onReady }: RunContext): Promise<void> {
     const changed = (): void => machine.report('files', supervised.concerns);
     const supervised: SupervisedFiles = new SupervisedFiles({
-      ...{ files: this.#files, node: nodeOptions, application, maxAgeMs: this.#maxAgeMs, changed },
+      ...{ files: this.#files, node: nodeOptions, application, maxAgeMs: this.#maxAgeMs, changed, onReady },
       hasCopies: this.#maxAgeMs !== undefined,
       connect: database => node.connect(database),
       report: text => logger.warn({}, text),
@@ -102,6 +107,7 @@ export class RunFiles {
     await supervised.beforeStart();
     // The publisher reports errors itself, at its next check.
     await within(this.#clock, REFRESH_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
+    await supervised.reveal();
     const check = new InstanceCheck(this.#files, start.directory, () => start.processes());
     const reportMs = this.#clock.monotonicMs() + HOOK_MS;
     return {

@@ -10,7 +10,9 @@ export const RUN_OPTIONS = {
   replicate: { type: 'string', multiple: true },
   local: { type: 'string', multiple: true },
   'file-age-seconds': { type: 'string' },
+  'allow-delete': { type: 'boolean' },
   name: { type: 'string' },
+  'app-version': { type: 'string' },
   all: { type: 'boolean' },
   listen: { type: 'string' },
   to: { type: 'string' },
@@ -27,7 +29,9 @@ export const RUN_USAGE = `Application:
                            can be repeated (or DQLITE_LOCAL)
   --file-age-seconds DURATION
                            how old the copy of the database at that path may be, or "off" for no copy (default: 60s)
+  --allow-delete           deleting a replicated file deletes its database (or DQLITE_ALLOW_DELETE=1)
   --name NAME              the application's name in the cluster (default: app)
+  --app-version TEXT       the version that "status" compares between machines (default: from package.json)
   --all                    run the application on every machine, starting one instance at a time. Requires --to
   --stop-timeout-seconds DURATION
                            how long the application may take to exit before it is killed (default: 10s)
@@ -57,6 +61,9 @@ export function applicationOf(values: RunValues, address: string, isClustered: b
   if (!isApplicationName(name)) {
     throw new UsageError(`--name must have 1 to 64 letters, digits, dots, dashes or underscores, not "${values.name}"`);
   }
+  const version = values['app-version'];
+  if (version !== undefined && !/^\P{Cc}{1,200}$/u.test(version))
+    throw new UsageError('--app-version must have 1 to 200 characters, on one line');
   const [listen, to, health] = (['listen', 'to', 'health'] as const).map(key => endpointOption(key, values[key]));
   if (to === undefined && (listen !== undefined || all)) {
     throw new UsageError(`--${all ? 'all' : 'listen'} requires --to, the address where the application listens`);
@@ -66,7 +73,7 @@ export function applicationOf(values: RunValues, address: string, isClustered: b
     throw new UsageError(`--${option} and --to must differ: the application needs port ${to.port} itself`);
   }
   return {
-    ...{ application: name, address, isEverywhere: all, to, health },
+    ...{ application: name, address, isEverywhere: all, to, health, version },
     listen: listen && { endpoint: listen, advertised: advertised(listen, address, isClustered && !all) },
     maxRestarts: numberOption('max-restarts', values['max-restarts'], [0, 1_000_000]) ?? Infinity,
     holdMs: 1000 * (durationOption('hold-seconds', values['hold-seconds'], [1, DAY_SECONDS]) ?? 60),

@@ -11,6 +11,7 @@ import type { Node, NodeOptions } from '../node/index.ts';
 import { timingOf } from '../node/options.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
+import { shareSettings } from './exec.ts';
 import { RunFiles } from './run-files.ts';
 import { applicationOf, RUN_OPTIONS, RUN_USAGE, transactionIdleMsOf } from './run-options.ts';
 import { OPTIONS as NODE_OPTIONS, optionsOf, startNode, type StartedNode } from './serve.ts';
@@ -83,9 +84,14 @@ export async function run(args: string[]): Promise<number> {
     started = await startNode(values, options, logger);
     void started.failed.then(fail);
     const { node } = started;
+    // A tool that opens a database before the first import would create it empty.
+    const onReady = (): void => shareSettings(options.directory, env);
+    shareSettings(options.directory);
     await joinCluster(node, options, host, logger, machine.stopping);
     if (machine.stopping.aborted && failure === undefined) return 0;
-    files?.run({ ...application, node, nodeOptions: { ...options, ...protection }, machine, logger }).catch(fail);
+    if (files === undefined) onReady();
+    const nodeOptions = { ...options, ...protection };
+    files?.run({ ...application, node, nodeOptions, machine, logger, onReady }).catch(fail);
     const code = await machine.run(leaderOf(node, host), async start => files?.prepare(start));
     if (failure !== undefined) throw failure.error;
     await files?.refreshAtExit(application.stopTimeoutMs, logger);

@@ -42,6 +42,7 @@ export function healthOf(evidence: Evidence): Health {
     ),
     ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
     ...applications.flatMap(applicationVerdicts),
+    ...rated('warning', applications.flatMap(mixedVersions)),
     ...rated(
       'unsafe-restart',
       others.map(({ address, reason }) => `${address}${isAnyMember ? ' is not a member' : ''}: ${reason}`),
@@ -142,6 +143,15 @@ function unarchived({ members, answers, leading }: Evidence): string[] {
   if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
   return [
     `no node is writing the archive: ${leading.leader} leads without one, and no other member has taken over yet`,
+  ];
+}
+
+function mixedVersions({ name, machines }: ApplicationStatus): string[] {
+  const known = machines.filter(({ version }) => version !== undefined);
+  if (new Set(known.map(({ version }) => version)).size < 2) return [];
+  const list = known.map(({ address, version }) => `${version!} on ${address}`).join(', ');
+  return [
+    `the machines have different versions of the application "${name}", so a failover can start old code on a new schema: ${list}`,
   ];
 }
 

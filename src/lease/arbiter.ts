@@ -143,11 +143,12 @@ export class Arbiter {
       epoch,
       active: supervisor === '' ? undefined : address,
       movingTo: this.#movingTo,
-      machines: reports.map(({ address, state, listen, failure, concerns }) => ({
+      machines: reports.map(({ address, state, listen, failure, version, concerns }) => ({
         address,
         state,
         listen,
         failure,
+        ...(version !== undefined && { version }),
         ...(concerns && { concerns }),
       })),
     };

@@ -19,6 +19,8 @@ export interface MachineStatus {
   readonly listen?: string | undefined;
   /** Why the application last failed on this machine. */
   readonly failure?: string | undefined;
+  /** The version of the application that runs on this machine, or that would start there. Missing if it is unknown. */
+  readonly version?: string | undefined;
   /** What endangers the application's data, or keeps it from running on this machine. Missing if there is nothing. */
   readonly concerns?: readonly Concern[] | undefined;
 }
@@ -78,11 +80,11 @@ const MAX_CONCERNS = 10;
 
 const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
 
+type Texts = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
+
 /** Shortens the texts of a report, so that the leader accepts it. */
-export const withinLimits = ({
-  failure,
-  concerns = [],
-}: Pick<MachineStatus, 'failure' | 'concerns'>): Pick<MachineStatus, 'failure' | 'concerns'> => ({
+export const withinLimits = ({ failure, version, concerns = [] }: Texts): Texts => ({
+  version: version && oneLine(version, MAX_TEXT_LENGTH),
   failure: failure && oneLine(failure, MAX_TEXT_LENGTH),
   concerns:
     concerns.length === 0
@@ -109,6 +111,7 @@ const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (val
     state: value => STATES.includes(value as MachineState),
     listen: isOptionalText,
     failure: isOptionalText,
+    version: isOptionalText,
     concerns: value =>
       value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
     isEverywhere: isFlag,
@@ -125,7 +128,7 @@ export function readLeaseRequest(value: unknown): LeaseRequest {
   const request: Record<string, unknown> = { kind };
   for (const [name, isValid] of Object.entries(FIELDS[kind])) {
     if (!isValid(given[name])) throw new Error(`"${name}" is missing or invalid`);
-    if (name !== 'concerns' || given[name] !== undefined) request[name] = given[name];
+    if ((name !== 'concerns' && name !== 'version') || given[name] !== undefined) request[name] = given[name];
   }
   return request as unknown as LeaseRequest;
 }

@@ -1,11 +1,11 @@
-/** The helper database in which the machines report their files and record imports. */
+/** The helper database in which the machines report their files, and record imports and deletions. */
 
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../admin/index.ts';
 import { openSource } from '../admin/source/index.ts';
-import type { CallOptions, Client } from '../client/index.ts';
+import type { CallOptions, Client, DatabaseSummary } from '../client/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { CREATE } from '../sync/cluster/pragmas.ts';
 import { targetOf, type FilesOptions } from './options.ts';
@@ -16,11 +16,15 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
+  // The tombstones. `sequence` is NULL until the database is deleted.
+  'CREATE TABLE IF NOT EXISTS deletion (database TEXT PRIMARY KEY, sequence INTEGER UNIQUE)',
 ];
+const LAST_DELETION = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deletion';
+const END_DELETION = `UPDATE deletion SET sequence = (${LAST_DELETION}) + 1 WHERE database = ? AND sequence IS NULL`;
 /** SQLite's internal tables do not count, because a failed import cannot drop them. */
-const STATE = `SELECT schema_version > 0 AS isWritten,
+const STATE = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
-  EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version`;
+  EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version, pragma_page_count`;
 /** How long a refusing machine waits for the others, and for each statement meanwhile. */
 const REFUSAL_MS = 30_000;
 const STATEMENT_MS = 5000;
@@ -45,21 +49,25 @@ export class Catalog {
   readonly #options: FilesOptions;
   readonly #client: Client;
   readonly #existing = new Set<string>();
+  /** The last deletion that `newDeletions` has returned. */
+  #sequence: number;
 
   static async open(options: FilesOptions): Promise<Catalog> {
     const client = await options.connect(CATALOG);
     try {
-      const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'started'");
+      const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'deletion'");
       if (tables.length === 0) await client.batch(SCHEMA);
-      return new Catalog(options, client);
+      const { sequence } = (await client.query<{ sequence: number }>(LAST_DELETION).first())!;
+      return new Catalog(options, client, sequence);
     } catch (error) {
       await client.close();
       throw error;
     }
   }
 
-  private constructor(options: FilesOptions, client: Client) {
+  private constructor(options: FilesOptions, client: Client, sequence: number) {
     this.#options = options;
+    this.#sequence = sequence;
     this.#client = client;
   }
 
@@ -144,28 +152,66 @@ export class Catalog {
     return found?.isDone === 1 && found.fingerprint === fingerprint;
   }
 
-  /** Returns the cluster's databases that belong to a replicated path. */
-  async replicated(): Promise<ReplicatedFile[]> {
+  /** Returns the cluster's databases that belong to a replicated path which starts with `prefix`. */
+  async replicated(prefix = ''): Promise<ReplicatedFile[]> {
     const found: ReplicatedFile[] = [];
     for (const { name: database } of await this.#client.cluster.databases()) {
       const file = this.#options.files.fileOf(database);
-      if (file !== undefined && (await this.exists(database))) found.push({ database, file });
+      if (file?.startsWith(prefix) === true && (await this.exists(database))) found.push({ database, file });
     }
     return found;
   }
 
-  /** Whether the database has been created or completely imported. */
+  /** Whether the database has been created or completely imported. A deletion may count only after `newDeletions`. */
   async exists(database: string): Promise<boolean> {
     if (this.#existing.has(database)) return true;
-    const { isWritten, objects, isPartial } = await this.#using(
+    const sequence = this.#sequence;
+    const { isWritten, pages, objects, isPartial } = await this.#using(
       database,
       async client => (await client.query(STATE, [UNFINISHED_IMPORT]).first())!,
     );
     if (isWritten === 0 || isPartial === 1) return false;
+    // A deleted database keeps its schema version and one page for as long as it is open.
+    const isListed = ({ name, bytes }: DatabaseSummary): boolean => name === database && bytes > 0;
+    if (pages === 1 && !(await this.#client.cluster.databases()).some(isListed)) return false;
     // A failed import removes its tables, but leaves a schema version.
     if (objects === 0 && (await this.importOf(database))?.isDone === 0) return false;
-    this.#existing.add(database);
+    if (sequence === this.#sequence) this.#existing.add(database);
     return true;
+  }
+
+  /** Deletes a database, and leaves a tombstone so that no machine imports its copy (design rules, "Deleted files"). */
+  async delete(database: string): Promise<void> {
+    await this.#client.exec('INSERT OR REPLACE INTO deletion VALUES (?, NULL)', [database]);
+    this.#existing.delete(database);
+    await this.#using(database, client =>
+      client.transaction(transaction => transaction.exec('PRAGMA delete_database')),
+    );
+    await this.#client.transaction(async transaction => {
+      await transaction.exec('DELETE FROM import WHERE database = ?', [database]);
+      await transaction.exec(END_DELETION, [database]);
+    });
+  }
+
+  /** Returns the databases that any machine has deleted since the previous call, or may be deleting. They may exist again. */
+  async newDeletions(): Promise<string[]> {
+    const sql = 'SELECT * FROM deletion WHERE sequence > ? UNION ALL SELECT * FROM deletion WHERE sequence IS NULL';
+    const rows = await this.#client.query<{ database: string; sequence: number | null }>(sql, [this.#sequence]);
+    for (const { database, sequence } of rows) {
+      this.#existing.delete(database);
+      this.#sequence = Math.max(this.#sequence, sequence ?? 0);
+    }
+    return rows.map(({ database }) => database);
+  }
+
+  /** Returns the files whose database the application has deleted, and has not created again. */
+  async deletedAmong(files: readonly ReplicatedFile[]): Promise<ReplicatedFile[]> {
+    if (files.length === 0) return [];
+    const sql = 'SELECT key FROM json_each(?) WHERE value IN (SELECT database FROM deletion)';
+    const rows = await this.#client.query<{ key: number }>(sql, [JSON.stringify(files.map(one => one.database))]);
+    const deleted: ReplicatedFile[] = [];
+    for (const { key } of rows) if (!(await this.exists(files[key]!.database))) deleted.push(files[key]!);
+    return deleted;
   }
 
   /** Returns the size of a database in bytes. */
@@ -239,7 +285,10 @@ export class Catalog {
   ): Promise<void> {
     if (await this.exists(database)) return;
     const locked = async (lost: AbortSignal): Promise<void> => {
-      if (!(await this.exists(database))) await work(lost);
+      if (await this.exists(database)) return;
+      // A process may have died just after it deleted the database.
+      await this.#client.exec(END_DELETION, [database]);
+      await work(lost);
     };
     await this.#client.lock(database, locked, options);
   }

@@ -47,6 +47,8 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
     try {
       catalog = await Catalog.open(options);
       await catalog.resetIfMoved();
+      for (const one of await catalog.deletedAmong(options.files.present()))
+        await new PublishedFile(options, one).discard(true);
       const entries = await catalog.newEntries();
       if (entries.length > 0) await startTogether(options, catalog, entries, waitsFor);
       const files: ReplicatedFile[] = [];

@@ -3,8 +3,8 @@
 import { readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 
-/** SQLite's side files, and originals that were set aside after their import. */
-const NEVER = /-(?:wal|shm|journal)$|\.imported-[0-9a-f]{8}$/;
+/** SQLite's side files, and files that were set aside after an import or a deletion. */
+const NEVER = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
 const LABEL = /^([\w.-]+)=(.+)$/s;
 /** The prefix of the helper databases. */
 const RESERVED = 'dqlite-node-';
@@ -45,6 +45,9 @@ function canonical(file: string, links = 0): string {
       : canonical(path.resolve(parent, target), links + 1);
   }
 }
+
+/** Returns what the paths of all `ReplicatedFile`s inside a directory start with. */
+export const prefixOf = (directory: string): string => path.join(canonical(path.resolve(directory)), path.sep);
 
 function linkTarget(file: string): string | undefined {
   try {
@@ -197,27 +200,31 @@ export class ReplicatedFiles {
 
   /** Whether a directory may contain replicated files. */
   isAbove(given: string): boolean {
-    const directory = path.join(canonical(path.resolve(given)), path.sep);
-    return this.#patterns.some(({ root, glob }) => {
+    const directory = prefixOf(given);
+    return this.#patterns.some(({ root, depth }) => {
       const inner = path.join(canonical(root), path.sep);
-      return inner.startsWith(directory) || (glob !== undefined && directory.startsWith(inner));
+      const levels = directory.slice(inner.length).split(path.sep).length;
+      return inner.startsWith(directory) || (directory.startsWith(inner) && levels <= depth);
     });
   }
 
   /** Returns the existing replicated files inside a directory. */
   below(given: string): ReplicatedFile[] {
-    const directory = path.join(canonical(path.resolve(given)), path.sep);
+    const directory = prefixOf(given);
     return this.isAbove(given) ? this.existing().filter(({ file }) => file.startsWith(directory)) : [];
   }
 
   /** Returns the replicated files that exist and are not empty. */
   existing(): ReplicatedFile[] {
+    return this.present().filter(({ file }) => [file, `${file}-wal`].some(hasContent));
+  }
+
+  /** Returns the plain paths, and the files that match a glob, even if they are empty. */
+  present(): ReplicatedFile[] {
     const candidates = this.#patterns.flatMap(({ root, glob, depth }) =>
       glob === undefined ? [canonical(root)] : [...filesBelow(canonical(root), depth)],
     );
-    return [...new Set(candidates)]
-      .flatMap(file => (this.mayMatch(file) && this.find(file)) || [])
-      .filter(({ file }) => [file, `${file}-wal`].some(hasContent));
+    return [...new Set(candidates)].flatMap(file => (this.mayMatch(file) && this.find(file)) || []);
   }
 
   /** Returns the value for DQLITE_REPLICATE, which is valid in any working directory. */

@@ -61,6 +61,12 @@ function isSameOrLater(token: string, other: string): boolean {
 
 const asideOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
 
+/** A stub is an empty file that stands for a copy. Any write changes its modification time. */
+function isStub(file: string): boolean {
+  const stats = fs.statSync(file, { throwIfNoEntry: false });
+  return stats?.size === 0 && stats.mtimeMs === 0;
+}
+
 function removeAbandoned(directory: string): void {
   for (const name of fs.readdirSync(directory).filter(one => one.startsWith(TEMPORARY))) {
     const file = path.join(directory, name);
@@ -175,7 +181,8 @@ export class PublishedFile {
       if (this.includes(token)) return;
       if (record.state === 'unknown') throw this.#changed(false);
       const previous = record.read();
-      const mode = fs.statSync(this.#file, { throwIfNoEntry: false })?.mode ?? record.mode;
+      const present = isStub(this.#file) ? undefined : fs.statSync(this.#file, { throwIfNoEntry: false });
+      const mode = present?.mode ?? record.mode;
       if (mode !== undefined) fs.chmodSync(temporary, mode);
       const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
@@ -210,12 +217,60 @@ export class PublishedFile {
     }
   }
 
-  /** Removes our copy, which would otherwise become silently outdated. */
+  /** Puts a stub at the path if it has no file, so that a directory listing shows the database. */
+  reveal(): void {
+    const file = this.#file;
+    if (fs.existsSync(file)) return;
+    try {
+      fs.mkdirSync(path.dirname(file), { recursive: true });
+      // Another process may publish a copy meanwhile, which must keep its time.
+      const descriptor = fs.openSync(file, 'wx');
+      try {
+        fs.futimesSync(descriptor, 0, 0);
+      } finally {
+        fs.closeSync(descriptor);
+      }
+    } catch {
+      // The application can run without the stub, and its directory may be read-only.
+    }
+  }
+
+  removeStub(): void {
+    if (isStub(this.#file)) fs.rmSync(this.#file, { force: true });
+  }
+
+  /** Removes our copy, which would otherwise become silently outdated. A file that matches a glob leaves a stub. */
   async withdraw(): Promise<void> {
     const { record } = this;
-    if (record.read() === undefined) return;
+    if (record.read() !== undefined) {
+      await record.locked(() => {
+        if (record.state === 'ours') fs.rmSync(this.#file);
+        record.remove();
+      });
+    }
+    if (!this.#options.files.isNamed(this.#file)) this.reveal();
+  }
+
+  /**
+   * Removes what is left of a deleted database. An unknown file is set aside if it may be an old copy, which it is not
+   * if it has appeared since the deletion. `isStarting`: this machine cannot tell when the file appeared.
+   */
+  async discard(isStarting = false): Promise<void> {
+    const { record } = this;
+    const file = this.#file;
     await record.locked(() => {
-      if (record.state === 'ours') fs.rmSync(this.#file);
+      const { state } = record;
+      const mayBeOld = record.placedMs === undefined && (isStarting || record.read() !== undefined);
+      this.removeStub();
+      if (state === 'ours') fs.rmSync(file, { force: true });
+      else if (state === 'unknown' && mayBeOld) {
+        const target = `${file}.deleted-${randomUUID().slice(0, 8)}`;
+        for (const suffix of ['-wal', '-journal', ''])
+          if (fs.existsSync(file + suffix)) fs.renameSync(file + suffix, target + suffix);
+        this.#options.report(
+          `dqlite-node moved ${file} to ${target}, because the application has deleted its database. To restore the database from this file, use "dqlite-node import"`,
+        );
+      }
       record.remove();
     });
   }

@@ -5,7 +5,7 @@ import { Catalog } from './catalog.ts';
 import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
-import { adopt, requireClosed } from './first-start.ts';
+import { adopt, isTransient, requireClosed } from './first-start.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
@@ -64,6 +64,7 @@ export class FilePublisher {
   #counters = new Map<string, number>();
   #searchMs = Date.now();
   readonly #timers = new Map<unknown, NodeJS.Timeout>();
+  #following: Promise<unknown> = Promise.resolve();
   #isFailing = false;
   #isStopped = false;
 
@@ -121,16 +122,82 @@ export class FilePublisher {
 
   /** Verifies a file when it is unknown twice in a row, because the application may still be copying a template. */
   async #check(): Promise<void> {
-    for (const entry of this.#entries.values()) {
+    for (const [database, entry] of this.#entries) {
       const wasSuspect = entry.isSuspect;
       entry.isSuspect = entry.file.record.state === 'unknown';
-      if (wasSuspect && entry.isSuspect) await entry.file.verify(this.#catalog);
+      if (wasSuspect && entry.isSuspect) await this.#unlessDeleted(database, () => entry.file.verify(this.#catalog));
     }
+  }
+
+  /** Forgets the databases that any process has deleted, and removes their copies. */
+  #followDeletions(): Promise<void> {
+    const work = async (): Promise<void> => {
+      for (const database of await this.#catalog.newDeletions()) {
+        const entry = this.#entries.get(database);
+        this.#entries.delete(database);
+        void entry?.queue.then(() => entry.watch?.close());
+        const file = this.#options.files.fileOf(database);
+        if (file !== undefined) await this.#discardDeleted([{ database, file }]);
+      }
+    };
+    const done = this.#following.then(work);
+    this.#following = done.catch(() => {});
+    return done;
+  }
+
+  async #discardDeleted(files: readonly ReplicatedFile[]): Promise<void> {
+    for (const one of await this.#catalog.deletedAmong(files)) await new PublishedFile(this.#options, one).discard();
+  }
+
+  /** Runs `work` on a database's file, and ignores a failure that a deletion meanwhile explains. */
+  async #unlessDeleted(database: string, work: () => Promise<void>): Promise<void> {
+    const entry = this.#entries.get(database);
+    try {
+      await work();
+    } catch (error) {
+      if (!isTransient(error)) await this.#followDeletions();
+      if (this.#entries.get(database) === entry) throw error;
+    }
+  }
+
+  /** Whether the cluster has the database now. If it was deleted, the path is left without a copy. */
+  async exists(one: ReplicatedFile): Promise<boolean> {
+    await this.#followDeletions();
+    if (await this.#catalog.exists(one.database)) return true;
+    await this.#discardDeleted([one]);
+    new PublishedFile(this.#options, one).removeStub();
+    return false;
+  }
+
+  /** Returns the cluster's databases whose paths start with `prefix`. */
+  async below(prefix: string): Promise<ReplicatedFile[]> {
+    await this.#followDeletions();
+    return this.#catalog.replicated(prefix);
+  }
+
+  /** Deletes a database, and this machine's copy. */
+  async delete(one: ReplicatedFile): Promise<void> {
+    await this.#catalog.delete(one.database);
+    await this.#followDeletions();
+  }
+
+  /** Imports the files that have taken the place of deleted databases. */
+  async restore(files: readonly ReplicatedFile[]): Promise<void> {
+    await this.#followDeletions();
+    for (const one of await this.#catalog.deletedAmong(files)) await this.prepare(one, false);
+  }
+
+  /** Gives each database a file at once, however long its copy takes. */
+  async reveal(): Promise<void> {
+    const { files, maxAgeMs } = this.#options;
+    for (const one of await this.below(''))
+      if (maxAgeMs !== undefined || !files.isNamed(one.file)) this.#entryOf(one).file.reveal();
   }
 
   /** Looks for changes from outside at once, and calls `onChanged`. The application must not be running on this machine. */
   async check(): Promise<void> {
     try {
+      await this.#followDeletions();
       for (const one of this.#options.files.existing()) {
         // Only files that are not our copies cost a request.
         const isOurs = new CopyRecord(this.#options.node.directory, one).state === 'ours';
@@ -148,6 +215,7 @@ export class FilePublisher {
     const counters = new Map<string, number>();
     const strays: ReplicatedFile[] = [];
     const startMs = Date.now();
+    await this.#followDeletions();
     for (const one of this.#options.files.existing()) {
       const { database, file } = one;
       if (await this.#catalog.exists(database)) this.#entryOf(one);
@@ -205,7 +273,10 @@ export class FilePublisher {
 
   async #refreshAll(allowedMs: number): Promise<void> {
     let failure: { readonly error: unknown } | undefined;
-    for (const one of await this.#catalog.replicated()) {
+    const replicated = await this.below('');
+    // A deletion before this process started is not among the new ones.
+    await this.#discardDeleted(this.#options.files.present().filter(({ database }) => !this.#entries.has(database)));
+    for (const one of replicated) {
       // One failing file must not let the others get old.
       await this.#refresh(one, allowedMs).catch((error: unknown) => {
         if (error instanceof FileChanged) throw error;
@@ -217,16 +288,18 @@ export class FilePublisher {
 
   /** Makes one file current, if the cluster has its database. If publishing is off, the next round removes the copy. */
   async refreshFile(one: ReplicatedFile): Promise<void> {
-    if (await this.#catalog.exists(one.database)) await this.#refresh(one, 0, true);
+    if (await this.exists(one)) await this.#refresh(one, 0, true);
   }
 
   /** Returns the size of a file's database in bytes, or undefined if the cluster does not have it. */
-  async sizeOf({ database }: ReplicatedFile): Promise<number | undefined> {
-    return (await this.#catalog.exists(database)) ? this.#catalog.sizeOf(database) : undefined;
+  async sizeOf(one: ReplicatedFile): Promise<number | undefined> {
+    return (await this.exists(one)) ? this.#catalog.sizeOf(one.database) : undefined;
   }
 
   /** Must be called before the application opens a file. Imports a file that the application has put there. */
   async prepare(one: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
+    // The copy of a deleted database must not be imported.
+    await this.exists(one);
     if (hasContent(one.file) || hasContent(`${one.file}-wal`)) {
       await requireClosed(this.#catalog, one);
       await adopt(this.#options, this.#catalog, one);
@@ -251,7 +324,12 @@ export class FilePublisher {
   /** A copy that was current at most `allowedMs` ago is kept. */
   #refresh(one: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
     const entry = this.#entryOf(one);
-    const done = entry.queue.then(() => this.#update(entry, allowedMs, isWanted));
+    const done = entry.queue.then(async () => {
+      const isCurrent = (): boolean => this.#entries.get(one.database) === entry;
+      if (isCurrent()) await this.#unlessDeleted(one.database, () => this.#update(entry, allowedMs, isWanted));
+      // A copy that began before a deletion can arrive after it.
+      if (!isCurrent()) await this.#discardDeleted([one]);
+    });
     entry.queue = done.catch(() => {});
     return done;
   }

@@ -29,6 +29,8 @@ export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | '
   isMember(address: string): boolean;
   /** Called when `concerns` may have changed. */
   changed(): void;
+  /** Called when the files are in order, at the earliest after the first import. */
+  onReady(): void;
 }
 
 export class SupervisedFiles {
@@ -140,6 +142,7 @@ export class SupervisedFiles {
       options.changed();
     };
     await importFiles({ ...options, signal: this.#closing.signal, onWait });
+    options.onReady();
     const publisher = await publishFiles({ ...options, onChanged: error => this.#fileChanged(error) });
     if (this.#closing.signal.aborted) return publisher.close();
     this.publisher = publisher;
@@ -208,6 +211,11 @@ export class SupervisedFiles {
   async beforeStart(): Promise<void> {
     await this.#retrying(async () => Promise.all([this.publisher?.check(), this.#synchronize()]));
     this.#options.changed();
+  }
+
+  /** Must be called before each start, so that the application finds its databases in their directories. */
+  reveal(): Promise<void> {
+    return this.#retrying(async () => this.publisher?.reveal());
   }
 
   /** Must be called when the command of the application is run. */

@@ -79,15 +79,18 @@ export class ApplicationProcess implements Instance {
   }
 
   stop(): void {
-    const { stopTimeoutMs, logger } = this.#options;
+    const { stopTimeoutMs } = this.#options;
     if (this.#stopEndMs !== undefined) return;
     this.#stopEndMs = performance.now() + stopTimeoutMs;
     this.#cancel();
     if (!this.#signalGroup(this.stopSignal)) return;
-    this.#stopTimer = setTimeout(() => {
-      logger.warn({ stopTimeoutMs }, 'the application has not exited within --stop-timeout-seconds: killing it');
-      this.kill();
-    }, stopTimeoutMs);
+    this.#stopTimer = setTimeout(() => this.#stopTimedOut(), stopTimeoutMs);
+  }
+
+  #stopTimedOut(): void {
+    const { stopTimeoutMs, logger } = this.#options;
+    logger.warn({ stopTimeoutMs }, 'the application has not exited within --stop-timeout-seconds: killing it');
+    this.kill();
   }
 
   kill(): void {
@@ -130,6 +133,8 @@ export class ApplicationProcess implements Instance {
     if (performance.now() < (this.#stopEndMs ?? 0)) for (const pid of start.processes()) send(pid, this.stopSignal);
     while (performance.now() < (this.#stopEndMs ?? 0) && start.processes().length > 0) await sleep(POLL_MS);
     clearTimeout(this.#stopTimer);
+    // The loops can notice the deadline before the timer fires.
+    if (this.#stopEndMs && performance.now() >= this.#stopEndMs) this.#stopTimedOut();
     this.#stopEndMs = 0;
     await discard(directory, this.#pid);
     this.#pid = undefined;
@@ -199,7 +204,7 @@ async function discard(directory: string, group: number | undefined): Promise<vo
 }
 
 /** The exit codes are those of a shell. */
-function spawnFailure(program: string, { code, message }: NodeJS.ErrnoException): Exit {
+export function spawnFailure(program: string, { code, message }: NodeJS.ErrnoException): Exit {
   if (code === 'ENOENT') return { code: 127, text: `could not be started: ${program} was not found`, isFinal: true };
   if (code === 'EACCES')
     return { code: 126, text: `could not be started: ${program} is not executable`, isFinal: true };

@@ -9,6 +9,7 @@ import { Guard } from './guard.ts';
 import { serveHealth, type Health } from './health.ts';
 import { Routes } from './routes.ts';
 import { Supervisor, type SupervisorOptions } from './supervisor.ts';
+import { versionOf } from './version.ts';
 
 export interface MachineOptions extends Pick<
   SupervisorOptions,
@@ -18,6 +19,8 @@ export interface MachineOptions extends Pick<
   readonly logger: Logger;
   readonly command: readonly string[];
   readonly env: NodeJS.ProcessEnv;
+  /** The application's version. By default it is read from package.json. */
+  readonly version: string | undefined;
   /** Contains the directory of each instance. */
   readonly instancesDirectory: string;
   /** Whether the machine is still waiting for the first import. */
@@ -31,18 +34,22 @@ export interface MachineOptions extends Pick<
   readonly stopTimeoutMs: number;
 }
 
+/** How often a machine that does not run the application looks for an upgrade of its files. */
+const VERSION_MS = 5000;
 const STOP_SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 const PASSED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
 
 export class Machine {
   readonly #options: MachineOptions;
   readonly #forwarder: Forwarder;
+  readonly #directory = process.cwd();
   readonly #stopping = new AbortController();
   readonly #cleanUps: (() => void)[] = [];
   /** By their source. */
   readonly #concerns = new Map<string, readonly Concern[]>();
   #supervisor: Supervisor | undefined = undefined;
   #process: ApplicationProcess | undefined = undefined;
+  #version: { readonly text: string | undefined; readonly readMs: number } = { text: undefined, readMs: -Infinity };
 
   constructor(options: MachineOptions) {
     this.#options = options;
@@ -122,8 +129,13 @@ export class Machine {
       listen: listen?.advertised,
       leader,
       concerns: [...this.#concerns.values()].flat(),
-      start: epoch =>
-        (this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare })),
+      // A running instance keeps the code that it has loaded.
+      version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_MS),
+      start: epoch => {
+        this.#readVersion(0);
+        this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare });
+        return this.#process;
+      },
       changed: () => routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs()),
     }));
     const exit = await supervisor.finished;
@@ -132,6 +144,14 @@ export class Machine {
     const hasSuccessor = active !== undefined && active !== address && isEverywhere === false;
     if (listen !== undefined && hasSuccessor) await within(host.clock, options.stopTimeoutMs, this.#forwarder.drain());
     return exit?.code ?? 0;
+  }
+
+  #readVersion(maxAgeMs: number): string | undefined {
+    const { version, command, env, host } = this.#options;
+    const readMs = host.clock.monotonicMs();
+    if (readMs - this.#version.readMs >= maxAgeMs)
+      this.#version = { text: version ?? versionOf(command, this.#directory, env), readMs };
+    return this.#version.text;
   }
 
   close(): void {

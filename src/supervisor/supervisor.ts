@@ -51,6 +51,8 @@ export interface SupervisorOptions {
   readonly leader: () => string | undefined;
   /** `epoch` is undefined if the application runs on every machine. */
   readonly start: (epoch: string | undefined) => Instance;
+  /** Returns the version that is running, or that would start. */
+  readonly version?: (isRunning: boolean) => string | undefined;
   /** The concerns at the start. See `setConcerns`. */
   readonly concerns?: readonly Concern[];
   /** Called whenever `state` or `lease` may have changed. */
@@ -184,10 +186,11 @@ export class Supervisor {
     const { application, address, listen, isEverywhere, times } = this.#options;
     // A leader of version 0.6.0 shows only the failure.
     const failure = this.#obstacle === undefined ? this.#failure : `is ${this.#obstacle}`;
+    const version = this.#options.version?.(this.#running !== undefined);
     const renewal: Renewal = {
       ...{ kind: 'renew', application, address, listen, isEverywhere, supervisor: this.#id },
       ...{ state: this.state, released: this.#released, stays: this.#stays },
-      ...withinLimits({ failure, concerns: this.#concerns }),
+      ...withinLimits({ failure, version, concerns: this.#concerns }),
     };
     const sentMs = this.#clock.monotonicMs();
     let lease: LeaseAnswer;

@@ -35,7 +35,7 @@ export function openConnection(name: string, plain: PlainOptions, cluster: Clust
 function openInCluster(file: string, options: ClusterOpening): SyncConnection {
   const connection = new ClusterConnection(file, options);
   try {
-    const isNew = !connection.exists;
+    const isNew = options.isMissing === true || !connection.exists;
     if (isNew) createDatabase(connection, file, options);
     checkOwner(file, options);
     if (!isNew && options.isPublished !== true) reportUnusedFile(file, options);

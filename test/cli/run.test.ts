@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { chownSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { chownSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
@@ -91,6 +91,16 @@ test('three machines run one instance of an application through moves, kills, a 
     assert.deepEqual(await Promise.all([active, ...others].map(one => healthOf(one, '/active'))), [200, 503, 503]);
     assert.deepEqual([await healthOf(others[0], '/live'), await healthOf(active, '/')], [200, 404]);
     assert.match((await command('status')).stdout, new RegExp(`^application app: active on ${active.address}, `, 'm'));
+  });
+
+  await t.test('status warns while the machines have different versions of the application', async () => {
+    const [, second, third] = await settled();
+    const install = ({ directory }: SupervisedMachine, version: string): void =>
+      writeFileSync(path.join(directory, 'package.json'), JSON.stringify({ name: 'counter', version }));
+    install(second, '1.0.0');
+    install(third, '2.0.0');
+    const warning = /^warning: .*different versions.*(?=.*counter@1\.0\.0)(?=.*counter@2\.0\.0)/m;
+    await until(async () => warning.test((await command('status')).stdout), 'the warning', START_MS);
   });
 
   await t.test('the command and the HTTP route move the application', async () => {
@@ -320,6 +330,31 @@ test('status reports a database that the application saves through node:fs', asy
     return code === 1 && /app\.db matches --replicate, but is not replicated/.test(stdout);
   };
   await until(isReported, 'status reports the file', START_MS);
+});
+
+test('exec runs a tool on the databases of the supervisor', async t => {
+  const [address, cwd] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
+  const secret = createSecret();
+  const env = { ...process.env, DQLITE_SECRET: secret };
+  const exec = (options: object, ...command: string[]): ReturnType<typeof run> =>
+    run(t, process.execPath, [MAIN, 'exec', '--', ...command], { cwd, ...options });
+  assert.match((await exec({ env }, 'true')).stderr, /no supervisor is ready there/);
+  const open = `const db = new (require('better-sqlite3'))('app.db');`;
+  const program = `${open} db.exec('CREATE TABLE t (a)'); console.log('open');
+    setInterval(() => db.prepare('SELECT a FROM t').pluck().all().forEach(a => console.log(a)), 50);`;
+  const args = [MAIN, 'run', '--address', address, '--replicate', 'app.db', '--', process.execPath, '-e', program];
+  const child = new Child(t, process.execPath, args, { cwd, env });
+  await child.line(/^open$/, START_MS);
+  writeFileSync(path.join(cwd, 'tool.cjs'), `${open} db.exec("INSERT INTO t VALUES ('reset')"); process.exitCode = 5;`);
+  const tool = await exec({ env }, 'sh', '-c', 'NODE_OPTIONS= node tool.cjs');
+  assert.equal(tool.code, 5, tool.stderr);
+  await child.line(/^reset$/);
+  assert.equal((await exec({ env }, 'no-such-program')).code, 127);
+  assert.match((await exec({}, 'true')).stderr, /DQLITE_SECRET is not set/);
+  assert.ok(!readFileSync(path.join(cwd, 'dqlite-data/exec.json'), 'utf8').includes(secret.trim()));
+  child.signal('SIGKILL');
+  await child.end();
+  assert.match((await exec({ env }, 'true')).stderr, /is down/);
 });
 
 test('kills a process that has left the group of the application', async t => {

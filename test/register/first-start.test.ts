@@ -180,3 +180,35 @@ test('notices writes without a supported driver within seconds, whatever the max
   );
   assert.match(changed.toSorted().join(), /created\.db .*differs.*unopened\.db is being written without replication/s);
 });
+
+test('no copy on another machine brings a deleted database back', async t => {
+  await using cluster = await start(t);
+  const names = ['running', 'stopped', 'unrecorded'];
+  fs.mkdirSync(cluster.at('2'));
+  const [running, stopped, unrecorded] = names.map((name): FilesOptions => {
+    const options = cluster.machine([`${name}/*.db`]);
+    return { ...options, node: { ...options.node, directory: cluster.at(`2/${name}`) } };
+  }) as [FilesOptions, FilesOptions, FilesOptions];
+  const listed = (): string[] => names.map(name => fs.readdirSync(cluster.at(`0/${name}`)).join());
+  for (const name of ['ada.db', 'bob.db']) await cluster.run(name, "CREATE TABLE t AS SELECT 'private' AS a");
+  for (const machine of [running, stopped, unrecorded]) await cluster.publish(machine);
+  const publisher = await publishFiles({ ...running, maxAgeMs: WEEK_MS, onChanged: assert.fail });
+  const catalog = await Catalog.open(running);
+  try {
+    for (const name of ['ada.db', 'bob.db']) await catalog.delete(name);
+    await cluster.run('bob.db', "CREATE TABLE t AS SELECT 'new' AS a");
+    await cluster.run('eve.db', 'CREATE TABLE t (a)');
+    await publisher.check();
+    await publisher.reveal();
+    assert.equal(listed()[0], 'bob.db,eve.db');
+    await publisher.refresh();
+    assert.deepEqual(valuesIn(cluster.at('0/running/bob.db')), ['new']);
+  } finally {
+    await Promise.all([publisher.close(), catalog.close()]);
+  }
+  fs.rmSync(unrecorded.node.directory, { recursive: true });
+  fs.rmSync(cluster.at('0/unrecorded/bob.db'));
+  for (const machine of [stopped, unrecorded]) await cluster.publish(machine);
+  assert.match(listed().join(' '), /^bob.db,eve.db bob.db,eve.db ada.db.deleted-\w{8},bob.db,eve.db$/);
+  assert.deepEqual(await cluster.run('ada.db', 'SELECT name FROM sqlite_schema'), []);
+});

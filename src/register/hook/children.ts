@@ -2,17 +2,7 @@
 
 import childProcess from 'node:child_process';
 import threads from 'node:worker_threads';
-import { hookOption } from '../environment.ts';
-
-/** An environment without DQLITE_REPLICATE was cleared on purpose, for example for a sandbox, and stays as it is. */
-export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
-  const { NODE_OPTIONS: options = '', DQLITE_REPLICATE: files } = env;
-  if (!files || options.includes(hookOption())) return env;
-  const all: NodeJS.ProcessEnv = {};
-  // oxlint-disable-next-line guard-for-in -- Node.js passes on inherited properties too
-  for (const name in env) all[name] = env[name];
-  return { ...all, NODE_OPTIONS: `${options} ${hookOption()}`.trim() };
-}
+import { withHook } from '../environment.ts';
 
 type Options = { readonly env?: NodeJS.ProcessEnv | symbol } | null | undefined;
 

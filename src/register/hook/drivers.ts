@@ -1,6 +1,7 @@
 /** The stand-ins for the SQLite drivers. Each opens replicated paths with our driver, and all others with the real one. */
 
 import path from 'node:path';
+import type { ClusterOptions } from '../../sync/cluster/options.ts';
 import type * as Sync from '../../sync/index.ts';
 import type * as Libsql from '../../sync/libsql/index.ts';
 import { locationOf } from '../../sync/location.ts';
@@ -8,7 +9,7 @@ import type * as Cached from '../../sync/sqlite3/cached.ts';
 import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { either, implementationOf, union, type Class } from './either.ts';
-import { intercept, pathOf } from './file-guard.ts';
+import { afterWrite, intercept, pathOf } from './file-guard.ts';
 import { load, type Keeper } from './keeper.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
@@ -23,7 +24,7 @@ interface Api {
   nameOf(first: unknown): string | undefined;
   mayCreate(values: readonly unknown[]): boolean;
   /** Returns the arguments for our class. */
-  valuesFor(values: readonly unknown[], database: string): unknown[];
+  valuesFor(values: readonly unknown[], options: ClusterOptions): unknown[];
 }
 
 function redirected(keeper: Keeper, api: Api): Class {
@@ -33,8 +34,8 @@ function redirected(keeper: Keeper, api: Api): Class {
     const { file, isReadOnly, mustExist } = locationOf(name ?? '');
     const one = file === undefined ? undefined : keeper.inside(() => keeper.files.find(file));
     if (one !== undefined) {
-      keeper.prepare(one, api.mayCreate(values) && isReadOnly !== true && mustExist !== true);
-      return [Ours, api.valuesFor(values, one.database)];
+      const exists = keeper.prepare(one, api.mayCreate(values) && isReadOnly !== true && mustExist !== true);
+      return [Ours, api.valuesFor(values, { database: one.database, isPublished: true, isMissing: !exists })];
     }
     if (file === undefined) return [Real ?? Ours, values];
     const absolute = path.resolve(file);
@@ -50,9 +51,12 @@ function redirected(keeper: Keeper, api: Api): Class {
 }
 
 /** A native backup would write to the copy at the path, and report a restore that never reaches the database. */
-function refuseBackup(keeper: Keeper, target: unknown): void {
-  const file = pathOf(target);
-  if (file !== undefined) keeper.inside(() => intercept(keeper, 'backup', 'change', file.trim(), []));
+async function guardedBackup<T>(keeper: Keeper, target: unknown, backup: () => T): Promise<Awaited<T>> {
+  const file = locationOf(pathOf(target)?.trim() ?? '').file;
+  if (file !== undefined) keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
+  const result = await backup();
+  if (file !== undefined) afterWrite(keeper, file);
+  return result;
 }
 
 const exportsOf = (real: RealModule): Exports | undefined => (real instanceof Error ? undefined : real);
@@ -61,9 +65,9 @@ const optionsIn = (values: readonly unknown[]): Exports => (values[1] ?? {}) as 
 /** Keeps only the options that the real driver knows, because `database` or `address` would configure ours. */
 const withOptions =
   (known: readonly string[]): Api['valuesFor'] =>
-  (values, database) => {
+  (values, ours) => {
     const options = Object.entries(optionsIn(values)).filter(([name]) => known.includes(name));
-    return [values[0], { ...Object.fromEntries(options), database, isPublished: true }];
+    return [values[0], { ...Object.fromEntries(options), ...ours }];
   };
 
 /** `require` returns the default export, which has the others as properties. */
@@ -79,9 +83,8 @@ export function betterSqlite3(keeper: Keeper, real: RealModule): unknown {
     valuesFor: withOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
   });
   const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
-  Reflect.set(Database.prototype, 'backup', async function (this: object, ...values: unknown[]) {
-    refuseBackup(keeper, values[0]);
-    return backup.apply(this, values);
+  Reflect.set(Database.prototype, 'backup', function (this: object, ...values: unknown[]) {
+    return guardedBackup(keeper, values[0], () => backup.apply(this, values));
   });
   return Object.assign(Database, {
     SqliteError: union(Ours.SqliteError, exportsOf(real)?.['SqliteError'] as Class | undefined),
@@ -95,7 +98,10 @@ export function libsql(keeper: Keeper, real: RealModule): unknown {
     ...{ Ours, Real: real as unknown as Class, real },
     nameOf: first => (typeof first === 'string' && !/^(?:libsql|https?|wss?):/.test(first) ? first : undefined),
     mayCreate: () => true,
-    valuesFor: (values, database) => [values[0], { ...optionsIn(values), database, SqliteError: real['SqliteError'] }],
+    valuesFor: (values, { database }) => [
+      values[0],
+      { ...optionsIn(values), database, SqliteError: real['SqliteError'] },
+    ],
   });
   return Object.assign(Database, real);
 }
@@ -133,8 +139,7 @@ export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
     ...(native?.['Database'] !== undefined && { Database: classes.DatabaseSync, Statement: classes.StatementSync }),
     backup: async (...values: Parameters<typeof backup>) => {
       if (Real === undefined || implementationOf(values[0]) !== Real) return backup(...values);
-      refuseBackup(keeper, values[1]);
-      return (native!['backup'] as typeof backup)(...values);
+      return guardedBackup(keeper, values[1], () => (native!['backup'] as typeof backup)(...values));
     },
   };
 }
@@ -156,9 +161,9 @@ export function sqlite3(keeper: Keeper, real: RealModule): unknown {
     ...{ Ours: ours.Database, Real: native?.Database, real },
     nameOf: first => (typeof first === 'string' ? first : undefined),
     mayCreate: values => ((modeOf(values) ?? constants.OPEN_CREATE) & constants.OPEN_CREATE) !== 0,
-    valuesFor: (values, database) => [
+    valuesFor: (values, ours) => [
       values[0],
-      { mode: modeOf(values), database, isPublished: true },
+      { mode: modeOf(values), ...ours },
       values.find(value => typeof value === 'function'),
     ],
   }) as typeof ours.Database;

@@ -1,12 +1,13 @@
 /**
  * Intercepts `node:fs` for replicated paths. A published file is updated before the application reads it, and the
- * application cannot delete or overwrite it, because that would not affect the database.
+ * application cannot overwrite it, because that would not affect the database. Deleting it fails too, or deletes the database.
  */
 
+import assert from 'node:assert';
 import fs from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import type { ReplicatedFile } from '../patterns.ts';
+import { prefixOf, type ReplicatedFile } from '../patterns.ts';
 import type { Keeper } from './keeper.ts';
 
 /** What a function does with a path. `tree` reads a file or a whole directory, `remove` takes one away, and `merge` copies one here. */
@@ -43,30 +44,75 @@ export function pathOf(value: unknown): string | undefined {
   return typeof value === 'string' ? value : undefined;
 }
 
-/** Opening for appending is allowed, because applications use it to make sure that a file exists. */
+/** Opening for writing is allowed, because applications use it to make sure that a file exists and is writable. */
 const truncates = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & fs.constants.O_TRUNC) !== 0 : typeof flags === 'string' && flags.includes('w');
 
 const appends = (flags: unknown): boolean => typeof flags === 'string' && flags.includes('a');
 
-function isDirectory(file: string): boolean {
+/** Whether `open` can write to an existing file. */
+const writes = (flags: unknown): boolean =>
+  typeof flags === 'number'
+    ? (flags & (fs.constants.O_WRONLY | fs.constants.O_RDWR)) !== 0 && (flags & fs.constants.O_EXCL) === 0
+    : typeof flags === 'string' && /^[^x]*[aw+][^x]*$/.test(flags);
+
+function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
   try {
-    return fs.lstatSync(file).isDirectory();
+    const stats = fs.lstatSync(file);
+    return stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'link' : 'file';
   } catch {
     // The application's call reports this error.
-    return false;
+    return undefined;
   }
 }
 
-/** Throws EROFS if one of the files stands for a database. */
-function refuseChange(keeper: Keeper, name: string, given: string, affected: readonly ReplicatedFile[]): void {
-  // Any other file at the path is not ours, and may be moved away.
-  const copy = affected.find(
-    one => keeper.isPublished(one) || (!keeper.hasCopies && !fs.existsSync(one.file) && keeper.hasDatabase(one)),
-  );
-  if (copy === undefined) return;
-  const message = `EROFS: ${copy.file} is a copy of the replicated database ${copy.database}, so ${name} cannot change it. To replace the database, use "dqlite-node import --replace"`;
-  throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
+/** Whether a path stands for a database. Any other file at the path is not ours, and may be moved away. */
+function standsForDatabase(keeper: Keeper, one: ReplicatedFile): boolean {
+  const state = keeper.stateOf(one);
+  return state !== 'unknown' && ((state === 'ours' && !keeper.mayDelete) || keeper.hasDatabase(one));
+}
+
+/** Whether the call would delete what is at the path. Deleting a link leaves its target alone. */
+function deletes(name: string, given: string, values: readonly unknown[]): boolean {
+  const kind = kindOf(given);
+  const isRecursive = (values[1] as fs.RmOptions | null | undefined)?.recursive === true;
+  if (kind === 'link' || !['unlink', 'rm', 'rmdir'].includes(name)) return false;
+  return kind === 'directory' ? name !== 'unlink' && isRecursive : name !== 'rmdir';
+}
+
+/** Deletes the databases that the files stand for if the call may do that, and otherwise throws EROFS. */
+function change(
+  keeper: Keeper,
+  name: string,
+  given: string,
+  values: readonly unknown[],
+  affected: readonly ReplicatedFile[],
+): void {
+  for (const one of affected) {
+    if (!standsForDatabase(keeper, one)) continue;
+    const isDeletion = deletes(name, given, values);
+    if (!isDeletion || !keeper.mayDelete) {
+      const advice = isDeletion
+        ? 'To let the application delete databases, use --allow-delete or DQLITE_ALLOW_DELETE=1'
+        : 'To replace the database, use "dqlite-node import --replace"';
+      const message = `EROFS: ${one.file} is a copy of the replicated database ${one.database}, so ${name} cannot change it. ${advice}`;
+      throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
+    }
+    keeper.delete(one);
+    // The application's call must find something to delete.
+    fs.mkdirSync(path.dirname(one.file), { recursive: true });
+    fs.closeSync(fs.openSync(one.file, 'a'));
+  }
+}
+
+/** Must be called when the application has written a file or directory. A restore is then durable when it returns. */
+export function afterWrite(keeper: Keeper, given: string): void {
+  const { files } = keeper;
+  if (!keeper.mayDelete) return;
+  keeper.inside(() => {
+    if (kindOf(given) === 'directory') keeper.restore(files.below(given));
+    else if (files.mayMatch(given)) keeper.restore([files.find(given) ?? []].flat());
+  });
 }
 
 const copyOptionsOf = (values: readonly unknown[]): fs.CopyOptions => values[2] ?? {};
@@ -89,20 +135,27 @@ function guardFilter(keeper: Keeper, values: unknown[]): void {
 }
 
 /** Returns the replicated files that a call deletes or overwrites. */
-function affectedBy({ files }: Keeper, use: Use, given: string, source: string | undefined): ReplicatedFile[] {
-  if (use === 'change' || !isDirectory(given)) return (files.mayMatch(given) ? [files.find(given) ?? []] : []).flat();
-  if (use === 'remove') return files.below(given);
-  const target = fs.realpathSync(given);
-  return files.below(given).filter(({ file }) => fs.existsSync(path.join(source ?? '', path.relative(target, file))));
+function affectedBy(keeper: Keeper, use: Use, given: string, values: readonly unknown[]): readonly ReplicatedFile[] {
+  const { files } = keeper;
+  const kind = use === 'change' ? 'file' : kindOf(given);
+  const one = kind !== 'directory' && files.mayMatch(given) ? files.find(given) : undefined;
+  if (one !== undefined) return [one];
+  const isMissingTree = kind === undefined && (use === 'merge' || (values[1] as fs.RmOptions | undefined)?.recursive);
+  if ((kind !== 'directory' && isMissingTree !== true) || !files.isAbove(given)) return [];
+  // A new database of another machine has no file here yet, and without copies, a database may never get one.
+  const below = keeper.mayDelete || !keeper.hasCopies ? keeper.databasesBelow(given) : files.below(given);
+  if (use === 'remove') return below;
+  const [source = '', target] = [pathOf(values[0]), prefixOf(given)];
+  return below.filter(({ file }) => fs.existsSync(path.join(source, path.relative(target, file))));
 }
 
-/** Returns a path to use instead of `given`, or undefined. */
+/** Returns a path to use instead of `given`, or undefined. May change the flags of `open` in `values`. */
 export function intercept(
   keeper: Keeper,
   name: string,
   use: Use,
   given: string,
-  values: readonly unknown[],
+  values: unknown[],
 ): string | undefined {
   const { files } = keeper;
   if (use === 'open' && truncates(values[1])) return intercept(keeper, name, 'change', given, values);
@@ -110,27 +163,76 @@ export function intercept(
   if (use === 'change' || use === 'remove' || use === 'merge') {
     const { force = true, filter } = name === 'cp' ? copyOptionsOf(values) : {};
     if (use === 'merge' && typeof filter === 'function') return undefined;
-    const affected = affectedBy(keeper, use, given, pathOf(values[0]));
-    refuseChange(keeper, name, given, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
+    const affected = affectedBy(keeper, use, given, values);
+    change(keeper, name, given, values, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
     if (one !== undefined && use !== 'remove' && name !== 'unlink') keeper.placed(one);
   } else if (one === undefined) {
     if (use === 'tree' && files.isAbove(given)) keeper.refresh(undefined);
-  } else if (!keeper.hasCopies && (use === 'test' || use === 'stat')) {
+  } else {
+    // Writes then fail, instead of going to the copy.
+    const isWriter = use === 'open' && writes(values[1]) && standsForDatabase(keeper, one);
+    const isLook = use === 'test' || use === 'stat' || (use === 'open' && appends(values[1]));
+    if (isWriter) values[1] = 'r';
     // An application that misses its file would start from scratch, or put a template there.
-    return keeper.placeholderOf(one);
-  } else if (use === 'test' ? !keeper.isPublished(one) : keeper.hasCopies || !(use === 'open' && appends(values[1]))) {
-    keeper.refresh(one);
+    if (!keeper.hasCopies && isLook) return use === 'open' && !isWriter ? undefined : keeper.placeholderOf(one);
+    if (use !== 'test' || keeper.stateOf(one) !== 'ours') keeper.refresh(one);
+    // Asking removes the copy of a database that another machine has deleted.
+    else if (keeper.mayDelete) keeper.hasDatabase(one);
   }
   return undefined;
 }
 
+type Style = 'sync' | 'callback' | 'promise';
+
+/** Runs a call, and then `done` if it has succeeded. An error of `done` becomes the call's error. */
+function followed(style: Style, values: unknown[], call: () => unknown, done: (result: unknown) => void): unknown {
+  const finish = (result: unknown): unknown => (done(result), result);
+  if (style === 'sync') return finish(call());
+  if (style === 'promise') return (call() as Promise<unknown>).then(finish);
+  const callback = values.at(-1);
+  if (typeof callback !== 'function') return call();
+  values[values.length - 1] = (error: unknown, ...results: unknown[]): unknown => {
+    try {
+      if (!error) done(results[0]);
+    } catch (failure) {
+      return callback(failure);
+    }
+    return callback(error, ...results);
+  };
+  return call();
+}
+
+/** Returns the absolute path at which a call puts a whole file or directory, or begins to. */
+function writtenBy(name: string, values: readonly unknown[]): string | undefined {
+  const isFirst = name === 'writeFile' || (name === 'open' && truncates(values[1]));
+  const file = isFirst || USES[name]!.length === 2 ? pathOf(values[isFirst ? 0 : 1]) : undefined;
+  return file && path.resolve(file);
+}
+
+/** The paths of the open files that may replace a deleted database. */
+const written = new Map<unknown, string>();
+
+function afterOpen(keeper: Keeper, file: string, opened: unknown): void {
+  if (typeof opened === 'number') return void written.set(opened, file);
+  const handle = opened as fs.promises.FileHandle;
+  const close = handle.close.bind(handle);
+  handle.close = () => close().then(() => afterWrite(keeper, file));
+}
+
+function guardedClose(keeper: Keeper, original: FileFunction, style: Style): FileFunction {
+  return new Proxy(original, {
+    apply(target, self, values: unknown[]) {
+      const file = written.get(values[0]);
+      if (!written.delete(values[0])) return Reflect.apply(target, self, values);
+      if (style === 'callback') values[1] ??= (error: unknown) => assert.ifError(error);
+      const call = (): unknown => Reflect.apply(target, self, values);
+      return followed(style, values, call, () => afterWrite(keeper, file!));
+    },
+  });
+}
+
 /** Returns a function that reports errors like the original: by throwing, by rejecting, or to its callback. */
-function guarded(
-  keeper: Keeper,
-  name: string,
-  original: FileFunction,
-  style: 'sync' | 'callback' | 'promise',
-): FileFunction {
+function guarded(keeper: Keeper, name: string, original: FileFunction, style: Style): FileFunction {
   return new Proxy(original, {
     apply(target, self, values: unknown[]) {
       if (keeper.isInside) return Reflect.apply(target, self, values);
@@ -151,14 +253,19 @@ function guarded(
         return process.nextTick(callback, error);
       }
       // Some functions call others, which need not update the file again.
-      const call = (): unknown => Reflect.apply(target, self, values);
-      return isReplicated && name !== 'cp' ? keeper.inside(call) : call();
+      const apply = (): unknown => Reflect.apply(target, self, values);
+      const call = (): unknown => (isReplicated && name !== 'cp' ? keeper.inside(apply) : apply());
+      const file = isReplicated && keeper.mayDelete ? writtenBy(name, values) : undefined;
+      if (file === undefined) return call();
+      const done = (result: unknown): void =>
+        name === 'open' ? afterOpen(keeper, file, result) : afterWrite(keeper, file);
+      return followed(style, values, call, done);
     },
   });
 }
 
 export function guardFiles(keeper: Keeper): void {
-  const patch = (api: object, key: string, name: string, style: Parameters<typeof guarded>[3]): void => {
+  const patch = (api: object, key: string, name: string, style: Style): void => {
     const original: unknown = Reflect.get(api, key);
     if (typeof original === 'function') Reflect.set(api, key, guarded(keeper, name, original as FileFunction, style));
   };
@@ -167,4 +274,7 @@ export function guardFiles(keeper: Keeper): void {
     patch(fs, `${name}Sync`, name, 'sync');
     patch(fs.promises, name, name, 'promise');
   }
+  if (!keeper.mayDelete) return;
+  Reflect.set(fs, 'close', guardedClose(keeper, fs.close as FileFunction, 'callback'));
+  Reflect.set(fs, 'closeSync', guardedClose(keeper, fs.closeSync as FileFunction, 'sync'));
 }

@@ -11,10 +11,10 @@ import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { optional } from '../../lib/environment.ts';
 import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/cluster/environment.ts';
-import { fileAgeOf, listOf } from '../environment.ts';
+import { fileAgeOf, listOf, mayDelete, withHook } from '../environment.ts';
 import { Evidence } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
-import { keepHookInChildren, withHook } from './children.ts';
+import { keepHookInChildren } from './children.ts';
 import { guardFiles } from './file-guard.ts';
 import { Keeper } from './keeper.ts';
 import { redirectDrivers } from './loader.ts';
@@ -43,6 +43,7 @@ function install(env: NodeJS.ProcessEnv): void {
     directory,
     evidence,
     maxAgeMs: fileAgeOf(env),
+    mayDelete: mayDelete(env),
     isSupervised: env['DQLITE_SUPERVISED'] === '1',
   });
   // Child processes need the hook too, and may run in another directory.

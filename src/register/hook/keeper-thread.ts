@@ -27,13 +27,16 @@ export interface Start {
 export type Call =
   | { readonly method: 'prepare'; readonly one: ReplicatedFile; readonly mayCreate: boolean }
   | { readonly method: 'refresh'; readonly one: ReplicatedFile | undefined }
-  | { readonly method: 'size'; readonly one: ReplicatedFile }
+  | { readonly method: 'size' | 'exists' | 'delete'; readonly one: ReplicatedFile }
+  | { readonly method: 'below'; readonly prefix: string }
+  | { readonly method: 'restore'; readonly files: readonly ReplicatedFile[] }
   | { readonly method: 'exit' };
 
 export interface Answer {
   readonly exists?: boolean;
   /** Undefined if the database does not exist. */
   readonly bytes?: number | undefined;
+  readonly files?: readonly ReplicatedFile[];
   readonly error?: string;
   readonly mustStop?: boolean;
 }
@@ -42,6 +45,18 @@ async function open(options: PublishOptions, isSupervised: boolean): Promise<Fil
   if (isSupervised) return FilePublisher.open(options);
   await importFiles(options);
   return publishFiles(options);
+}
+
+async function perform(publisher: FilePublisher, call: Call): Promise<Answer> {
+  if (call.method === 'prepare') return { exists: await publisher.prepare(call.one, call.mayCreate) };
+  if (call.method === 'exists') return { exists: await publisher.exists(call.one) };
+  if (call.method === 'size') return { bytes: await publisher.sizeOf(call.one) };
+  if (call.method === 'below') return { files: await publisher.below(call.prefix) };
+  if (call.method === 'delete') await publisher.delete(call.one);
+  else if (call.method === 'restore') await publisher.restore(call.files);
+  else if (call.method === 'exit') await publisher.refreshAtExit();
+  else await (call.one === undefined ? publisher.refresh() : publisher.refreshFile(call.one));
+  return {};
 }
 
 function serve({ patterns, local, node, maxAgeMs, isSupervised, port, signs }: Start, parent: ThreadPort): void {
@@ -63,11 +78,7 @@ function serve({ patterns, local, node, maxAgeMs, isSupervised, port, signs }: S
   const answer = async (call: Call): Promise<Answer> => {
     try {
       publisher ??= await open(options, isSupervised);
-      if (call.method === 'prepare') return { exists: await publisher.prepare(call.one, call.mayCreate) };
-      if (call.method === 'size') return { bytes: await publisher.sizeOf(call.one) };
-      if (call.method === 'exit') await publisher.refreshAtExit();
-      else await (call.one === undefined ? publisher.refresh() : publisher.refreshFile(call.one));
-      return {};
+      return await perform(publisher, call);
     } catch (error) {
       const hint = error instanceof DqliteError && error.hint !== undefined ? `: ${error.hint}` : '';
       const isRefusedStart = publisher === undefined && !isSupervised;

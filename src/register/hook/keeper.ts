@@ -9,7 +9,7 @@ import type * as SyncNode from '../../sync/cluster/node.ts';
 import type * as SyncOptions from '../../sync/cluster/options.ts';
 import { CopyRecord } from '../copy-record.ts';
 import type { Evidence } from '../evidence.ts';
-import type { ReplicatedFile, ReplicatedFiles } from '../patterns.ts';
+import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
 import type { Answer, Call, Start } from './keeper-thread.ts';
 import { print } from './print.ts';
 
@@ -26,6 +26,8 @@ export interface KeeperOptions {
   readonly files: ReplicatedFiles;
   readonly directory: string;
   readonly maxAgeMs: number | undefined;
+  /** Whether deleting a file deletes its database. */
+  readonly mayDelete: boolean;
   /** Undefined without a supervisor. */
   readonly evidence: Evidence | undefined;
   /** Whether a supervisor runs the node, the first import and the periodic publishing. */
@@ -34,6 +36,7 @@ export interface KeeperOptions {
 
 export class Keeper {
   readonly files: ReplicatedFiles;
+  readonly mayDelete: boolean;
   readonly #options: KeeperOptions;
   #link: { readonly port: MessagePort; readonly signs: Int32Array } | undefined = undefined;
   readonly #prepared = new Set<string>();
@@ -45,6 +48,7 @@ export class Keeper {
 
   constructor(options: KeeperOptions) {
     this.files = options.files;
+    this.mayDelete = options.mayDelete;
     this.#options = options;
     if (!isMainThread || options.isSupervised) return;
     const timer = setInterval(
@@ -64,16 +68,25 @@ export class Keeper {
     }
   }
 
-  /** Whether this machine has published the file that is at the path now. */
-  isPublished(one: ReplicatedFile): boolean {
-    return this.inside(() => new CopyRecord(this.#options.directory, one).state === 'ours');
+  /** Returns `ours` if this machine has published the file that is at the path now. */
+  stateOf(one: ReplicatedFile): CopyRecord['state'] {
+    return this.inside(() => new CopyRecord(this.#options.directory, one).state);
   }
 
-  /** Imports or creates the database, unless it exists. */
-  prepare(one: ReplicatedFile, mayCreate: boolean): void {
-    if (this.#prepared.has(one.database) || this.#call({ method: 'prepare', one, mayCreate }).exists !== true) return;
+  /** Whether the database is known to exist without asking the cluster. Any process may delete it, if that is allowed. */
+  #isPrepared(one: ReplicatedFile): boolean {
+    return !this.mayDelete && this.#prepared.has(one.database);
+  }
+
+  /** Imports or creates the database, unless it exists. Returns whether it exists now. */
+  prepare(one: ReplicatedFile, mayCreate: boolean): boolean {
+    if (this.#isPrepared(one)) return true;
+    const { exists } = this.#call({ method: 'prepare', one, mayCreate });
+    // There is no answer while the process is exiting.
+    if (exists !== true) return exists === undefined;
     if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
     this.#prepared.add(one.database);
+    return true;
   }
 
   /** Must be called when a native driver opens a file that is not replicated. */
@@ -94,7 +107,24 @@ export class Keeper {
 
   /** Whether the cluster has the database, even if there is no file at its path. */
   hasDatabase(one: ReplicatedFile): boolean {
-    return this.#prepared.has(one.database) || this.#call({ method: 'size', one }).bytes !== undefined;
+    return this.#isPrepared(one) || this.#call({ method: 'exists', one }).exists === true;
+  }
+
+  /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
+  databasesBelow(directory: string): readonly ReplicatedFile[] {
+    return this.#call({ method: 'below', prefix: prefixOf(directory) }).files ?? [];
+  }
+
+  /** Deletes the database and its copy. */
+  delete(one: ReplicatedFile): void {
+    this.#call({ method: 'delete', one });
+    this.#prepared.delete(one.database);
+  }
+
+  /** Imports those of the files that have taken the place of a deleted database. */
+  restore(files: readonly ReplicatedFile[]): void {
+    const placed = files.filter(one => this.stateOf(one) === 'unknown');
+    if (placed.length > 0) this.#call({ method: 'restore', files: placed });
   }
 
   /** Returns a file of the database's size, or undefined if the cluster does not have the database. */
@@ -121,7 +151,7 @@ export class Keeper {
           const { file } = one;
           const isNew = (name: string): boolean =>
             (statSync(name, { throwIfNoEntry: false })?.mtimeMs ?? 0) > performance.timeOrigin;
-          if (this.#reported.has(file) || this.isPublished(one) || ![file, `${file}-wal`].some(isNew)) continue;
+          if (this.#reported.has(file) || this.stateOf(one) === 'ours' || ![file, `${file}-wal`].some(isNew)) continue;
           this.#reported.add(file);
           print(`dqlite-node: ${file} was written without a supported driver, so these changes are NOT replicated`);
         }

@@ -24,7 +24,7 @@ const withCache = (name: string, mode: number): string =>
 
 async function connectionOf(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
   const key = JSON.stringify([path.resolve(name), mode, options.database]);
-  if (!known.has(key)) {
+  if (!known.has(key) || options.isMissing === true) {
     const isReadOnly = (mode & OPEN_READONLY) !== 0;
     const common = { isReadOnly, timeoutMs: TIMEOUT_MS };
     const mustExist = (mode & OPEN_CREATE) === 0;

@@ -1,0 +1,97 @@
+/** `dqlite-node exec`: runs an application's administration tool on its replicated databases. */
+
+import { spawn } from 'node:child_process';
+import fs from 'node:fs';
+import { constants, tmpdir } from 'node:os';
+import path from 'node:path';
+import { decisive, optional } from '../lib/environment.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { pathWithShim, withHook } from '../register/index.ts';
+import { parseEndpoint, probe, spawnFailure } from '../supervisor/index.ts';
+import { asUsage, readArguments, UsageError } from './usage.ts';
+
+export const USAGE: string = `dqlite-node exec [--dir <path>] -- <command...>
+
+Runs a command, such as an application's administration tool, with the databases and settings of the "dqlite-node run"
+on this machine. That can be any machine, and the application can keep running. The exit code is the command's.
+
+    dqlite-node exec -- npm run reset-password
+
+  --dir PATH               data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)
+
+If the supervisor has its secret in DQLITE_SECRET, set that variable here too.`;
+
+interface Settings {
+  /** The supervisor's DQLITE_* variables for the application, without the secret. */
+  readonly env: Readonly<Record<string, string>>;
+  readonly needsSecret: boolean;
+}
+
+/** The application's environment may have secrets in other variables, so the file has only these. */
+const SHARED =
+  /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE|ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;
+
+const settingsFile = (directory: string): string => path.join(directory, 'exec.json');
+
+/** Lets `exec` use a supervisor's data directory. Without `env`, ends that. */
+export function shareSettings(directory: string, env?: NodeJS.ProcessEnv): void {
+  const file = settingsFile(directory);
+  if (env === undefined) return fs.rmSync(file, { force: true });
+  const shared = Object.fromEntries(Object.entries(env).filter(([name]) => SHARED.test(name)));
+  const text = JSON.stringify({ env: shared, needsSecret: env['DQLITE_SECRET'] !== undefined });
+  fs.writeFileSync(`${file}.new`, text, { mode: 0o600 });
+  fs.renameSync(`${file}.new`, file);
+}
+
+/** Rejects with DqliteError unless a supervisor is ready. */
+async function environmentIn(directory: string): Promise<NodeJS.ProcessEnv> {
+  const fail = (reason: string, hint: string): DqliteError =>
+    new DqliteError('CONFIGURATION', `cannot use the data directory ${directory}: ${reason}`, { hint });
+  const notReady = 'start "dqlite-node run" and wait for its first import, or name its data directory with --dir';
+  let settings: Settings;
+  try {
+    settings = JSON.parse(fs.readFileSync(settingsFile(directory), 'utf8')) as Settings;
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException;
+    if (code === 'EACCES') throw fail(message, 'run this command as the user of "dqlite-node run"');
+    throw fail(code === 'ENOENT' ? 'no supervisor is ready there' : message, notReady);
+  }
+  const address = settings.env['DQLITE_ADDRESS'] ?? '';
+  const endpoint = parseEndpoint(address);
+  if (endpoint !== undefined && !(await probe(endpoint))) throw fail(`its node ${address} is down`, notReady);
+  const secret = settings.needsSecret ? optional(process.env, 'DQLITE_SECRET') : undefined;
+  if (settings.needsSecret && secret === undefined)
+    throw fail('DQLITE_SECRET is not set', 'set it to the value that "dqlite-node run" has');
+  const own = Object.entries(process.env).filter(([name]) => !SHARED.test(name));
+  return withHook({ ...Object.fromEntries(own), ...settings.env, DQLITE_DIRECTORY: directory, DQLITE_SECRET: secret });
+}
+
+export async function run(args: string[]): Promise<number> {
+  const end = args.includes('--') ? args.indexOf('--') : args.length;
+  const { values, positionals } = readArguments(args.slice(0, end), { dir: { type: 'string' } });
+  const [program, ...words] = args.slice(end + 1);
+  if (positionals.length > 0)
+    throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
+  if (!program) throw new UsageError('missing the command, such as: -- npm run reset-password');
+  const directory = values.dir ?? asUsage(() => decisive(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
+  const env = await environmentIn(path.resolve(directory));
+  const shims = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-node-exec-'));
+  try {
+    const PATH = pathWithShim(shims, env) ?? env['PATH'];
+    const child = spawn(program, words, { env: { ...env, PATH }, stdio: 'inherit' });
+    for (const signal of ['SIGTERM', 'SIGHUP', 'SIGINT'] as const) {
+      // A terminal sends Ctrl-C to the command too.
+      process.on(signal, () => (signal === 'SIGINT' && process.stdin.isTTY) || child.kill(signal));
+    }
+    return await new Promise(resolve => {
+      child.once('exit', (code, signal) => resolve(code ?? 128 + constants.signals[signal!]));
+      child.once('error', error => {
+        const { code, text } = spawnFailure(program, error);
+        console.error(`dqlite-node: the command ${text}`);
+        resolve(code);
+      });
+    });
+  } finally {
+    fs.rmSync(shims, { recursive: true, force: true });
+  }
+}
