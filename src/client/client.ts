@@ -135,8 +135,10 @@ export class Client extends Executor implements AsyncDisposable {
       traces: this.#pool.traces,
       finalize: plan => this.finalize(plan),
       ended: (session, startMs, failure) => {
-        this.#replica?.written(session, failure === undefined);
-        this.#pool.release(session, failure);
+        if (session !== undefined) {
+          this.#replica?.written(session, failure === undefined);
+          this.#pool.release(session, failure);
+        }
         this.#publishTransaction(startMs, failure);
       },
     };

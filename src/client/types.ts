@@ -179,12 +179,14 @@ export interface ConnectOptions extends PoolOptions, Protection {
 export interface TransactionOptions extends CallOptions {
   /**
    * - `immediate` (default without `retries`): takes the write lock at the start, waiting if necessary.
+   * - `lazy`: takes the write lock with the first statement, which saves a round trip. Code that runs before that
+   *   statement is not protected by the lock.
    * - `concurrent` (default with `retries`): an optimistic transaction that holds no lock while the function runs. If
    *   another client changes data or takes a rowid that the function has read, COMMIT fails with SQLITE_BUSY_SNAPSHOT
    *   and the function is retried. The last attempt takes the lock.
    * - `deferred`: for reads that need a consistent snapshot.
    */
-  readonly mode?: 'immediate' | 'concurrent' | 'deferred' | undefined;
+  readonly mode?: 'immediate' | 'lazy' | 'concurrent' | 'deferred' | undefined;
   /**
    * How many times to retry the function after a failure that had no effect: the database was locked, the leader
    * changed, or the connection was lost before COMMIT was sent. Default 0, so the function runs at most once. BEGIN is

@@ -4,6 +4,8 @@
  */
 
 import { parseEpoch, type Epoch } from '../lease/index.ts';
+import { assert } from '../lib/assert.ts';
+import { encodeUtf8 } from '../lib/bytes.ts';
 import {
   DQLITE_PARSE,
   SQLITE_BUSY,
@@ -51,6 +53,10 @@ const MAX_TIME_MS = 2 ** 31 - 1;
 /** The requests that switch a connection to another protocol. */
 const TAKEOVERS = new Set<Request['kind']>(['connect', 'http', 'follow', 'watch', 'live', 'multiplex']);
 
+type StatementRequest = Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
+
+const BEGIN_IMMEDIATE = encodeUtf8('BEGIN IMMEDIATE');
+
 /** Sends the response to the running request. Each method ends the request. */
 export interface Responder {
   readonly isGone: boolean;
@@ -90,7 +96,13 @@ export class Dispatcher implements Answer {
     this.#requester = requester;
     this.#receiver = new FileReceiver(node.engine, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
-    this.#agreement = { dialect, statesKeptRows: false, hasLockTimeout: false, reportsTransaction: false };
+    this.#agreement = {
+      dialect,
+      statesKeptRows: false,
+      hasLockTimeout: false,
+      reportsTransaction: false,
+      hasLazyBegin: false,
+    };
   }
 
   close(): void {
@@ -130,11 +142,14 @@ export class Dispatcher implements Answer {
       case 'open':
         return this.#whenServing(() => this.#attempt(() => this.#open(request)));
       case 'prepare':
+        return this.#whenServing(() => this.#execute(request));
       case 'execSql':
       case 'querySql':
       case 'exec':
-      case 'query':
-        return this.#whenServing(() => this.#execute(request));
+      case 'query': {
+        const begins = this.#agreement.hasLazyBegin && this.#inbound.transactionStatus === 'open';
+        return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request)));
+      }
       case 'finalize':
         return this.#attempt(() => this.#finalize(request.database, request.statement));
       case 'interrupt':
@@ -284,9 +299,27 @@ export class Dispatcher implements Answer {
     return this.session;
   }
 
-  #execute(request: Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>): void {
+  /** If BEGIN fails, its error is the response, and the statement does not run (design rules, "Lazy BEGIN"). */
+  #beginAndExecute(request: StatementRequest): void {
+    const session = this.#sessionOf(request);
+    session?.execute(executionRequest(session.text(BEGIN_IMMEDIATE), 'script', undefined), {
+      result: () => this.#whenServing(() => this.#execute(request)),
+      failed: error => this.failed(error),
+      prepared: () => assert(false, 'BEGIN is not prepared'),
+      rows: () => assert(false, 'BEGIN returns no rows'),
+    });
+  }
+
+  /** Returns undefined after it has rejected the request. */
+  #sessionOf(request: StatementRequest): Session | undefined {
     const session = request.database === 0 ? this.#openSession() : undefined;
-    if (session === undefined) return this.failed(this.#node.engine.rights.whyClosed(this.#requester.user, this.#key));
+    if (session === undefined) this.failed(this.#node.engine.rights.whyClosed(this.#requester.user, this.#key));
+    return session;
+  }
+
+  #execute(request: StatementRequest): void {
+    const session = this.#sessionOf(request);
+    if (session === undefined) return;
     switch (request.kind) {
       case 'exec':
       case 'query': {

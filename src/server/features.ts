@@ -19,6 +19,8 @@ export interface Agreement {
   readonly hasLockTimeout: boolean;
   /** Responses report the transaction status. */
   readonly reportsTransaction: boolean;
+  /** A statement can begin a transaction. */
+  readonly hasLazyBegin: boolean;
 }
 
 /**
@@ -40,5 +42,6 @@ export function agree(id: bigint, wanted: number | undefined, clusterId: string 
     statesKeptRows: has(feature.keptRows),
     hasLockTimeout: has(feature.lockTimeout),
     reportsTransaction: has(feature.transactionStatus),
+    hasLazyBegin: has(feature.lazyBegin),
   };
 }

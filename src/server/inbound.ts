@@ -13,6 +13,7 @@ import {
   protocolVersion,
   type Frame,
   type FrameHeader,
+  type TransactionStatus,
 } from '../protocol/client/index.ts';
 import type { Successor } from './stream.ts';
 
@@ -123,6 +124,10 @@ export class Inbound implements ConnectionHandlers, Sender {
   /** Returns the header of the next message, but only if the whole message has arrived. */
   peek(): FrameHeader | undefined {
     return this.#parser.peek();
+  }
+
+  get transactionStatus(): TransactionStatus | undefined {
+    return this.#parser.transactionStatus;
   }
 
   get pendingBytes(): number {

@@ -2,7 +2,7 @@
 
 import type { Writer } from '../lib/bytes.ts';
 import type { Connection } from '../host/types.ts';
-import type { Frame, FrameHeader } from '../protocol/client/index.ts';
+import type { Frame, FrameHeader, TransactionStatus } from '../protocol/client/index.ts';
 
 /** Handles a connection after it has changed to another protocol. */
 export interface Successor {
@@ -20,6 +20,8 @@ export interface ClientStream {
   readonly pendingBytes: number;
   /** Whether this is a channel of a multiplexed socket. A channel cannot be taken over. */
   readonly isChannel: boolean;
+  /** The transaction status in the header of the message that `next` returned last. */
+  readonly transactionStatus: TransactionStatus | undefined;
   /** Takes the next message. Returns undefined if it has not arrived completely. */
   next(): Frame | undefined;
   /** Returns the header of the next message, but only if the whole message has arrived. */

@@ -204,7 +204,7 @@ test('statements that the client may repeat survive the end of their connection'
 
 test('rejects an unknown transaction mode', () => {
   const create = (): unknown => new DqliteDialect(client, { transactionMode: 'optimistic' as 'concurrent' });
-  assert.throws(create, { code: 'USAGE', message: /must be "immediate" or "concurrent", not optimistic/ });
+  assert.throws(create, { code: 'USAGE', message: /must be "immediate", "lazy" or "concurrent", not optimistic/ });
 });
 
 test("replaces the application's error only if the leader does not confirm an optimistic ROLLBACK", async t => {

@@ -47,6 +47,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
 
   'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),
+  'lazy transaction': path('lazy', 'server/dispatcher', '#beginAndExecute'),
   'transaction in one text': path('one-text', 'engine/session/text-transaction', 'mayMove'),
   'transaction in one text, on a runner': path('one-text-runners', 'engine/runners/write-program', 'needsClient'),
   'transaction in one text that is stopped and moves': path(

@@ -13,7 +13,7 @@ export interface Stage {
   readonly subject: Subject;
   /** Another client, which does not wait for the write lock. */
   readonly other: Subject;
-  readonly transactions: 'locked' | 'one text' | 'optimistic';
+  readonly transactions: 'locked' | 'lazy' | 'one text' | 'optimistic';
   readonly hasFunctions: boolean;
   /** Nothing counts as long here, so an optimistic transaction of plain statements must not take the lock. */
   readonly hasTime: boolean;
@@ -90,6 +90,7 @@ class Player {
       this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
     else if (unit.kind === 'upload') await this.#upload();
     else if (stage.transactions === 'locked') await this.#locked(unit);
+    else if (stage.transactions === 'lazy') await this.#lazy(unit);
     else if (stage.transactions === 'one text') await this.#oneText(unit);
     else await this.#optimistic(unit);
     for (const step of steps) if (/^(?:SELECT|WITH r)/.test(step.sql)) await this.#live(step);
@@ -152,6 +153,27 @@ class Player {
     if (this.#mine.inTransaction) await this.#step(plain('ROLLBACK'));
   }
 
+  /** Another client can write until the first statement, and cannot afterwards. */
+  async #lazy({ steps, commits, rival }: TransactionUnit): Promise<void> {
+    const { subject, other } = this.#stage;
+    const mine = this.#mine;
+    const end = await subject.transaction!('lazy', async run => {
+      this.#compare(await this.#ask(other.run, rival, 'other'), this.#other.run(rival));
+      this.history.push('BEGIN IMMEDIATE; -- lazy');
+      mine.exec('BEGIN IMMEDIATE');
+      for (const step of steps) {
+        this.#compare(await this.#ask(run, step), mine.run(step));
+        if (!mine.inTransaction) return false;
+        if (step === steps[0])
+          assert.ok(hasFailed(await other.run(plain('BEGIN IMMEDIATE')), 'SQLITE_BUSY'), 'no lock');
+      }
+      return commits;
+    });
+    this.history.push(commits ? 'COMMIT;' : 'ROLLBACK;');
+    this.#compare(end, mine.inTransaction && commits ? mine.run(plain('COMMIT')) : {});
+    if (mine.inTransaction) mine.exec('ROLLBACK');
+  }
+
   /** A text has no rows, and ends at its first error. The client then rolls back. */
   async #oneText({ begin, steps, commits }: TransactionUnit): Promise<void> {
     const writes = steps.filter(({ sql }) => !/^(?:SELECT|WITH r)|RETURNING|^PRAGMA [^=]*$/.test(sql));
@@ -183,7 +205,7 @@ class Player {
     let rivalAnswer: Answer | undefined;
     this.history.push('BEGIN CONCURRENT;');
     mine.exec('BEGIN');
-    const end = await subject.optimistic!(async run => {
+    const end = await subject.transaction!('concurrent', async run => {
       for (const [i, step] of steps.entries()) {
         const answer = await (i === blocked ? this.#askBlocked(run, step) : this.#ask(run, step));
         if (answer === undefined) continue;

@@ -187,6 +187,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   inline: serverRoute(INLINE, 'locked'),
   runners: serverRoute(RUNNERS, 'locked'),
   handover: serverRoute(HANDOVER, 'locked'),
+  lazy: serverRoute(INLINE, 'lazy'),
   'one-text': serverRoute(INLINE, 'one text'),
   'one-text-runners': serverRoute(RUNNERS, 'one text'),
   'one-text-handover': serverRoute({ ...HANDOVER, ...PAGED }, 'one text'),

@@ -20,8 +20,8 @@ export interface Subject {
   run(step: Step): Promise<Answer>;
   /** Runs several statements as one text, up to the first error. */
   script?(sql: string, parameters: readonly Value[]): Promise<Answer>;
-  /** Runs `work` in an optimistic transaction, and commits it if `work` returns true. */
-  optimistic?(work: (run: Subject['run']) => Promise<boolean>): Promise<Answer>;
+  /** Runs `work` in a transaction of the client, and commits it if `work` returns true. */
+  transaction?(mode: 'concurrent' | 'lazy', work: (run: Subject['run']) => Promise<boolean>): Promise<Answer>;
   /** Returns the first result of a live query, without columns. Returns undefined if the query cannot be live. */
   live?(step: Step): Promise<Answer | undefined>;
   readonly inTransaction?: boolean;
@@ -82,11 +82,11 @@ export function clientSubject(db: Client): Subject {
     get inTransaction() {
       return reserved !== undefined;
     },
-    async optimistic(work) {
+    async transaction(mode, work) {
       const run = async (tx: Transaction): Promise<void> => {
         if (!(await work(({ sql, parameters }) => collect(tx, planOf(sql), parameters)))) throw ROLLED_BACK;
       };
-      return db.transaction(run, { mode: 'concurrent' }).then(
+      return db.transaction(run, { mode }).then(
         () => ({}),
         error => (error === ROLLED_BACK ? {} : failure(error)),
       );

@@ -21,7 +21,7 @@ export interface TransactionUnit {
   readonly begin: 'BEGIN' | 'BEGIN IMMEDIATE' | 'SAVEPOINT outermost';
   readonly steps: readonly Step[];
   readonly commits: boolean;
-  /** What another client writes just before the end, if the route has optimistic transactions. */
+  /** What another client writes just before an optimistic transaction ends, or a lazy one begins. */
   readonly rival: Step;
   /** Whether the application reads `lastInsertId` before the transaction ends. */
   readonly readsIds: boolean;

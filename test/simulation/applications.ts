@@ -1,25 +1,24 @@
-/** The clients of a simulated cluster that run the product's own client code: synchronous applications, and `retries`. */
+/** The clients of a simulated cluster that run the product's own client code: synchronous applications, and `transaction()`. */
 
 import { Client } from '../../src/client/client.ts';
 import { streamOf } from '../../src/simulation/index.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { History } from './history.ts';
 import type { LeaderFaults } from './leader-faults.ts';
-import { OptimisticWorker } from './optimistic-worker.ts';
 import { SimulatedApplication } from './simulated-application.ts';
 import { SyncWorker, type SyncApplication, type SyncSurroundings } from './sync-worker.ts';
+import { TransactionWorker } from './transaction-worker.ts';
 
 const ACQUIRE_MS = 1000;
 
 export class Applications {
   readonly #applications: SimulatedApplication[] = [];
-  readonly #workers: (SyncWorker | OptimisticWorker)[] = [];
-  readonly #optimistic: OptimisticWorker;
+  readonly #workers: (SyncWorker | TransactionWorker)[] = [];
   readonly #count: (what: string, by?: number) => void;
   /** Resolves after `stop`. Rejects with `Violation`. */
   readonly running: Promise<unknown>;
 
-  /** Starts a primary process on each member, a secondary process, and a client with optimistic transactions. */
+  /** Starts a primary process on each member, a secondary process, and clients with optimistic and lazy transactions. */
   constructor(
     world: ClusterWorld,
     seed: number,
@@ -52,9 +51,10 @@ export class Applications {
     const random = streamOf(seed, 'applications');
     add(random.pick(world.members), 'secondary');
     const options = { servers: world.servers, database: history.name, acquireTimeoutMs: ACQUIRE_MS };
-    const db = Client.create(options, world.clientHost);
-    this.#optimistic = new OptimisticWorker(db, history, random, ms => world.sleep(ms));
-    this.#workers.push(this.#optimistic);
+    for (const mode of ['optimistic', 'lazy'] as const) {
+      const db = Client.create(options, world.clientHost);
+      this.#workers.push(new TransactionWorker(mode, db, history, random, ms => world.sleep(ms)));
+    }
     this.running = Promise.all(this.#workers.map(worker => worker.run()));
   }
 
@@ -65,7 +65,10 @@ export class Applications {
   /** Frees their SQLite connections, which outlive the run. */
   close(): void {
     for (const application of this.#applications) application.close();
-    this.#count('optimistic transactions', this.#optimistic.committed);
-    this.#count('optimistic retries', this.#optimistic.retried);
+    for (const worker of this.#workers) {
+      if (!(worker instanceof TransactionWorker)) continue;
+      this.#count(`${worker.mode} transactions`, worker.committed);
+      this.#count(`${worker.mode} retries`, worker.retried);
+    }
   }
 }

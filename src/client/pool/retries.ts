@@ -80,7 +80,8 @@ export class Retries {
 
   /**
    * Runs `work` on a connection, and retries it if it had no effect. Releases the connection after each failure. On
-   * success, `work` or the caller must release it. `after` is the read token, if any.
+   * success, `work` or the caller must release it. `after` is the read token, if any. `held` is a connection for the
+   * first attempt that the caller has already acquired.
    */
   async run<T>(
     plan: Plan,
@@ -88,6 +89,7 @@ export class Retries {
     work: Work<T>,
     patience: Patience = this.patience(),
     after?: string,
+    held?: LeaderSession,
   ): Promise<T> {
     const { clock } = this.#host;
     const mayBeLocal = plan.isRead && !plan.needsLeader && this.#replica?.isFresh === true;
@@ -110,6 +112,7 @@ export class Retries {
       // statement.
       const shares = plan.isQuick && cancellation === undefined;
       const session =
+        (attempt === 1 ? held : undefined) ??
         (shares ? this.#pool.takeShared() : undefined) ??
         this.#pool.takeIdle() ??
         (await this.#acquire(plan, cancellation, patience, shares, after));

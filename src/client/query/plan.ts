@@ -131,6 +131,8 @@ export interface Bound {
   readonly parameters: readonly Parameter[];
   /** The call's trace, if there are subscribers. */
   readonly trace?: CallTrace | undefined;
+  /** The server runs BEGIN IMMEDIATE first. */
+  readonly begins?: boolean;
 }
 
 /** How many plans are cached. */

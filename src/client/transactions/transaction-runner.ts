@@ -5,18 +5,19 @@ import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
 import type { Retries } from '../pool/retries.ts';
-import { BEGIN, type Mode, type LeaderSession } from '../transport/session.ts';
+import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallTrace } from '../tracing/trace.ts';
+import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type ClientParts } from './transaction.ts';
 import type { TransactionOptions } from '../types.ts';
 
-const MODES: readonly Mode[] = ['immediate', 'concurrent', 'deferred'];
+const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 
 /** What a transaction needs from its client. */
 export interface TransactionOwner extends ClientParts {
   readonly retries: Retries;
-  /** Called after each attempt, with its error if it failed. Must release the session. */
-  ended(session: LeaderSession, startMs: number, failure: unknown): void;
+  /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
+  ended(session: LeaderSession | undefined, startMs: number, failure: unknown): void;
 }
 
 type Attempt<T> =
@@ -36,7 +37,7 @@ export async function runTransaction<T>(
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
   const patience = owner.retries.patience();
   const begin = async (session: LeaderSession): Promise<LeaderSession> => {
-    await session.begin(mode, cancellation);
+    if (mode !== 'lazy') await session.begin(mode, cancellation);
     return session;
   };
   try {
@@ -45,8 +46,15 @@ export async function runTransaction<T>(
       // BEGIN is always retried, because the function has not run yet.
       const session = await owner.retries.run(BEGIN.plan, cancellation, begin, patience);
       trace?.sentTo(session.address);
-      const attempt = await runAttempt(owner, session, work, cancellation);
-      owner.ended(session, startMs, attempt.isCommitted ? undefined : attempt.failure);
+      const lazy = mode === 'lazy' ? new LazyBegin(session, owner.retries, patience) : undefined;
+      const attempt = await runAttempt(new Transaction(owner, lazy ?? session, cancellation), lazy, work, cancellation);
+      const last = lazy?.session ?? session;
+      if (last !== session) trace?.sentTo(last.address);
+      owner.ended(
+        lazy?.state === 'failed' ? undefined : last,
+        startMs,
+        attempt.isCommitted ? undefined : attempt.failure,
+      );
       if (attempt.isCommitted) return attempt.result;
       if (count > retries || cancellation?.error !== undefined || !attempt.mayRetry) throw attempt.failure;
       // The last attempt takes the lock, so that it cannot conflict.
@@ -60,13 +68,12 @@ export async function runTransaction<T>(
 
 /** Runs the callback once in the session's open transaction, then commits or rolls back. Never rejects. */
 async function runAttempt<T>(
-  client: ClientParts,
-  session: LeaderSession,
+  transaction: Transaction,
+  lazy: LazyBegin | undefined,
   work: (transaction: Transaction) => Promise<T>,
   cancellation: Cancellation | undefined,
 ): Promise<Attempt<T>> {
-  const ids = session.provisionalIds;
-  const transaction = new Transaction(client, session, cancellation);
+  const ids = transaction.session.provisionalIds;
   try {
     const result = await orCancelled(work(transaction), cancellation, false);
     // The callbacks of a statement that the function did not await may run after COMMIT is sent.
@@ -74,12 +81,14 @@ async function runAttempt<T>(
     await transaction.settled();
     transaction.close(undefined);
     await transaction.idle();
-    await session.commit(cancellation);
+    // A lazy transaction without statements has nothing to commit.
+    if (lazy?.state !== 'pending') await transaction.session.commit(cancellation);
     return { isCommitted: true, result };
   } catch (error) {
-    const failure = await session.causeOf(error);
+    const failure = lazy === undefined ? await transaction.session.causeOf(error) : error;
     await transaction.leave(error);
-    const isOpen = session.inTransaction;
+    const { session } = transaction;
+    const isOpen = lazy?.state !== 'failed' && session.inTransaction;
     if (isOpen) await session.rollback();
     // Any error is retryable if it may stem from a conflict that the callback caught, or from a deposed leader's stale
     // data. The ROLLBACK of an optimistic transaction detects the latter, because only a leader responds to it.

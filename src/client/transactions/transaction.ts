@@ -18,6 +18,7 @@ import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import { resultOf } from '../values/result.ts';
 import type { TransactionStatus } from '../../protocol/client/index.ts';
+import { LazyBegin } from './lazy-begin.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
 
@@ -95,9 +96,19 @@ function errorOf(closed: DqliteError | Ended | undefined): DqliteError | undefin
   return new DqliteError('CLOSED', 'the transaction has ended', { cause: closed.cause });
 }
 
+function rolledBack(error: DqliteError): DqliteError {
+  return new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
+    cause: error,
+    committed: false,
+    ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+  });
+}
+
 export class Transaction extends Executor {
   readonly #client: ClientParts;
-  readonly #session: LeaderSession;
+  readonly #start: LeaderSession | LazyBegin;
+  /** Set if the first statement begins the transaction. */
+  readonly #lazy: LazyBegin | undefined;
   readonly #line: Line;
   readonly #depth: number;
   readonly #outer: Transaction | undefined;
@@ -112,20 +123,25 @@ export class Transaction extends Executor {
   /** For a savepoint, `outer` is the enclosing transaction. @internal */
   constructor(
     client: ClientParts,
-    session: LeaderSession,
+    start: LeaderSession | LazyBegin,
     cancellation: Cancellation | undefined,
     outer?: Transaction,
   ) {
     super(client.plans, client.defaults);
     this.#client = client;
-    this.#session = session;
+    this.#start = start;
+    this.#lazy = start instanceof LazyBegin ? start : undefined;
     this.#cancellation = cancellation;
     this.#outer = outer;
     this.#line = outer === undefined ? new Line() : outer.#line;
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
 
-  /** The address of the server that runs the transaction. */
+  get #session(): LeaderSession {
+    return this.#start instanceof LazyBegin ? this.#start.session : this.#start;
+  }
+
+  /** The address of the server that runs the transaction. In lazy mode, it can change with the first statement. */
   get server(): string {
     return this.#session.address;
   }
@@ -160,14 +176,17 @@ export class Transaction extends Executor {
   async #runNow(bound: Bound, options: QueryOptions, own: Cancellation | undefined): Promise<Collected> {
     this.#checkOpen(bound.plan);
     const { host, observe } = this.#client;
-    const session = this.#session;
+    const cancellation = own ?? this.#cancellation;
     const startMs = host.clock.monotonicMs();
     try {
-      const collected = await session.execute(bound, this.format(options), own ?? this.#cancellation);
-      observe(session, bound.plan, startMs, collected.rowCount, undefined);
+      const format = this.format(options);
+      const collected = await (this.#lazy?.state === 'pending'
+        ? this.#lazy.run(session => session.beginWith(bound, format, cancellation), cancellation)
+        : this.#session.execute(bound, format, cancellation));
+      observe(this.#session, bound.plan, startMs, collected.rowCount, undefined);
       return collected;
     } catch (error) {
-      observe(session, bound.plan, startMs, 0, error);
+      observe(this.#session, bound.plan, startMs, 0, error);
       await this.examine(error);
       throw error;
     }
@@ -180,6 +199,9 @@ export class Transaction extends Executor {
 
   /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
   protected async examine(error: unknown): Promise<void> {
+    const state = this.#lazy?.state;
+    if (state === 'failed') this.#closed ??= error instanceof DqliteError ? rolledBack(error) : { cause: error };
+    if (state === 'failed' || state === 'pending') return;
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
     if (this.#session.isBroken) {
       this.#closed ??= new DqliteError(
@@ -191,11 +213,7 @@ export class Transaction extends Executor {
         },
       );
     } else if ((await this.#session.transactionStatus(this.#cancellation)) !== 'open') {
-      this.#closed ??= new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
-        cause: error,
-        committed: false,
-        ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
-      });
+      this.#closed ??= rolledBack(error);
     }
   }
 
@@ -249,7 +267,6 @@ export class Transaction extends Executor {
   async #openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
     this.#checkUsable();
     const { host, observe } = this.#client;
-    const session = this.#session;
     const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     const cancellation = own ?? this.#cancellation;
     return new Promise((resolve, reject) => {
@@ -259,6 +276,8 @@ export class Transaction extends Executor {
         try {
           this.#checkOpen(bound.plan);
           const startMs = host.clock.monotonicMs();
+          if (this.#lazy?.state === 'pending') await this.#beginAlone(this.#lazy, cancellation);
+          const session = this.#session;
           const stream = await session.stream(bound, this.format(options), cancellation);
           this.#line.streaming(stream);
           const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
@@ -285,6 +304,16 @@ export class Transaction extends Executor {
     });
   }
 
+  /** Begins a lazy transaction with a separate request, because a stream cannot be retried. */
+  async #beginAlone(lazy: LazyBegin, cancellation: Cancellation | undefined): Promise<void> {
+    try {
+      await lazy.run(session => session.begin('immediate', cancellation), cancellation);
+    } catch (error) {
+      await this.examine(error);
+      throw error;
+    }
+  }
+
   /** Runs statements atomically within this transaction. */
   override async batch(
     statements: readonly (string | BatchStatement | Fragment)[],
@@ -309,7 +338,7 @@ export class Transaction extends Executor {
    */
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
     while (this.#inner !== undefined) await this.#inner.catch(() => {});
-    const inner = new Transaction(this.#client, this.#session, this.#cancellation, this);
+    const inner = new Transaction(this.#client, this.#start, this.#cancellation, this);
     const name = `dqlite_node_${this.#depth + 1}`;
     const nested = this.#nest(inner, name, work);
     this.#inner = nested;

@@ -15,6 +15,7 @@ import {
   feature,
   ParameterTuple,
   requestType,
+  setTransactionStatus,
   valueType,
   type TransactionStatus,
 } from '../../protocol/client/index.ts';
@@ -66,7 +67,7 @@ export interface SessionOptions extends Fencing {
   readonly readsLocally?: boolean | undefined;
 }
 
-export type Mode = NonNullable<TransactionOptions['mode']>;
+type Mode = Exclude<TransactionOptions['mode'], 'lazy' | undefined>;
 
 export class LeaderSession {
   readonly connection: ServerConnection;
@@ -137,6 +138,7 @@ export class LeaderSession {
         feature.receipts |
         feature.provisionalIds |
         feature.transactionStatus |
+        feature.lazyBegin |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
         (options.readsLocally === true ? feature.localReads : 0);
@@ -387,7 +389,7 @@ export class LeaderSession {
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 
-  #start(call: Call, { plan, parameters, trace }: Bound, wantsRows: boolean): void {
+  #start(call: Call, { plan, parameters, trace, begins }: Bound, wantsRows: boolean): void {
     const { connection } = this;
     trace?.sentTo(connection.address);
     if (connection.error !== undefined) throw notRun(connection.error, plan);
@@ -407,6 +409,7 @@ export class LeaderSession {
     }
     writeParameters(writer, parameters, schema, this.#options.dateParameters ?? 'sqlite');
     endMessage(writer, start);
+    if (begins === true) setTransactionStatus(writer, 'open', start);
     this.#running.push(call);
     call.onOver = this.#over;
     connection.submit(call);
@@ -448,7 +451,10 @@ export class LeaderSession {
     let timer: Timer | undefined;
     if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
     try {
-      if (plan.prepared && !this.#prepared.has(plan)) await this.#prepare(plan);
+      if (plan.prepared && !this.#prepared.has(plan)) {
+        // Only the schema under the lock can reject a transaction's first statement, which is then sent as SQL.
+        await (bound.begins === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
+      }
       const isLong = parameters.length > MAX_SCHEMA_0_PARAMETERS;
       const isReturning = plan.first.returning && !this.inTransaction;
       if ((!isLong && !isReturning) || (await this.isModern())) return undefined;
@@ -546,6 +552,14 @@ export class LeaderSession {
       await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
     }
     this.inTransaction = true;
+  }
+
+  /** Takes the write lock and runs a statement, in one request if the server supports that. */
+  async beginWith(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+    const begins = (this.#features & feature.lazyBegin) !== 0;
+    if (begins) this.inTransaction = true;
+    else await this.begin('immediate', cancellation);
+    return this.execute({ ...bound, begins }, format, cancellation);
   }
 
   /** Returns BEGIN's error if it caused the server to reject the statement, and otherwise `error`. */

@@ -10,8 +10,8 @@ export interface Executor {
 
 export type RowForm = 'object' | 'array';
 
-/** Drizzle's transaction options, plus the client's `retries`. */
-export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'retries'>;
+/** Drizzle's transaction options, plus the client's `retries` and `mode`. `mode` takes precedence over `behavior`. */
+export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'mode' | 'retries'>;
 
 const STORED = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
 
@@ -32,7 +32,7 @@ export function execute(
 export async function transact<T>(
   executor: Executor,
   work: (transaction: Transaction) => Promise<T>,
-  { behavior, retries }: TransactionConfig = {},
+  { behavior, mode = behavior === 'exclusive' ? 'immediate' : behavior, retries }: TransactionConfig = {},
 ): Promise<T> {
   let failure: Error | undefined;
   const run = async (transaction: Transaction): Promise<T> => {
@@ -45,7 +45,6 @@ export async function transact<T>(
       throw error.cause; // lets the client decide whether to retry
     }
   };
-  const mode = behavior === 'exclusive' ? 'immediate' : behavior;
   try {
     return await executor.transaction(run, { mode, retries });
   } catch (error) {

@@ -21,26 +21,27 @@ import { DqliteError, type Client, type Parameter, type Reserved, type Transacti
 import { Plans, type HeldLock, type Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { Scopes } from '../scopes.ts';
-import { transactionModeOf } from '../transaction-mode.ts';
+import { transactionModeOf, type TransactionMode } from '../transaction-mode.ts';
 import { DqliteAdapter, type MigratingConnection } from './adapter.ts';
 
 export interface DqliteDialectOptions {
   /**
    * - `immediate` (default): a transaction takes the write lock at the start.
+   * - `lazy`: it takes the write lock with its first statement, which saves a round trip.
    * - `concurrent`: transactions are optimistic. After a conflict, a transaction fails with SQLITE_BUSY_SNAPSHOT and
    *   has no effect, and the application must retry it.
    */
-  readonly transactionMode?: 'immediate' | 'concurrent' | undefined;
+  readonly transactionMode?: 'immediate' | 'lazy' | 'concurrent' | undefined;
 }
 
 /** A Kysely dialect that uses a client from `connect` or `node.connect`. Kysely's `destroy()` closes the client. */
 export class DqliteDialect implements Dialect {
   readonly #client: Client;
-  readonly #isOptimistic: boolean;
+  readonly #mode: TransactionMode;
 
   constructor(client: Client, options: DqliteDialectOptions = {}) {
     this.#client = client;
-    this.#isOptimistic = transactionModeOf(options.transactionMode) === 'concurrent';
+    this.#mode = transactionModeOf(options.transactionMode);
   }
 
   createAdapter(): DialectAdapter {
@@ -48,7 +49,7 @@ export class DqliteDialect implements Dialect {
   }
 
   createDriver(): Driver {
-    return new DqliteDriver(this.#client, this.#isOptimistic);
+    return new DqliteDriver(this.#client, this.#mode);
   }
 
   // Kysely declares it like this.
@@ -64,12 +65,12 @@ export class DqliteDialect implements Dialect {
 
 class DqliteDriver implements Driver {
   readonly #client: Client;
-  readonly #isOptimistic: boolean;
+  readonly #mode: TransactionMode;
   readonly #plans = new Plans();
 
-  constructor(client: Client, isOptimistic: boolean) {
+  constructor(client: Client, mode: TransactionMode) {
     this.#client = client;
-    this.#isOptimistic = isOptimistic;
+    this.#mode = mode;
   }
 
   async init(): Promise<void> {}
@@ -79,7 +80,7 @@ class DqliteDriver implements Driver {
   }
 
   async beginTransaction(connection: DatabaseConnection, { accessMode }: TransactionSettings): Promise<void> {
-    await (connection as KyselyConnection).begin(accessMode === 'read only', this.#isOptimistic);
+    await (connection as KyselyConnection).begin(accessMode === 'read only', this.#mode);
   }
 
   async commitTransaction(connection: DatabaseConnection): Promise<void> {
@@ -202,13 +203,14 @@ class KyselyConnection implements MigratingConnection {
     return this.#reserved ?? this.#client;
   }
 
-  async begin(isReadOnly: boolean, mayBeOptimistic: boolean): Promise<void> {
+  async begin(isReadOnly: boolean, preferred: TransactionMode): Promise<void> {
     const own = this.#reserved;
     this.#isReadOnly = isReadOnly;
     this.#rolledBack = undefined;
-    // Kysely's migrator does not retry a transaction.
-    this.#isOptimistic = mayBeOptimistic && !isReadOnly && own === undefined && this.lock === undefined;
-    const mode = isReadOnly ? 'deferred' : this.#isOptimistic ? 'concurrent' : 'immediate';
+    // Kysely's migrator does not retry a transaction, and a reserved connection needs an explicit BEGIN.
+    const isPlain = own === undefined && this.lock === undefined;
+    const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
+    this.#isOptimistic = mode === 'concurrent';
     if (own !== undefined) {
       // Transactions need this connection's settings: migrations turn foreign keys off before BEGIN.
       await own.exec(`BEGIN ${mode}`);

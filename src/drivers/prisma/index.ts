@@ -28,10 +28,11 @@ export interface PrismaDqliteOptions {
   readonly timestampFormat?: TimestampFormat | undefined;
   /**
    * - `immediate` (default): a transaction takes the write lock at the start.
+   * - `lazy`: it takes the write lock with its first statement, which saves a round trip.
    * - `concurrent`: transactions are optimistic, including those that Prisma starts for nested writes. After a
    *   conflict, a transaction fails with code P2034 and has no effect, and the application must retry it.
    */
-  readonly transactionMode?: 'immediate' | 'concurrent' | undefined;
+  readonly transactionMode?: 'immediate' | 'lazy' | 'concurrent' | undefined;
 }
 
 /**

@@ -120,6 +120,8 @@ export const feature = {
   multiplex: 65_536,
   /** The header of each response reports the connection's transaction status. */
   transactionStatus: 131_072,
+  /** A statement whose header has the transaction status `open` runs after an implicit BEGIN IMMEDIATE. */
+  lazyBegin: 262_144,
   /** The server answers EPOCH and LEASE. */
   fencing: 1_048_576,
 } as const;

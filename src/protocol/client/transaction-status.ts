@@ -1,4 +1,4 @@
-/** The transaction status in the header of a response (wire spec section 1.4). */
+/** The transaction status in the header of a message (wire spec section 1.4). */
 
 import { WORD_SIZE, type Writer } from '../../lib/bytes.ts';
 
@@ -11,10 +11,10 @@ const STATUS_OFFSET = 6;
 
 export const transactionStatusOf = (code: number): TransactionStatus | undefined => STATUSES[code];
 
-/** Sets the status in the headers of the complete messages that `writer` contains. */
-export function setTransactionStatus({ view, offset }: Writer, status: TransactionStatus): void {
+/** Sets the status in the headers of the complete messages that `writer` contains, starting at offset `from`. */
+export function setTransactionStatus({ view, offset }: Writer, status: TransactionStatus, from = 0): void {
   const code = STATUSES.indexOf(status);
-  for (let start = 0; start < offset; start += WORD_SIZE * (1 + view.getUint32(start, true))) {
+  for (let start = from; start < offset; start += WORD_SIZE * (1 + view.getUint32(start, true))) {
     view.setUint8(start + STATUS_OFFSET, code);
   }
 }

@@ -100,6 +100,7 @@ export class EngineClient {
   #rows: WireValue[][] = [];
   busy = false;
   readonly isChannel = false;
+  readonly transactionStatus = undefined;
   /** Bytes that the client has not read. */
   pendingBytes = 0;
 
