@@ -42,11 +42,22 @@ export class ImageChains {
     return this.#imageAt(this.#heads.get(page) ?? NONE, version);
   }
 
+  /** Returns the version that wrote the image of a page at a marked version, or undefined if the page is cold. */
+  writerOf(page: number, version: number): number | undefined {
+    const node = this.#nodeAt(this.#heads.get(page) ?? NONE, version);
+    return node === NONE ? undefined : this.#nodes.version[node];
+  }
+
   #imageAt(head: number, version: number): number {
+    const node = this.#nodeAt(head, version);
+    return node === NONE ? COLD : this.#nodes.image[node]!;
+  }
+
+  #nodeAt(head: number, version: number): number {
     const nodes = this.#nodes;
     let node = head;
     while (node !== NONE && nodes.version[node]! > version) node = nodes.older[node]!;
-    return node === NONE || nodes.end[node]! <= version ? COLD : nodes.image[node]!;
+    return node === NONE || nodes.end[node]! <= version ? NONE : node;
   }
 
   /** Returns all images of a marked version, by page. */

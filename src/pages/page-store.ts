@@ -168,6 +168,11 @@ export class PageStore implements SqlitePages {
     return false;
   }
 
+  unchangedSince(page: number, version: number): number {
+    // A base that a spilled transaction has published may differ in any page.
+    return this.#images.writerOf(page, version) ?? this.#bases.at(version).from;
+  }
+
   /** Like `PagePool.content`. A view is valid until the store changes, or while the version is held. */
   page(page: number, version: number, buffer?: Uint8Array): Uint8Array {
     return this.pool.content(this.#images.at(page, version), this.baseAt(version), page, buffer);

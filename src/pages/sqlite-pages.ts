@@ -24,6 +24,8 @@ export interface SqlitePages {
    * the version. Returns whether it had to wait for the disk. Throws `DamagedSlot` or `FileError`.
    */
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean;
+  /** Returns a version from which on, up to `version`, a page has the same content. By default, that is `version`. */
+  unchangedSince?(page: number, version: number): number;
   /** Returns a view of page 1, which is always in memory. */
   firstPage(version: number): Uint8Array;
   schemaCookieAt(version: number): number;

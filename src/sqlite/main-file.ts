@@ -38,6 +38,11 @@ export class MainFile {
   doomed = false;
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
+  /**
+   * No uncommitted version after this one has changed a page that SQLite has read or written here, except page 1. It
+   * never decreases, because SQLite and its virtual tables cache what they have read.
+   */
+  newestSeen = 0;
   /** Whether SQLite has the file open. */
   isOpen = false;
   /** Whether the connection must be closed, because SQLite can no longer use it. */
@@ -66,6 +71,13 @@ export class MainFile {
 
   get schemaGeneration(): number {
     return this.store.schemaGenerationAt?.(this.version) ?? 0;
+  }
+
+  /** Must be called when SQLite reads a page of an uncommitted version. */
+  sawPage(page: number, version: number): void {
+    // Page 1 changes whenever the size or the free list does.
+    if (page === 1 || version <= this.newestSeen) return;
+    this.newestSeen = Math.max(this.newestSeen, this.store.unchangedSince?.(page, version) ?? version);
   }
 
   get isUtf16(): boolean {
@@ -102,6 +114,7 @@ export class MainFile {
       this.pin = store.publish(set, pin);
       this.unusable = false;
       this.published = store.newest;
+      this.newestSeen = store.newest;
     }
     this.dropSet();
     return undefined;

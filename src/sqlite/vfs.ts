@@ -280,6 +280,7 @@ export class Vfs {
         // A page within the size of the write set was allocated but never written: it is empty.
         return page > (set?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
       }
+      if (!isWritten && version > store.committed) file.sawPage(page, version);
       const hasWaited = isWritten
         ? set.read(page, heap, target, within, size)
         : store.read(page, version, heap, target, within, size);

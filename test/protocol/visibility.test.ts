@@ -163,7 +163,7 @@ test('a transaction sees the newest state, so its answers wait', async () => {
   await client.exec('BEGIN');
   client.send(requests.querySql('SELECT a FROM t ORDER BY a'), requests.execSql('COMMIT'));
   await second.exec('BEGIN IMMEDIATE');
-  second.send(requests.execSql('INSERT INTO t VALUES (2)'));
+  second.send(requests.execSql('INSERT INTO t SELECT 2 FROM t WHERE a = 1'));
   await expectSilence(client, second);
   await held.release();
   assert.deepEqual(

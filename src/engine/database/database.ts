@@ -57,6 +57,9 @@ interface WaitingAnswer {
   readonly callback: Callback;
 }
 
+/** This many queued transactions keep the lock busy for about as long as a commit takes. */
+const QUEUE_RESERVE = 4;
+
 /** Receives a cold page on its way into a log entry. */
 const scratch = new Uint8Array(PAGE_SIZE);
 
@@ -71,6 +74,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   readonly barrier: LockBarrier;
   /** Reads the version of `barrier`. */
   readonly barrierShadow: Shadow;
+  /** Repeats the lock holder's statements on the committed version. */
+  readonly committedShadow: Shadow;
   readonly schemaSize: SchemaSize = new SchemaSize();
   readonly longTexts: LongTexts = new LongTexts();
   readonly receipts: PendingReceipts = new PendingReceipts();
@@ -99,6 +104,10 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   changedIndex = 0;
   /** How often uncommitted versions were dropped. */
   undoCount = 0;
+  /** Whether the last lock holder that found uncommitted versions was answered early, instead of waiting for them. */
+  answersEarly = false;
+  /** The newest version that a request waits for although it did not create it. */
+  #awaitedVersion = 0;
   /** The number of open images and uploads. */
   #uses = 0;
 
@@ -111,8 +120,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedMoved() });
     this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
-    this.barrier = new LockBarrier(this.store, engine.lockBarriers);
+    this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#hurry(version));
     this.barrierShadow = new Shadow(this.store, this.barrier);
+    this.committedShadow = new Shadow(this.store, 'committed');
   }
 
   /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
@@ -147,6 +157,19 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** Whether large changes are waiting for the log, so that the newest version may not be committed soon. */
   get hasBacklog(): boolean {
     return this.#divided !== undefined || this.#sealed.length > 0;
+  }
+
+  /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
+  get expectsMore(): boolean {
+    const isBusy = this.answersEarly && this.lock.waiting > QUEUE_RESERVE;
+    return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
+  }
+
+  /** Proposes a version without waiting for more transactions. */
+  #hurry(version: number): void {
+    if (version <= this.#awaitedVersion || version <= this.proposedVersion) return;
+    this.#awaitedVersion = version;
+    this.#engine.proposer.add(this);
   }
 
   /** Whether an uncommitted version has the schema of the committed one. */
@@ -210,7 +233,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   closeShared(): void {
-    const isOpen = (this.#readers ?? this.#group) !== undefined || this.barrierShadow.isOpen;
+    const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen;
+    const isOpen = hasShadow || (this.#readers ?? this.#group) !== undefined;
     if (isOpen && !this.hasGroup) this.#dropShared();
   }
 
@@ -249,8 +273,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
    * a response may leave"). `isOwn` is true if the request created that version.
    */
   whenSendable(version: number, isOwn: boolean, callback: Callback): void {
-    if (version <= this.store.committed) this.#engine.whenSendable(callback);
-    else this.#waitingAnswers.push({ version, isOwn, callback });
+    if (version <= this.store.committed) return this.#engine.whenSendable(callback);
+    this.#waitingAnswers.push({ version, isOwn, callback });
+    if (!isOwn) this.#hurry(version);
   }
 
   /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
@@ -260,8 +285,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   /** Calls back, possibly synchronously, when `version` is committed or has failed. */
   whenCommitted(version: number, callback: Callback): void {
-    if (version <= this.store.committed) callback(undefined);
-    else this.whenSendable(version, true, callback);
+    if (version <= this.store.committed) return callback(undefined);
+    this.whenSendable(version, true, callback);
+    this.#hurry(version);
   }
 
   /** Takes what is to be proposed next: a batch or, if `hasPart`, up to `partPages` pages of it. */
@@ -412,8 +438,13 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#engine.guard(() => {
       readers?.retire();
       group?.dispose();
-      this.barrierShadow.close();
+      this.#closeShadows();
     });
+  }
+
+  #closeShadows(): void {
+    this.barrierShadow.close();
+    this.committedShadow.close();
   }
 
   #committedMoved(): void {
@@ -458,7 +489,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.#sealedBytes = 0;
     const members = this.#group?.dispose() ?? [];
     this.#group = undefined;
-    this.#engine.guard(() => this.barrierShadow.close());
+    this.#engine.guard(() => this.#closeShadows());
     this.barrier.lower();
     this.#undoVersions(keepsParts ? this.#committedPart : undefined);
     for (const member of members) member.groupLost(executed());
@@ -493,7 +524,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** Closes the shared connections. */
   close(): void {
     this.sharedReaders.close();
-    this.barrierShadow.close();
+    this.#closeShadows();
     this.#readers?.close();
     this.#readers = undefined;
     this.#group?.dispose();

@@ -10,13 +10,16 @@ export class LockBarrier {
   readonly #store: PageStore;
   /** The barriers of all databases that are up. */
   readonly #raised: Set<LockBarrier>;
+  /** Called with a version that a read waits for. */
+  readonly #awaited: (version: number) => void;
   #pin: Pin | undefined = undefined;
   /** In the order of their versions. */
   readonly #waiting = new Queue<{ readonly version: number; readonly proceed: () => void }>();
 
-  constructor(store: PageStore, raised: Set<LockBarrier>) {
+  constructor(store: PageStore, raised: Set<LockBarrier>, awaited: (version: number) => void) {
     this.#store = store;
     this.#raised = raised;
+    this.#awaited = awaited;
   }
 
   get isUp(): boolean {
@@ -39,8 +42,9 @@ export class LockBarrier {
 
   /** Calls back, possibly synchronously, when the current `version` is committed or undone. */
   whenPassed(proceed: () => void): void {
-    if (this.isUp) this.#waiting.push({ version: this.version, proceed });
-    else proceed();
+    if (!this.isUp) return proceed();
+    this.#waiting.push({ version: this.version, proceed });
+    this.#awaited(this.version);
   }
 
   /** Must be called after a commit. */

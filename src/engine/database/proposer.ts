@@ -19,6 +19,8 @@ import { isLast, isPartial, type Piece } from './pieces.ts';
 
 /** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
 const PART_SHARE = 0.49;
+/** The longest time that an append waits for more lock holders (design rules, "Shared commits"). */
+const MAX_HOLD_MS = 4;
 
 interface Proposal {
   readonly index: number;
@@ -57,6 +59,8 @@ export class Proposer {
   /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
   #othersUntilMs = 0;
   #timer: Timer | undefined = undefined;
+  /** Set from when the next append begins to wait for more lock holders, and `over` once it has waited long enough. */
+  #hold: Timer | 'over' | undefined = undefined;
 
   constructor(engine: ProposerEngine) {
     this.#engine = engine;
@@ -66,7 +70,23 @@ export class Proposer {
   /** Notes that a database has something to propose. If no append is under way, proposes it soon. */
   add(database: ReplicatedDatabase): void {
     this.#waiting.add(database);
-    if (!this.#isAppending) this.#proposeSoon();
+    if (!this.#isAppending && !this.#holds()) this.#proposeSoon();
+  }
+
+  /** Returns whether the next append waits, because every database in it expects more transactions. */
+  #holds(): boolean {
+    if (this.#hold === 'over') return false;
+    for (const database of this.#waiting) if (!database.expectsMore) return false;
+    this.#hold ??= this.#engine.clock.setTimer(MAX_HOLD_MS, () => {
+      this.#hold = 'over';
+      this.resume();
+    });
+    return true;
+  }
+
+  #endHold(): void {
+    if (this.#hold !== 'over') this.#hold?.cancel();
+    this.#hold = undefined;
   }
 
   remove(database: ReplicatedDatabase): void {
@@ -80,7 +100,7 @@ export class Proposer {
    */
   appendStored(): void {
     this.#isAppending = false;
-    if (this.#waiting.size === 0) return;
+    if (this.#waiting.size === 0 || this.#holds()) return;
     if (this.#lastAppendBytes < SMALL_APPEND_BYTES) this.#proposeSoon();
     else this.#propose();
   }
@@ -96,6 +116,7 @@ export class Proposer {
     this.#waiting.clear();
     this.#proposals.drain();
     this.#isPartOnWay = false;
+    this.#endHold();
     this.#timer?.cancel();
     this.#timer = undefined;
   }
@@ -210,6 +231,7 @@ export class Proposer {
       return;
     }
     this.#isAppending = true;
+    this.#endHold();
     this.#wasPart = pieces.some(({ piece }) => isPartial(piece));
     this.#lastAppendBytes = bytes;
     this.allWait = (this.#otherAnswers === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;

@@ -1,19 +1,26 @@
 /**
  * A shadow connection runs a client's statement a second time, on another version of the database. Equal responses
- * prove that the client need not wait for a commit (design rules, "Lock barrier"). Every failure counts as a
- * difference.
+ * prove that the client need not wait for a commit (design rules, "Lock barrier" and "Early answers"). Every failure
+ * counts as a difference.
  */
 
 import { Writer } from '../../lib/bytes.ts';
 import type { PageStore } from '../../pages/index.ts';
-import { Connection, SqliteError, type Sqlite, type Statement, type View } from '../../sqlite/index.ts';
+import {
+  Connection,
+  SqliteError,
+  type ClientCounters,
+  type Sqlite,
+  type Statement,
+  type View,
+} from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { maxValueOf, readAtOnce } from '../rows/quick-read.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import type { RequestClient } from '../rows/run-statement.ts';
+import { countersOf, runRequest, type RequestClient } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
@@ -25,6 +32,10 @@ const CACHED_STATEMENTS = 64;
 
 export interface ShadowClient extends RequestClient {
   readonly engine: { readonly sqlite: Sqlite; readonly options: EngineOptions };
+}
+
+export interface ShadowWrite extends ClientCounters {
+  readonly rows: Writer | undefined;
 }
 
 export const sameRows = (a: Writer | undefined, b: Writer | undefined): boolean =>
@@ -63,26 +74,68 @@ export class Shadow {
 
   /** Returns whether a read has these rows here too. */
   reads(rows: Writer, request: ExecutionRequest, client: ShadowClient): boolean {
-    return this.#run(request, client, statement => sameRows(rows, readForComparison(statement, request, client)));
+    const ours = this.#run(request, client, statement => readForComparison(statement, request, client));
+    return ours !== undefined && sameRows(rows, ours);
   }
 
-  #run(request: ExecutionRequest, { engine }: ShadowClient, work: (statement: Statement) => boolean): boolean {
-    if (request.sql.length > MAX_SQL_BYTES || !this.#cache.accepts(request.key)) return false;
+  /** Begins a transaction whose writes stay on private pages. `inTransaction` shows whether that has succeeded. */
+  begin(sqlite: Sqlite, counters: ClientCounters): void {
+    try {
+      const connection = this.#open(sqlite);
+      connection.file.isPrivate = true;
+      connection.execute('BEGIN');
+      connection.continueCounting(counters);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      this.close();
+    }
+  }
+
+  get inTransaction(): boolean {
+    return this.isOpen && !this.#connection!.autocommit;
+  }
+
+  /** Runs a write in the open transaction. If it fails or is slow, rolls the transaction back and returns undefined. */
+  write(request: ExecutionRequest, client: ShadowClient): ShadowWrite | undefined {
+    if (!this.inTransaction) return undefined;
+    const { sqlite, options } = client.engine;
+    const { maxStepMs, maxSpoolBytes } = options;
+    // A failure ends the whole transaction, so the statement needs no savepoint.
+    const rules = { kind: 'change', inTransaction: false, maxSpoolBytes, maxStepMs, grantedMs: COMPARISON_MS } as const;
+    const written = this.#run(request, client, statement => {
+      const { connection } = statement;
+      connection.limitValues(maxValueOf(statement));
+      const before = { ...countersOf(connection), storedValues: client.storedValues };
+      const { result, error } = runRequest(statement, request, undefined, before, rules);
+      connection.limitValues();
+      return error === undefined && !sqlite.wasLate ? { ...countersOf(connection), rows: result } : undefined;
+    });
+    if (written === undefined) this.rollBack();
+    return written;
+  }
+
+  rollBack(): void {
+    if (this.inTransaction) this.#connection!.rollBack();
+    if (this.inTransaction) this.close();
+  }
+
+  #run<T>(request: ExecutionRequest, { engine }: ShadowClient, work: (statement: Statement) => T): T | undefined {
+    if (request.sql.length > MAX_SQL_BYTES || !this.#cache.accepts(request.key)) return undefined;
     let statement: Statement | undefined;
-    let isSame = false;
+    let result: T | undefined;
     try {
       statement = this.#compile(this.#open(engine.sqlite), request);
-      isSame = statement !== undefined && work(statement);
+      if (statement !== undefined) result = work(statement);
     } catch (error) {
       if (!(error instanceof SqliteError)) throw error;
     }
     statement?.finish(true);
-    return isSame;
+    return result;
   }
 
   /** Throws SqliteError. */
   #open(sqlite: Sqlite): Connection {
-    if (this.#connection?.closed === false) return this.#connection;
+    if (this.isOpen) return this.#connection!;
     this.#cache = newCache();
     this.#connection = new Connection(sqlite, this.#store, 'shared');
     this.#connection.lookAt(this.#view);
@@ -99,13 +152,12 @@ export class Shadow {
   }
 
   get isOpen(): boolean {
-    return this.#connection?.closed === false;
+    return this.#connection?.closed === false && this.#connection.sqlite.broken === undefined;
   }
 
   close(): void {
-    const connection = this.#connection;
+    if (this.isOpen) this.#connection!.close();
     this.#connection = undefined;
-    if (connection?.closed === false && connection.sqlite.broken === undefined) connection.close();
   }
 }
 

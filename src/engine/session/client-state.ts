@@ -23,6 +23,7 @@ import {
 } from '../../sqlite/index.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import { ConcurrentTransaction } from './concurrent-transaction.ts';
+import { EarlyAnswers } from './early-answers.ts';
 import { LockConfirmation } from './lock-confirmation.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Tag } from '../database/receipts.ts';
@@ -68,6 +69,9 @@ export class ClientState implements ClientCounters {
   #proposedBeforeRequest = 0;
   /** Set from a transaction's first response under the write lock until the client gives up the lock. */
   #lockConfirmation: LockConfirmation | undefined = undefined;
+  /** Started while the latest request waited for the lock. */
+  #queuedConfirmation: LockConfirmation | undefined = undefined;
+  #earlyAnswers: EarlyAnswers | undefined = undefined;
   /** `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
   /** The open optimistic transaction, until it takes the lock. */
@@ -127,12 +131,29 @@ export class ClientState implements ClientCounters {
   whenSendable(version: number, isOwn: boolean, callback: Callback): void {
     const isPrivate = this.concurrent !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
-    else if (this.#isLocked) this.#confirmation().whenSendable(version, callback);
-    else this.database.whenSendable(version, isOwn, callback);
+    else if (!this.#isLocked) this.database.whenSendable(version, isOwn, callback);
+    else {
+      if (version > this.database.store.committed) this.database.answersEarly = false;
+      this.#confirmation().whenSendable(version, callback);
+    }
   }
 
   requestStarts(): void {
     this.#proposedBeforeRequest = this.database.proposedVersion;
+    this.#queuedConfirmation = undefined;
+  }
+
+  /** Must be called when a transaction joins the queue for the lock. */
+  queuedForLock(): void {
+    if (!this.database.answersEarly) return;
+    this.#queuedConfirmation = this.#newConfirmation();
+    this.#queuedConfirmation.startInQueue();
+  }
+
+  /** Defined while the transaction holds the lock on a version that is not committed. */
+  get earlyAnswers(): EarlyAnswers | undefined {
+    const { newest, committed } = this.database.store;
+    return newest !== committed && this.#isLocked ? (this.#earlyAnswers ??= new EarlyAnswers(this)) : undefined;
   }
 
   /** After BEGIN IMMEDIATE, confirms leadership while the response and the next request are in transit. */
@@ -147,7 +168,11 @@ export class ClientState implements ClientCounters {
   }
 
   #confirmation(): LockConfirmation {
-    return (this.#lockConfirmation ??= new LockConfirmation(this.engine, this.database, this.#proposedBeforeRequest));
+    return (this.#lockConfirmation ??= this.#queuedConfirmation ?? this.#newConfirmation());
+  }
+
+  #newConfirmation(): LockConfirmation {
+    return new LockConfirmation(this.engine, this.database, this.#proposedBeforeRequest);
   }
 
   /** Starts recording the transaction that was just opened. */
@@ -307,6 +332,8 @@ export class ClientState implements ClientCounters {
   #leaveLock(): void {
     if (this.#connection !== undefined) this.#connection.file.ticket = false;
     this.#lockConfirmation = undefined;
+    this.#earlyAnswers?.end();
+    this.#earlyAnswers = undefined;
   }
 
   /**

@@ -55,8 +55,9 @@ export class DedicatedStatements implements LockedWork {
     this.#response = response;
     this.#restart = restart;
     this.#position = new TextPosition(request);
-    this.#moved = new MovedWrite(client, request, response, this.#position, () => this.run());
-    this.#running = { client, request, response, position: this.#position, moved: this.#moved };
+    const resume = (): void => this.run();
+    this.#moved = new MovedWrite(client, request, response, this.#position, resume);
+    this.#running = { client, request, response, position: this.#position, moved: this.#moved, resume };
     this.#lock = new LockWait(client, request, response, this);
   }
 

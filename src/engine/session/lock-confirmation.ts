@@ -32,6 +32,11 @@ export class LockConfirmation {
     if (newest === committed || newest <= this.#proposedBefore) this.#whenConfirmed(() => {});
   }
 
+  /** Starts a read barrier while the request waits for the lock, because early answers cannot wait for a commit. */
+  startInQueue(): void {
+    this.#whenConfirmed(() => {});
+  }
+
   /** Calls back, possibly synchronously, when `version` is committed and leadership is confirmed. */
   whenSendable(version: number, callback: Callback): void {
     this.#database.whenCommitted(version, error => {

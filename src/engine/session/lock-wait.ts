@@ -54,6 +54,7 @@ export class LockWait implements Waiter {
     if (database.lock.request(this)) return true;
     this.#waiting = write;
     this.#response.enter('waitingForLock');
+    if (write.kind === 'begin' || this.#client.inTransaction) this.#client.queuedForLock();
     if (isLeaving) {
       this.stop();
       this.#response.fail(databaseLocked());

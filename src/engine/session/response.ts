@@ -5,7 +5,7 @@
  * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
  * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
  * reveals nothing about the data. A transaction that holds the write lock confirms leadership only once
- * (`lock-confirmation.ts`).
+ * (`lock-confirmation.ts`), and may be answered early (`early-answers.ts`).
  */
 
 import type { Writer } from '../../lib/bytes.ts';
@@ -139,6 +139,12 @@ export class Response implements StreamResponse {
 
   seesOnlyCommitted(): void {
     this.#version = 0;
+  }
+
+  /** Lets a lock holder's response leave before the newest version is committed (`early-answers.ts`). */
+  answerEarly(): void {
+    this.seesOnlyCommitted();
+    this.#client.database.answersEarly = true;
   }
 
   statementBegins(): void {

@@ -8,11 +8,13 @@ import type { StatementKind } from '../../lib/sql/statements.ts';
 import {
   FACT_CHECK,
   FACT_EDITS_SCHEMA,
+  FACT_LONG,
   FACT_MAY_WRITE,
   FACT_STICKY,
   SqliteError,
   type Statement,
 } from '../../sqlite/index.ts';
+import { readForComparison } from '../database/shadow.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { LEVEL } from '../rights.ts';
 import { bindParameters } from '../rows/bind.ts';
@@ -20,9 +22,10 @@ import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { runRequest, type Outcome } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { concurrentBegin } from '../text/sql-text.ts';
+import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { ClientState } from './client-state.ts';
+import type { EarlyAnswers } from './early-answers.ts';
 import { isKnownAsLong } from './long-write.ts';
 import type { MovedWrite } from './moved-write.ts';
 import type { Response } from './response.ts';
@@ -38,6 +41,8 @@ export interface RunningRequest {
   readonly response: Response;
   readonly position: TextPosition;
   readonly moved: MovedWrite;
+  /** Continues the request at its current statement. Throws SqliteError. */
+  readonly resume: () => void;
 }
 
 /** The client must have the write lock if the statement needs it. Throws SqliteError. */
@@ -47,8 +52,13 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const isOptimistic = client.concurrent !== undefined;
   statement.connection.file.published = 0;
   const isRead = onlyReads(running, statement, kind);
+  const early = earlyAnswersFor(running, compiled, kind);
   if (client.inTransaction && !isRead) client.mayHaveWritten = true;
-  if (isRead && request.mode === 'query' && statement.columnCount > 0) return stream(running, compiled, kind);
+  if (isRead && request.mode === 'query' && statement.columnCount > 0) {
+    if (early !== undefined) return readEarly(running, compiled, kind, early);
+    const mayMoveLater = (statement.facts & FACT_LONG) !== 0 && client.earlyAnswers !== undefined;
+    return mayMoveLater ? readAfterCommit(running, compiled) : stream(running, compiled, kind);
+  }
   const outcome = runUnlessLong(running, statement, kind);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
@@ -58,6 +68,8 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   noteEffects(running, compiled, kind, outcome.error);
   if (outcome.error !== undefined) throw outcome.error;
   if (position.advance(compiled.tail)) return 'next';
+  const isEarly = !isRead && early !== undefined && early === client.earlyAnswers;
+  if (isEarly && early.allowsWrite(statement, request, outcome.result)) response.answerEarly();
   // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. It still waits at the end
   // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
   // which confirms that transaction's reads.
@@ -74,6 +86,45 @@ function onlyReads({ client, request }: RunningRequest, statement: Statement, ki
   const { facts, isReadOnly } = statement;
   if (!isReadOnly || (facts & FACT_MAY_WRITE) !== 0) return false;
   return kind !== 'pragma' || ((facts & FACT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
+}
+
+/** Returns undefined if the response cannot be early, or has no commit to wait for. */
+function earlyAnswersFor(
+  { client, request, position }: RunningRequest,
+  { statement, tail }: CompiledSql,
+  kind: StatementKind,
+): EarlyAnswers | undefined {
+  const early = client.earlyAnswers;
+  const isAdmitted = early?.admits(statement, kind) === true;
+  return isAdmitted && position.offset === 0 && !hasStatement(request.sql, tail) ? early : undefined;
+}
+
+/** Buffers the rows, because they must be complete before they can be tested. Throws SqliteError. */
+function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyAnswers): 'stop' {
+  const { client, request, response } = running;
+  const { statement } = compiled;
+  let rows: Writer | undefined;
+  let failure: SqliteError | undefined;
+  try {
+    rows = readForComparison(statement, request, client);
+    if (rows === undefined) return readAfterCommit(running, compiled);
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    failure = error;
+  }
+  client.finish(request.key, compiled);
+  client.statementEnded(kind, failure);
+  if (rows === undefined) throw failure;
+  if (early.allowsRead(statement, request, rows)) response.answerEarly();
+  response.deliverRows(rows, false, true);
+  return 'stop';
+}
+
+/** A long read waits before it runs, because only a committed version can move to a runner. */
+function readAfterCommit({ client, request, response, resume }: RunningRequest, compiled: CompiledSql): 'stop' {
+  client.finish(request.key, compiled);
+  response.retryWhenCommitted(() => response.guard(resume));
+  return 'stop';
 }
 
 /** Streams the rows to the client as it reads them. Throws SqliteError. */

@@ -37,6 +37,9 @@ import { encoded, plain, requests, type Bound, type Plain } from '../client/conn
 /** Leadership was lost with what was proposed on its way. */
 const leadershipLost = (): SqliteError => new SqliteError(10_506, 'leadership lost');
 
+/** How long an append waits for more lock holders. */
+export const HOLD_MS = 4;
+
 /** Time stands still until the test moves it. */
 class HeldClock implements Clock {
   nowMs = 1000;
@@ -438,6 +441,11 @@ export class EngineWorld implements Replicator {
   settle(): void {
     for (;;) {
       this.turn();
+      // An append may be waiting for more lock holders.
+      if ([...this.engine.databases.values()].some(({ expectsMore, hasBatch }) => expectsMore && hasBatch)) {
+        this.clock.pass(HOLD_MS);
+        this.turn();
+      }
       if (this.proposed.length === 0) return;
       this.commit();
     }

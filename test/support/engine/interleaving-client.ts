@@ -15,14 +15,15 @@ export interface Operation {
   position: number;
   /** Compiled, waiting for the lock. */
   waiting: Statement | undefined;
-  /** Versions of the reference that a read may be of. */
+  /** The oldest version of the reference that a read may be of. */
   from: number;
-  to: number;
   /** The newest version that the answer stands on. */
   mark: number;
   /** The first version that it has made, 0 if none. */
   own: number;
   outcome: Outcome | undefined;
+  /** The version on which a client had been told that it holds the write lock, when this request was sent. */
+  readonly locked: number;
   /** A read outside of a transaction: judged when its answer is there. */
   isFree: boolean;
   /** It did not compile. */
@@ -54,6 +55,8 @@ export class Client {
   /** Its connection has state that a new one would not have. */
   sticky = false;
   counters: ClientCounters;
+  /** The statements of its latest transaction, with its counters and the committed version when that began. */
+  transaction: { readonly statements: string[]; readonly counters: ClientCounters; readonly from: number } | undefined;
   /** By text. */
   prepared: Map<string, Prepared> = new Map();
 

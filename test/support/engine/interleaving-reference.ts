@@ -4,7 +4,8 @@
  */
 
 import { FACT_STICKY, LOCK_SHARED, SqliteError, type Connection, type Statement } from '../../../src/sqlite/index.ts';
-import { run, stepAll, World } from '../../../src/sqlite/sqlite.test.helpers.ts';
+import { attempt, run, stepAll, World } from '../../../src/sqlite/sqlite.test.helpers.ts';
+import type { Outcome } from './engine-world.ts';
 import { compile, countersOf, isFree, toPlain, type Client, type Operation } from './interleaving-client.ts';
 
 const BUSY_SNAPSHOT = { code: 517, message: 'database is locked' } as const;
@@ -83,6 +84,24 @@ export class Reference {
     return connection;
   }
 
+  /** Runs a client's open transaction again, on private pages of a version. Returns the outcome of its last statement. */
+  repeat({ transaction }: Client, isQuery: boolean, version: number): Outcome {
+    const plain = this.connect();
+    plain.file.isPrivate = true;
+    this.looksAt = version;
+    try {
+      let last: ReturnType<typeof attempt> = {};
+      plain.continueCounting(transaction!.counters);
+      for (const sql of transaction!.statements) last = attempt(plain, sql);
+      if (last.rows === undefined) return { kind: 'failure', code: last.code!, message: last.message! };
+      if (isQuery) return { kind: 'rows', columns: [], rows: toPlain(last.rows) };
+      return { kind: 'result', lastInsertId: plain.lastInsertId, changes: plain.changes };
+    } finally {
+      plain.close();
+      this.looksAt = undefined;
+    }
+  }
+
   /** Runs the statements of a client's operation until one has to wait. */
   advance(client: Client): void {
     const operation = client.operation!;
@@ -138,7 +157,6 @@ export class Reference {
         }
       } else if (plain.autocommit && operation.isQuery && isFree(sql)) {
         operation.isFree = true;
-        operation.to = this.store.newest;
         return true;
       }
       this.#execute(client, operation, statement, needsLock);
@@ -173,6 +191,8 @@ export class Reference {
   #execute(client: Client, operation: Operation, statement: Statement, hasLock: boolean): void {
     const { plain } = client;
     const { newest } = this.store;
+    if (plain.autocommit) client.transaction = { statements: [], counters: client.counters, from: operation.from };
+    client.transaction!.statements.push(operation.statements[operation.position]!);
     // What compiling does on the side does not count.
     plain.continueCounting(client.counters);
     plain.file.ticket = true;

@@ -5,13 +5,15 @@
  *
  * 1. each answer: rows, errors, last row id, changes. A read outside of a transaction may be of any state from the
  *    newest that was committed when it was sent to the newest that was executed when it was answered;
- * 2. when it comes: not before what it stands on is committed;
+ * 2. when it comes: not before what it stands on is committed, unless the client holds the write lock and a committed
+ *    version has the same answer. A read does not miss the version on which a client was told that it holds the lock;
  * 3. what is left after an undo: exactly what was committed, and of clients' connections what is theirs.
  *
  * All of it depends on the seed alone.
  */
 
 import assert from 'node:assert/strict';
+import { isDeepStrictEqual } from 'node:util';
 import { DatabaseImage, LongWrite, type Session } from '../../../src/engine/index.ts';
 import { SeededRandom } from '../../../src/lib/random.ts';
 import { SqliteError } from '../../../src/sqlite/index.ts';
@@ -42,6 +44,7 @@ export interface Counts {
   queued: number;
   grouped: number;
   undone: number;
+  early: number;
 }
 
 export class Interleaving {
@@ -53,7 +56,9 @@ export class Interleaving {
   /** The reference's newest version by the engine's, where no transaction is open in a group. */
   readonly #versions = new Map<number, number>();
   readonly #trace: string[];
-  readonly counts: Counts = { operations: 0, failures: 0, queued: 0, grouped: 0, undone: 0 };
+  /** The newest version of the reference on which a client was told that it holds the write lock. */
+  #locked = 0;
+  readonly counts: Counts = { operations: 0, failures: 0, queued: 0, grouped: 0, undone: 0, early: 0 };
 
   private constructor(seed: number, world: EngineWorld, reference: Reference, trace: string[]) {
     this.#seed = seed;
@@ -161,6 +166,7 @@ export class Interleaving {
     // A connection that meets a full-text table for the first time fixes the version of its transaction by that.
     if (isOpen && this.#hasModules && isUnfixed(client)) return this.#run(client, true, ['SELECT count(*) FROM t']);
     if (client.aborted && random.chance(0.6)) return this.#run(client, false, ['ROLLBACK']);
+    if (!isOpen && this.#seed % 4 < 2 && random.chance(0.5)) return this.#run(client, false, ['BEGIN IMMEDIATE']);
     if (random.chance(isOpen ? 0.35 : 0.08)) {
       const control = isOpen
         ? ['COMMIT', 'COMMIT', 'ROLLBACK', 'SAVEPOINT a', 'RELEASE a', 'ROLLBACK TO a', 'BEGIN']
@@ -245,7 +251,7 @@ export class Interleaving {
       position: 0,
       waiting: undefined,
       from,
-      to: from,
+      locked: this.#locked,
       mark: 0,
       own: 0,
       outcome: undefined,
@@ -335,7 +341,12 @@ export class Interleaving {
     world.engine.writeFailed(() => new SqliteError(FULL.code, FULL.message));
     world.turn();
     world.confirm(true);
-    const lost = this.#takeBack(base, answer => assert.deepEqual(answer, FULL));
+    // Reads that waited at the lock barrier have run on the committed version.
+    const lost = this.#takeBack(base, (answer, client) => {
+      const { operation } = client;
+      if (operation!.isFree && !isDeepStrictEqual(answer, FULL)) this.#findRead(client, operation!, answer, base, base);
+      else assert.deepEqual(answer, FULL);
+    });
     for (const client of lost) this.#replace(client);
     world.canPropose = true;
     world.engine.writeRecovered();
@@ -387,6 +398,7 @@ export class Interleaving {
       plain.close();
     }
     this.#reference.undo(base);
+    this.#locked = Math.min(this.#locked, base);
     for (const [version, plain] of this.#versions) if (plain > base) this.#versions.delete(version);
     for (const client of this.#clients) {
       client.plain = this.#reference.connect();
@@ -427,7 +439,10 @@ export class Interleaving {
     const committed = this.#versions.get(store.committed);
     if (committed === undefined) return;
     // Versions that reads may still be of stay.
-    const needed = this.#clients.flatMap(({ operation }) => (operation === undefined ? [] : [operation.from]));
+    const needed = this.#clients.flatMap(({ operation, plain, transaction }) => [
+      operation?.from ?? Infinity,
+      plain.autocommit ? Infinity : transaction!.from,
+    ]);
     const limit = Math.min(committed, ...needed);
     while (this.#reference.store.committed < limit) this.#reference.store.commit();
   }
@@ -450,6 +465,7 @@ export class Interleaving {
       client.operation = undefined;
       this.#note(`   ${client.number} gets ${describe(answer)}`);
       const { outcome } = operation;
+      if (client.plain.isWriting) this.#locked = this.#reference.store.newest;
       if (operation.isFree) this.#compareRead(client, operation, answer);
       else {
         assert.ok(outcome !== undefined, `client ${client.number} should wait for the lock`);
@@ -458,7 +474,7 @@ export class Interleaving {
         assert.equal(ours, theirs, statements.join('; '));
         if (this.#needsCommit(operation, outcome)) {
           const exact = this.#versions.get(this.#world.database(NAME).store.committed);
-          if (exact !== undefined) assert.ok(operation.mark <= exact, 'answered before it is committed');
+          if (exact !== undefined && operation.mark > exact) this.#compareEarly(client, operation, answer, exact);
         }
       }
     }
@@ -482,11 +498,36 @@ export class Interleaving {
     return others.length > 0 || !isSilent.test(first);
   }
 
+  /** An answer that has not waited for a commit must be one that a committed version has too. */
+  #compareEarly(client: Client, { isQuery, statements }: Operation, answer: Outcome, committed: number): void {
+    const [sql] = statements as [string];
+    const mayBeEarly = client.plain.isWriting && statements.length === 1 && answer.kind !== 'failure';
+    assert.ok(mayBeEarly, 'answered before it is committed');
+    this.counts.early++;
+    // A new connection would lack its temporary objects and settings.
+    if (client.sticky) return;
+    for (let version = committed; version >= client.transaction!.from; version--) {
+      if (!this.#reference.has(version)) continue;
+      const found = this.#reference.repeat(client, isQuery, version);
+      if (describe(found) === describe(answer)) return;
+      if (found.kind !== 'result' || answer.kind !== 'result' || /SELECT|UPDATE|DELETE/.test(sql)) continue;
+      // SQLite may skip rowids.
+      if (found.changes === answer.changes && found.lastInsertId < answer.lastInsertId) return;
+    }
+    assert.fail(`${sql}: answered before it is committed, and no committed version has ${describe(answer)}`);
+  }
+
   #compareRead(client: Client, operation: Operation, answer: Outcome): void {
+    const { newest } = this.#reference.store;
+    const committed = this.#versions.get(this.#world.database(NAME).store.committed);
+    this.#findRead(client, operation, answer, operation.from, committed ?? newest);
+    if (operation.locked > operation.from) this.#findRead(client, operation, answer, operation.locked, newest);
+  }
+
+  #findRead(client: Client, operation: Operation, answer: Outcome, from: number, to: number): void {
     const [sql] = operation.statements as [string];
     const seen = new Set<string>();
-    const committed = this.#versions.get(this.#world.database(NAME).store.committed);
-    for (let version = Math.min(operation.to, committed ?? Infinity); version >= operation.from; version--) {
+    for (let version = to; version >= from; version--) {
       if (!this.#reference.has(version)) continue;
       this.#reference.looksAt = version;
       let found: Outcome;
