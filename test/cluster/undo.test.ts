@@ -472,6 +472,77 @@ test('recognizes an edited parent after a migration has filled a new column in e
   assert.deepEqual(await scene.rows('SELECT user FROM post'), ['1', '2']);
 });
 
+const blog = (key: string, action = 'CASCADE'): string =>
+  `CREATE TABLE user (id INTEGER PRIMARY KEY ${key}, name, plan);
+   CREATE TABLE blog (id INTEGER PRIMARY KEY, user REFERENCES user ON DELETE ${action});
+   CREATE TABLE post (id INTEGER PRIMARY KEY, blog REFERENCES blog ON DELETE CASCADE);
+   INSERT INTO user VALUES (1, 'Ada', 0), (2, 'Ben', 0), (3, 'Cy', 0); INSERT INTO blog VALUES (1, 1), (2, 2), (3, 3);
+   INSERT INTO post VALUES (1, 1), (2, 2), (3, 3)`;
+
+test('recognizes edited parents after every row was updated, and one was changed back', async () => {
+  const back = 'UPDATE user SET plan = 0 WHERE id = 3';
+  for (const [key, table] of [
+    ['AUTOINCREMENT', 'blog'],
+    ['AUTOINCREMENT', 'post'],
+    ['', 'post'],
+  ] as const) {
+    for (const updates of [
+      ['UPDATE user SET plan = 1'],
+      [1, 2, 3].map(id => `UPDATE user SET plan = 1 WHERE id = ${id}`),
+      ['BEGIN; UPDATE user SET plan = 1; INSERT INTO blog VALUES (9, 3); COMMIT'],
+    ]) {
+      for (const isRevert of [false, true]) {
+        const scene = await play(blog(key), `DELETE FROM ${table}`);
+        await scene.endEntry();
+        for (const sql of [...updates, back]) await scene.db.exec(sql);
+        const notes = await (isRevert ? scene.revert() : scene.undo({ tables: ['blog', 'post'], missing: true }));
+        assert.deepEqual([notes, await scene.rows('SELECT id FROM post')], [[], ['1', '2', '3']], updates.join());
+      }
+    }
+  }
+});
+
+test('takes no evidence from a row that was changed back after a commit may have replaced it', async () => {
+  const refill = "DELETE FROM user; INSERT INTO user (name, plan) VALUES ('Dee', 0), ('Eve', 0), ('Flo', 0)";
+  for (const [action, accident] of [
+    ['CASCADE', `BEGIN; ${refill}; INSERT INTO blog VALUES (1, 1); COMMIT`],
+    ['SET NULL', `BEGIN; ${refill}; UPDATE blog SET user = 1 WHERE id = 1; COMMIT`],
+  ] as const) {
+    const scene = await play(
+      blog('', action),
+      accident,
+      'DELETE FROM post',
+      "UPDATE user SET name = 'Cy' WHERE id = 3",
+    );
+    assert.match((await scene.undo({ tables: ['post'], missing: true })).join(), /reused keys .*: id 1\b/, action);
+    assert.deepEqual(await scene.rows('SELECT id FROM post WHERE id = 1'), []);
+  }
+});
+
+test('a second revert takes no evidence from the rows that the first one changed back', async () => {
+  const scene = await play(blog(''), 'DELETE FROM post WHERE id = 1', 'UPDATE user SET plan = 1 WHERE id = 3');
+  await scene.endEntry();
+  await scene.db.exec("UPDATE user SET name = name || '.' WHERE id < 3");
+  await scene.revert();
+  const posts = await scene.rows('SELECT id FROM post');
+  await scene.revert();
+  assert.deepEqual(await scene.rows('SELECT id FROM post'), posts);
+});
+
+test('detects an explicit AUTOINCREMENT key that is reused in a later commit, but not in the same one', async () => {
+  const replace = ['DELETE FROM user WHERE id = 1', "INSERT INTO user VALUES (1, 'Dee', 0)"];
+  for (const [commits, blogs] of [
+    [replace, ['2', '3']],
+    // These two commits change the same rows in the same way.
+    [[`BEGIN; ${replace.join(';')}; COMMIT`], ['1', '2', '3']],
+    [["BEGIN; DELETE FROM blog WHERE id = 1; UPDATE user SET name = 'Dee' WHERE id = 1; COMMIT"], ['1', '2', '3']],
+  ] as const) {
+    const scene = await play(blog('AUTOINCREMENT'), ...commits);
+    await scene.undo({ tables: ['blog'], missing: true });
+    assert.deepEqual(await scene.rows('SELECT id FROM blog'), blogs, commits.join());
+  }
+});
+
 test('compares parents by a column that was renamed', async () => {
   const scene = await play(
     `CREATE TABLE user (id INTEGER PRIMARY KEY, name); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);

@@ -6,17 +6,15 @@
 import type { VersionPair } from '../../archive/index.ts';
 import { fold } from '../../lib/sql/quote.ts';
 import { valuesOf, type Row, type RowChange } from '../../row-diff/index.ts';
-import { StepDiffer, tableOf } from '../history/step-differ.ts';
+import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { keyValues } from './changed-rows.ts';
 import { readCounters } from './counters.ts';
 import type { LivePages } from './live-pages.ts';
-import { RowIds } from './row-ids.ts';
+import { addTo, RowIds } from './row-ids.ts';
 import { idOf, isSameRow, rowsById } from './rows.ts';
 import type { KeyColumn, Table, Side } from './schema.ts';
 
 export interface TableHistory {
-  /** The rowids that a commit has inserted, updated or deleted. */
-  readonly touched: RowIds;
   /** The rowids that may have been free while a commit reused a lower one. */
   readonly vacated: RowIds;
   /** The rowids that were deleted, and then given to a row with other values than at the restore point. */
@@ -33,13 +31,16 @@ export interface KeyEvidence {
 /** Compares every commit, so it reads nothing until a plan needs it. The caller must call `close`. */
 export class KeyHistory {
   readonly #pages: LivePages;
+  readonly #entry: VersionPair | undefined;
   readonly #differ = new StepDiffer();
   readonly #tables = new Map<string, TableHistory>();
   readonly #lowered = new Set<string>();
   #counters: ReadonlyMap<string, bigint> | undefined = undefined;
 
-  constructor(pages: LivePages) {
+  /** `entry` is the commit to revert, if any. */
+  constructor(pages: LivePages, entry: VersionPair | undefined) {
     this.#pages = pages;
+    this.#entry = entry;
   }
 
   /** Covers all commits so far. Resolves with undefined if one of them is unavailable. Rejects with DqliteError. */
@@ -49,10 +50,11 @@ export class KeyHistory {
       const parents = [past, present].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
       for (const { owner } of past.schema.tables.filter(hasRowid)) {
         if (parents.some(({ parent }) => parent === owner))
-          this.#tables.set(owner, { touched: new RowIds(), vacated: new RowIds(), reused: new RowIds() });
+          this.#tables.set(owner, { vacated: new RowIds(), reused: new RowIds() });
       }
+      if (this.#entry !== undefined) await this.#addEntry(this.#entry);
     }
-    const isComplete = await this.#pages.walk(step => this.#add(step, past));
+    const isComplete = await this.#pages.walk(step => this.#add(step, past, present));
     return isComplete ? { tables: this.#tables, lowered: this.#lowered } : undefined;
   }
 
@@ -60,9 +62,18 @@ export class KeyHistory {
     this.#pages.close();
   }
 
-  async #add(step: VersionPair, past: Side): Promise<void> {
+  /** The revert itself changes these rows back, so a second run must not take them as evidence. */
+  async #addEntry(entry: VersionPair): Promise<void> {
+    const diff = await new StepDiffer().of(entry);
+    for await (const batch of diff.rows(({ name }) => this.#tables.has(fold(name)))) {
+      const { vacated } = this.#tables.get(fold(tableOf(batch[0]!).name))!;
+      for (const { before } of batch) if (before?.rowid !== undefined) vacated.add(idOf([before.rowid]));
+    }
+  }
+
+  async #add(step: VersionPair, past: Side, present: Side): Promise<void> {
     const diff = await this.#differ.of(step);
-    const lowestUpdated = new Map<TableHistory, bigint>();
+    const updated = new Map<string, RowIds>();
     for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(fold(name)))) {
       const name = fold(tableOf(batch[0]!).name);
       const history = this.#tables.get(name);
@@ -74,21 +85,18 @@ export class KeyHistory {
       const returned: Row[] = [];
       for (const { before, after } of batch) {
         const rowid = before?.rowid ?? after?.rowid;
-        if (rowid === undefined || (before && after && hasSameColumns(before, after, original))) continue;
+        if (rowid === undefined) continue;
         const id = idOf([rowid]);
         if (before === undefined && history.vacated.has(id)) returned.push(after!);
-        history.touched.add(id);
-        if (before === undefined || after === undefined) {
-          history.vacated.add(id);
-          continue;
-        }
-        // Within one commit, a delete and an insert look like an update. Only the lowest such row has none below it.
-        const lowest = lowestUpdated.get(history);
-        if (lowest !== undefined) history.vacated.add(idOf([rowid > lowest ? rowid : lowest]));
-        if (lowest === undefined || rowid < lowest) lowestUpdated.set(history, rowid);
+        if (before === undefined || after === undefined) history.vacated.add(id);
+        else if (!hasSameColumns(before, after, original)) addTo(updated, name, id);
       }
       if (returned.length > 0) await findReused(past, original, returned, history.reused);
     }
+    // Within one commit, a delete and an insert look like an update. A single such row has freed no lower rowid.
+    const suspects = [...updated].filter(([, ids]) => ids.length > 1);
+    if (suspects.length === 0 || !(await removesReference(diff, past, present))) return;
+    for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);
   }
 
   #addCounter({ before, after }: RowChange, exists: (table: string) => boolean): void {
@@ -107,6 +115,24 @@ const keyColumnsOf = ({ columns }: Table): KeyColumn[] => columns.map(name => ({
 
 const storedColumns = (row: Row, columns: readonly KeyColumn[]): KeyColumn[] =>
   columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
+
+/** A commit that deletes a parent row must also delete its children, or change their foreign keys. */
+async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<boolean> {
+  const referencesOf = ({ name: table }: { readonly name: string }): KeyColumn[] =>
+    sides
+      .flatMap(({ schema }) => schema.table(table)?.foreignKeys ?? [])
+      .flatMap(({ columns }) => columns.map(name => ({ name })));
+  for await (const batch of diff.rows(table => referencesOf(table).length > 0)) {
+    const references = referencesOf(tableOf(batch[0]!));
+    for (const { before, after } of batch) {
+      if (before === undefined) continue;
+      if (after === undefined) return true;
+      const columns = storedColumns(before, storedColumns(after, references));
+      if (!isSameRow(keyValues(before, columns), keyValues(after, columns))) return true;
+    }
+  }
+  return false;
+}
 
 /** A migration can rewrite rows without changing them, or fill a column that `original` does not have. */
 function hasSameColumns(before: Row, after: Row, original: Table): boolean {

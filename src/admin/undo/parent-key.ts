@@ -7,7 +7,7 @@ import { readCounters } from './counters.ts';
 import { hasRowid, type TableHistory } from './key-history.ts';
 import type { Row } from './reader.ts';
 import type { Reversal } from './reversal.ts';
-import type { RowId, RowIds } from './row-ids.ts';
+import { RowIds, type RowId } from './row-ids.ts';
 import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
 import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
 
@@ -54,7 +54,7 @@ export class ParentKey {
   /** The columns that exist in both states, with their names in the own and the other state. */
   readonly #columns: readonly (readonly [string, string])[];
   #history: Promise<TableHistory | undefined> | undefined = undefined;
-  #hasUntouchedRow: boolean | undefined = undefined;
+  #newest: Row[] | undefined = undefined;
 
   /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
   constructor(comparison: Comparison, state: 'past' | 'present', foreignKey: ForeignKey, reversal?: Reversal) {
@@ -130,10 +130,12 @@ export class ParentKey {
     return holders.map(rows => rows.find(({ id }) => reversal.updated.has(id))?.id);
   }
 
-  /** Returns the keys of the rows with the highest rowids that have existed all along, in descending order. */
+  /** Returns the keys of the unchanged rows with the highest rowids that have existed all along, highest first. */
   async newestKept(): Promise<Row[]> {
     const history = await this.readHistory();
-    return history === undefined ? [] : this.#newestExcept(history.vacated);
+    if (history === undefined) return [];
+    const { updated } = await this.#comparison.changes(this.#table);
+    return (this.#newest ??= await this.#newestExcept(RowIds.of(history.vacated, updated)));
   }
 
   async #newestExcept(excluded: RowIds): Promise<Row[]> {
@@ -160,7 +162,7 @@ export class ParentKey {
     if (history?.reused.has(id) === true) return 'replaced';
     if (history === undefined || this.counter === 'none') return 'changed';
     // One commit can empty a table, reset its counter and raise it again.
-    if (!(this.#hasUntouchedRow ??= (await this.#newestExcept(history.touched)).length > 0)) return 'changed';
+    if ((await this.newestKept()).length === 0) return 'changed';
     return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }
 }

@@ -1,5 +1,6 @@
 /** Keeps a plan up to date while others write, so that little is left to do under the write lock. */
 
+import type { VersionPair } from '../../archive/index.ts';
 import type { Server } from '../transfer/server.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { Comparison } from './comparison.ts';
@@ -25,11 +26,12 @@ export class Planner {
   #isStale = false;
   #plan: Plan | undefined = undefined;
 
-  constructor(source: SourceDatabase, server: Server, target: UndoTarget, make: MakePlan) {
+  /** `entry` is the commit to revert, if any. */
+  constructor(source: SourceDatabase, server: Server, target: UndoTarget, make: MakePlan, entry?: VersionPair) {
     this.#source = source;
     this.#server = server;
     this.#live = new LivePages(source, server, target);
-    this.#history = new KeyHistory(new LivePages(source, server, target));
+    this.#history = new KeyHistory(new LivePages(source, server, target), entry);
     this.#make = make;
   }
 

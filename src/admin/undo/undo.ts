@@ -87,7 +87,8 @@ async function withEntry<Result>(
   try {
     const reader = sourceReader((after = await openVersion(step.after)));
     const entry = await readEntry(step.entry, step, { reader, schema: await readSchema(reader) });
-    return await withPlanner(before, target, { force }, comparison => planRevert(comparison, entry, options), work);
+    const make: MakePlan = comparison => planRevert(comparison, entry, options);
+    return await withPlanner(before, target, { force }, make, work, step);
   } finally {
     before.close();
     after?.close();
@@ -100,9 +101,10 @@ async function withPlanner<Result>(
   options: UndoOptions,
   make: MakePlan,
   work: Work<Result>,
+  entry?: VersionStep,
 ): Promise<Result> {
   const server = await connectServer(target);
-  const planner = new Planner(source, server, target, make);
+  const planner = new Planner(source, server, target, make, entry);
   try {
     return await planner.recovering(() => work(server, planner, options));
   } finally {
