@@ -133,6 +133,12 @@ test('calls wait for a connection if the node rejects further channels', async t
   await Promise.all(Array.from({ length: 8 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));
 });
 
+test('calls that share a leader search wait for a connection if the node rejects further sockets', async t => {
+  const { node } = await start(t, { maxConnections: 1 });
+  await using db = Client.create({ servers: [node.address], database: 'app.db', multiplex: false }, nodeHost());
+  await Promise.all(Array.from({ length: 4 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));
+});
+
 test('a flood of channels is closed at once, and the accepted one continues', async t => {
   const { node, channel } = await start(t, { maxConnections: 1 });
   const first = await channel();

@@ -152,12 +152,12 @@ export class LeaderFinder {
     }
     if (this.#search !== undefined) {
       // All callers share one search. Its connection belongs to the caller that started it, so the others open their
-      // own.
+      // own. After an error, such as the server's connection limit, the search below reports it as NO_LEADER.
       abandon(late);
       late = undefined;
       const found = await this.#search;
-      const { connection } = await this.#ask(found.address);
-      if (connection !== undefined) return connection;
+      const answer = await this.#ask(found.address).catch(() => undefined);
+      if (answer?.connection !== undefined) return answer.connection;
       this.forget(found);
     }
     try {
