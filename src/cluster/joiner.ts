@@ -83,6 +83,8 @@ export class Joiner {
   /** The member whose removal was logged last. */
   #removing: bigint | undefined = undefined;
   #startMs = 0;
+  /** When the leader first rejected a change. */
+  #rejectedMs: number | undefined = undefined;
   #obstacle: string | undefined = undefined;
   /** Whether this node may still have to bootstrap, because it has not found a leader. */
   #isLeaderless = true;
@@ -316,10 +318,10 @@ export class Joiner {
     const nowMs = host.clock.monotonicMs();
     this.#obstacle = error.message;
     if (nowMs - this.#reportMs < REPORT_MS) return;
-    const isEarly = nowMs - this.#startMs < REPORT_MS;
     // At first the leader may reject a change, because another node is joining or because it has just assigned this
-    // node a role.
-    if (error.code === 'SQLITE' && isEarly) return;
+    // node a role. The time that the node has spent waiting for a leader does not count.
+    if (error.code === 'SQLITE' && nowMs - (this.#rejectedMs ??= nowMs) < REPORT_MS) return;
+    const isEarly = nowMs - this.#startMs < REPORT_MS;
     this.#reportMs = nowMs;
     const message =
       node.isNew || error.code === 'SQLITE'

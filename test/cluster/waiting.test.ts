@@ -78,6 +78,20 @@ test('a node whose membership change is rejected does not call the leader unreac
   assert.deepEqual([message, error], ['this node waits to become a member of its cluster', busy]);
 });
 
+test('the wait for a leader does not count towards the warning about a rejected change', async () => {
+  const servers = await SimulatedServers.start(2);
+  const { clock } = servers.clientHost;
+  const rejections: number[] = [];
+  const failure = { kind: 'failure', code: 5, message: 'a configuration change is already in progress' } as const;
+  for (const server of servers.list) {
+    server.react = ({ kind }) => (kind === 'add' ? (rejections.push(clock.monotonicMs()), failure) : 'default');
+  }
+  servers.elect('');
+  clock.setTimer(9000, () => servers.elect(servers.addresses[0]!));
+  assert.equal((await warningOf(servers)).error, failure.message);
+  assert.ok(rejections.at(-1)! - rejections[0]! > 9000, rejections.join());
+});
+
 test('a running member that was removed from its cluster logs that once', async () => {
   const servers = await SimulatedServers.start(2);
   const voter = (id: number): ServerEntry => ({ id: BigInt(id), address: `s${id}:9001`, role: 0 });

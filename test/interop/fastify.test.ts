@@ -86,6 +86,7 @@ test('the Fastify service restarts without an error for its users, and loses not
   const texts: string[] = [];
   const errors: string[] = [];
   let isOver = false;
+  t.after(() => (isOver = true));
   const work = async (worker: number): Promise<void> => {
     for (let i = 0; !isOver; i++) {
       const balanced = instances.filter(({ isBalanced }) => isBalanced);
