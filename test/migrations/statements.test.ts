@@ -243,3 +243,53 @@ test('rejects a reused id if the new row may be an edited copy, or if the tool n
   }
   assert.deepEqual(await rolesOf(db), ['guest']);
 });
+
+const rebuildRoles = (definition: string, fill: string): string =>
+  `CREATE TABLE next ${definition}; INSERT INTO next ${fill}; DROP TABLE role; ALTER TABLE next RENAME TO "Role";`;
+const ROLE = '(id INTEGER PRIMARY KEY, name, level)';
+
+test('rejects a reused id in a parent table that the file also rebuilds', async () => {
+  const db = await database(ROLES);
+  for (const sql of [
+    rebuildRoles(ROLE, 'SELECT id, name, level FROM role') + reseed("('admin', 9)"),
+    rebuildRoles(ROLE, '(name, level) SELECT name, level FROM role ORDER BY name DESC'),
+    rebuildRoles('(id INTEGER PRIMARY KEY, name)', "(name) VALUES ('admin')"),
+    `DROP TABLE role; CREATE TABLE IF NOT EXISTS role ${ROLE}; INSERT INTO role (name) VALUES ('admin')`,
+    `PRAGMA legacy_alter_table = ON; ALTER TABLE role RENAME TO old; CREATE TABLE role ${ROLE};
+     INSERT INTO role (name) VALUES ('admin'); DROP TABLE old; PRAGMA legacy_alter_table = OFF`,
+  ]) {
+    const message = /failed: new rows of role would get the ids and the children of deleted rows/;
+    const migrating = db.migrate(directory({ '1_a.up.sql': sql }));
+    await assert.rejects(migrating, { message, hint: /^copy the ids/, committed: false }, sql);
+  }
+  assert.deepEqual(await rolesOf(db), ['guest']);
+});
+
+test('a rebuild that keeps the ids keeps the child rows, and warns only if no value of their parent is left', async () => {
+  const converted = '(id, name, level) SELECT id, upper(name), level FROM role';
+  for (const [sql, role, isWarned] of [
+    [rebuildRoles(ROLE, converted), 'GUEST', false],
+    [rebuildRoles('(id INT PRIMARY KEY, name, level TEXT)', converted), 'GUEST', false],
+    [rebuildRoles(`${ROLE} WITHOUT ROWID`, converted), 'GUEST', false],
+    [rebuildRoles(ROLE, '(name, level) SELECT name, level FROM role'), 'guest', false],
+    [rebuildRoles(ROLE, "(name, level) VALUES ('guest', 0), ('admin', 9)"), 'guest', false],
+    [
+      `${rebuildRoles('(id INTEGER PRIMARY KEY, title)', 'SELECT id, name FROM role')} ALTER TABLE role ADD x`,
+      0,
+      false,
+    ],
+    [rebuildRoles('(code INTEGER PRIMARY KEY, name)', 'SELECT id, name FROM role'), 0, false],
+    [`${rebuildRoles(ROLE, converted)} ALTER TABLE role DROP level; DROP TABLE member; DROP TABLE role`, 0, false],
+    [rebuildRoles(ROLE, "VALUES (1, 'admin', 9)"), 'admin', true],
+    [rebuildRoles('(id INTEGER PRIMARY KEY, title)', "(title) VALUES ('admin')"), 0, true],
+    [`${rebuildRoles(ROLE, '(name) SELECT name FROM role ORDER BY 1 DESC')} UPDATE member SET role = 2`, 'guest', true],
+  ] as const) {
+    const db = await database(ROLES);
+    const warnings: string[] = [];
+    await db.migrate(directory({ '1_a.up.sql': sql }), { warning: text => warnings.push(text) });
+    if (role !== 0) assert.deepEqual(await rolesOf(db), [role], sql);
+    assert.match(warnings.join(), isWarned ? /reused keys of role/ : /^$/, sql);
+    assert.deepEqual(await db.query("SELECT name FROM sqlite_master WHERE name LIKE 'dqlite_reused%'"), []);
+    await db.close();
+  }
+});

@@ -72,7 +72,7 @@ async function runWithForeignKeys(
 ): Promise<boolean> {
   const [first, second] = await foreignKeysFor(context, migration, script);
   const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
-  const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, migration.sql, context.call) : undefined;
+  const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, script.statements, context.call) : undefined;
   const run = async (keys: ForeignKeys, warning?: string): Promise<boolean> => {
     const checked = keys === 'off' && warning === undefined ? check : undefined;
     const sql = transactionOf(recorder, migration, script, keys, checked);
@@ -97,8 +97,12 @@ async function runWithForeignKeys(
       );
     if (reuse === 'unrelated' && second === 'on')
       return run('on', `${because} attach the children of deleted rows to new rows of ${table}`);
+    const remedy =
+      reuse === 'rebuilt'
+        ? 'copy the ids into the rebuilt table and delete rows in a separate migration'
+        : 'add PRAGMA foreign_keys=ON to the file to run the ON DELETE actions';
     throw new DqliteError('CONFIGURATION', `new rows of ${table} would get the ids and the children of deleted rows`, {
-      hint: 'add PRAGMA foreign_keys=ON to the file to run the ON DELETE actions, or PRAGMA foreign_keys=OFF to keep the child rows',
+      hint: `${remedy}, or add PRAGMA foreign_keys=OFF to keep the child rows`,
       committed: false,
     });
   }
@@ -146,10 +150,10 @@ function transactionOf(
     keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
   // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child
   // tables (design rules, "Foreign keys that stay on").
-  const body = statements.map(({ text, head }) =>
-    keys === 'on' && head.startsWith('DROP TABLE')
-      ? `PRAGMA foreign_keys=OFF; ${text} PRAGMA foreign_keys=ON;`
-      : withoutRows(text, own),
+  const body = statements.flatMap(statement =>
+    keys === 'on' && statement.head.startsWith('DROP TABLE')
+      ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
+      : [withoutRows(statement.text, own), ...(check?.following(statement) ?? [])],
   );
   return [
     'BEGIN IMMEDIATE;',
