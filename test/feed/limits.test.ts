@@ -3,10 +3,13 @@
 import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { test, type TestContext } from 'node:test';
+import { isDeepStrictEqual } from 'node:util';
 import { connect, type Client } from '../../src/client/index.ts';
 import { UnreadAnswer } from '../../src/engine/index.ts';
 import { StepComparison } from '../../src/feed/comparison.ts';
 import { Feeds, type FeedEvent, type FeedRequest } from '../../src/feed/index.ts';
+import { eventMessage } from '../../src/server/event-message.ts';
+import { FeedSender } from '../../src/server/feed-sender.ts';
 import { TestNode, type StartOptions } from '../support/cluster/node.ts';
 import { freePort } from '../support/ports.ts';
 import { until, within } from '../support/wait.ts';
@@ -63,6 +66,29 @@ test('keeps only a few parts that have large rows', async t => {
   assert.ok((part.mock.calls.at(-1)!.this as StepComparison).hasDropped(1));
 });
 
+test('sends large values in slices, at every alignment and in several tables', async t => {
+  const { db } = await start(t, {});
+  await db.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, x, y, z); CREATE TABLE b (id INTEGER PRIMARY KEY, x, y, z)');
+  const send = t.mock.method(FeedSender.prototype, 'send');
+  const feed = db.changes();
+  await feed.next();
+  const size = 300_000;
+  const texts = ['a', 'a\0', '\u{1f600}', 'é'].map(unit => unit.repeat(size / unit.length));
+  const rows = Array.from({ length: 8 }, (_, id) => {
+    const text = 'x'.repeat(id + (id >> 2)) + texts[id % 4]!;
+    return { id, x: text, y: new Uint8Array(Buffer.alloc(4 * size + id, `${id}123456`)), z: id };
+  });
+  for (const { id, x, y, z } of rows) await db.exec('INSERT INTO a VALUES (?, ?, ?, ?)', [id, x, y, z]);
+  // One part, in which a table with a large value follows another table.
+  await db.exec('BEGIN; INSERT INTO a (id) VALUES (8); INSERT INTO b SELECT id, x, 1, 2 FROM a WHERE id = 0; COMMIT');
+  const expected = [...rows, { id: 8, x: null, y: null, z: null }, { id: 0, x: rows[0]!.x, y: 1, z: 2 }];
+  const received: unknown[] = [];
+  for await (const { changes } of feed) if (received.push(...changes.map(({ after }) => after)) >= 10) break;
+  assert.ok(isDeepStrictEqual(received, expected), 'the rows are intact');
+  const copied = send.mock.calls.map(call => eventMessage(call.arguments[0]).bytes.length);
+  assert.ok(Math.max(...copied) < 4096, 'no large value is copied into a message');
+});
+
 test('large steps wait while unread responses are at their limit, and small ones do not', async t => {
   const setup = await start(t, { engine: { maxUnreadBytes: 3 * MIB } });
   const { db, node } = setup;
@@ -110,7 +136,8 @@ test('initial rows do not wait for the diff of a large commit', async t => {
 test('a listener that does not read loses an old version that is in the page file', async t => {
   const setup = await start(t, { engine: { changeHistoryBytes: MIB / 4, changeHistoryMs: 2000, flushBytes: 4096 } });
   const { db, feeds, node } = setup;
-  await db.exec('CREATE TABLE t (body); INSERT INTO t VALUES (randomblob(1000000))');
+  // One commit, because a commit that arrives during a flush stays in memory.
+  await db.exec('BEGIN; CREATE TABLE t (body); INSERT INTO t VALUES (randomblob(1000000)); COMMIT');
   const { store } = node.database('app');
   await until(() => store.storedAt(store.committed) !== undefined, 'the pages are in the page file');
   const { events, read } = listener(setup, {});

@@ -40,4 +40,4 @@ export {
 } from './rows.ts';
 export { RowsReader } from './rows-reader.ts';
 export { setTransactionStatus, type TransactionStatus } from './transaction-status.ts';
-export { type WireValue, writeBlob } from './values.ts';
+export { type WireValue, writeBlob, writeValue } from './values.ts';
