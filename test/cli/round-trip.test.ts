@@ -21,8 +21,8 @@ import { temporaryDirectory } from '../support/temporary.ts';
 const RUNS = Number(process.env['ROUND_TRIPS'] ?? 8);
 const LAYOUTS = ['', 'auto_vacuum = FULL', 'auto_vacuum = INCREMENTAL', 'page_size = 512', 'page_size = 65536'];
 
-async function start(t: TestContext) {
-  const cluster = await TestCluster.start(t, 1);
+async function start(t: TestContext, archive?: string) {
+  const cluster = await TestCluster.start(t, 1, { archive });
   const commands = new CommandLine(t);
   const directory = temporaryDirectory(t);
   const [address] = cluster.servers as [string];
@@ -41,6 +41,14 @@ async function start(t: TestContext) {
     await ok('export', [database, 'exported', '--force']);
     return readFileSync(path.join(directory, 'exported'));
   };
+  /** Waits for the archive, and returns the entry that it has reached. */
+  const archived = async (): Promise<number> => (await cluster.admin.proveArchive()).entry;
+  const restored = async (database: string, entry: number): Promise<Buffer> => {
+    const args = ['restore', '--from', archive!, '--at', `${entry}`, '--database', database, 'restored', '--force'];
+    const { code, stderr } = await commands.run(args, { cwd: directory, input: '' });
+    assert.equal(code, 0, stderr);
+    return readFileSync(path.join(directory, 'restored'));
+  };
   const firstStart = (name: string): Promise<void> =>
     importFiles({
       files: new ReplicatedFiles([name], directory),
@@ -49,7 +57,7 @@ async function start(t: TestContext) {
       report() {},
     });
   const targetOf = (database: string) => ({ host: nodeHost(), servers: [address], database, laterLog: undefined });
-  return { run, ok, save, exported, firstStart, targetOf };
+  return { run, ok, save, exported, archived, restored, firstStart, targetOf };
 }
 
 type Scene = Awaited<ReturnType<typeof start>>;
@@ -83,6 +91,7 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
     ok('import', [name, save('other', fileOf('CREATE TABLE accident (a)')), '--replace']);
   await ok('import', [name, save('backup', backup), '--replace']);
   await check(name);
+  const entry = await scene.archived();
   await accident();
   await ok('import', [name, save('original', file), '--replace']);
   await check(name);
@@ -98,6 +107,11 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
   await check(`${name} forked`);
   source.close();
 
+  assert.deepEqual(resultsOf(await scene.restored(name, entry), parts), expected, 'restored to before the accidents');
+  const last = await scene.archived();
+  for (const database of [name, `${name} imported`, `${name} forked`])
+    assert.deepEqual(resultsOf(await scene.restored(database, last), parts), expected, `${database} restored`);
+
   const dump = await run('sql', [name, '.dump']);
   assert.equal(dump.code, 0, dump.stderr);
   const warned = Array.from(dump.stderr.matchAll(/the FTS5 table "(.*)" .*only sqlite3/g), ([, table]) => table);
@@ -109,8 +123,8 @@ async function roundTrip(scene: Scene, name: string, layout: string, parts: read
   await check(`${name} loaded`);
 }
 
-test('random databases survive import, export, the first start, undo, fork and .dump', async t => {
-  const scene = await start(t);
+test('random databases survive import, export, the first start, undo, fork, restore and .dump', async t => {
+  const scene = await start(t, temporaryDirectory(t));
   const first = freshSeed();
   for (let seed = first; seed < first + RUNS; seed++) {
     const random = new SeededRandom(seed);
