@@ -43,10 +43,9 @@ export async function moveIfNeeded(
   // The address belongs to another member: this directory was copied for it after `dqlite-node recover`.
   if (configuration.servers.some(server => server.address === address)) return;
   const former = formerOf(idFile) ?? self;
-  // A spare has no log, so it does not know the members.
-  const isKnown =
-    configuration.servers.length === 0 || findServer(configuration, former.id)?.address === former.address;
-  if (!isKnown || !canSpare(configuration, former)) return;
+  // A spare has no log, and the log of a new member may end before the entry that adds it.
+  const listed = findServer(configuration, former.id)?.address ?? former.address;
+  if (listed !== former.address || !canSpare(configuration, former)) return;
   const { runsAt } = await import('../../cluster/index.ts');
   if (await runsAt(host, former.address, former.id)) {
     throw new DqliteError(

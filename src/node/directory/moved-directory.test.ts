@@ -1,0 +1,39 @@
+/** Which directories may continue at another address. test/cluster/join.test.ts moves a real node. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { silentLogger } from '../../host/types.ts';
+import type { Server } from '../../raft/index.ts';
+import { simulatedHost } from '../../simulation/index.ts';
+import { IdFile } from './id-file.ts';
+import { formerOf, moveIfNeeded } from './moved-directory.ts';
+
+// Loading takes real time, in which the simulation would continue.
+await import('../../cluster/index.ts');
+
+const SELF = { id: 3n, address: 'n3:1' };
+const voter = (id: bigint, address = `n${id}:1`): Server => ({ id, address, role: 'voter' });
+
+async function moves(servers: Server[]): Promise<boolean> {
+  const host = simulatedHost({ seed: 1 });
+  const options = { address: 'elsewhere:1', directory: '/data', join: ['n1:1'] };
+  const work = async (): Promise<boolean> => {
+    await host.files.makeDirectory(options.directory);
+    const idFile = await IdFile.open(host.files, options.directory);
+    idFile.change(SELF, {});
+    await moveIfNeeded(options, host, silentLogger, idFile, { servers });
+    return formerOf(idFile) !== undefined;
+  };
+  return host.scheduler.run(work());
+}
+
+test('a node moves if its log lists it, or ends before it was added', async () => {
+  assert.equal(await moves([voter(1n), voter(2n), voter(3n)]), true);
+  assert.equal(await moves([voter(1n)]), true);
+  assert.equal(await moves([]), true);
+});
+
+test('a node does not move if the others need its vote, or know its ID at another address', async () => {
+  assert.equal(await moves([voter(1n), voter(3n)]), false);
+  assert.equal(await moves([voter(1n), voter(2n), voter(3n, 'other:1')]), false);
+});
