@@ -50,6 +50,8 @@ const HUNG_MS = 30_000;
 const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
+const NOT_SHARED =
+  'this archive location is at least a minute behind, because the leader does not write to it: use the same bucket or shared directory on all nodes';
 
 export class Archiver {
   readonly #options: ArchiverOptions;
@@ -183,6 +185,8 @@ export class Archiver {
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
       findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
     }
+    if (this.#alone?.isLasting === true)
+      findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED });
     // A new leader is responsible before it has applied the earlier terms' entries, because no other node is.
     const isResponsible = this.#isOnDuty || node.leaderId === node.id;
     // A write failure is the cause of whatever else the node would report here.
@@ -367,10 +371,7 @@ export class Archiver {
     const isLasting = clock.monotonicMs() - sinceMs >= ALONE_MS;
     this.#alone = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
     if (!isLasting || wasLasting) return;
-    logger.warn(
-      { place: objects.name },
-      'this archive location is at least a minute behind, because the leader does not write to it: use the same bucket or shared directory on all nodes',
-    );
+    logger.warn({ place: objects.name }, NOT_SHARED);
   }
 
   /** Returns the writer for `cluster`. It creates a new one if the provisional identity has changed. */

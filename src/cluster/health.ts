@@ -41,6 +41,7 @@ export function healthOf(evidence: Evidence): Health {
         : [],
     ),
     ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
+    ...rated('warning', separateArchives(answers)),
     ...applications.flatMap(applicationVerdicts),
     ...rated('warning', applications.flatMap(mixedVersions)),
     ...rated(
@@ -152,6 +153,15 @@ function mixedVersions({ name, machines }: ApplicationStatus): string[] {
   const list = known.map(({ address, version }) => `${version!} on ${address}`).join(', ');
   return [
     `the machines have different versions of the application "${name}", so a failover can start old code on a new schema: ${list}`,
+  ];
+}
+
+/** Two names can still mean one shared directory, so this is only a warning. */
+function separateArchives(answers: readonly Answer[]): string[] {
+  const places = new Set(answers.flatMap(({ report }) => report?.archive?.place ?? []));
+  if (places.size < 2) return [];
+  return [
+    `the members have different archive locations (${[...places].toSorted().join(', ')}): the reported lag applies only to the leader's`,
   ];
 }
 

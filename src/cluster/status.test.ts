@@ -261,6 +261,15 @@ test('an archive that no node writes is a problem', () => {
   assert.match(problemsWith(false).join(), /^no node is writing the archive: n1:1 leads without one/);
 });
 
+test('different archive locations are a warning', () => {
+  const at = (place: string): Partial<NodeReport> => ({ archive: { place, lagMs: 0 } });
+  const statusWith = (place: string) =>
+    statusOf([checkingLeader(at('a')), checking(2, at('a')), checking(3, at(place))]);
+  assert.deepEqual(statusWith('a').warnings, []);
+  assert.equal(statusWith('b').isHealthy, true);
+  assert.match(statusWith('b').warnings.join(), /^the members have different archive locations \(a, b\)/);
+});
+
 test('a member with an empty log is not up to date, whatever the leader remembers', () => {
   const metrics = { term: 1, lastIndex: 0 } as NodeReport['metrics'];
   const { restartBlockers } = statusOf([checkingLeader(), checking(2, { metrics }), checking(3)]);
