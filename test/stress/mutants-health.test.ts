@@ -32,6 +32,25 @@ const LOST_DATA = /healthy, but (?:a restart|n\d restarts|a query|the cluster|th
 const LOST_HISTORY = /healthy, but a restore to /;
 
 const MUTANTS: Readonly<Record<string, Mutant>> = {
+  'the pool reuses a connection that is in a transaction': {
+    patches: [
+      { file: 'client/client', find: " || impliedStatus(plan, 'idle', true) === 'open'", replace: '' },
+      { file: 'client/pool/pool', find: 'if (!session.isIdle)', replace: 'if (false)' },
+      { file: 'client/query/statement-runner', find: 'if (!session.isIdle &&', replace: 'if (false &&' },
+    ],
+    accident: 'a script leaves its transaction open',
+    violation: LOST_DATA,
+    seed: 1,
+  },
+  'a former leader keeps the schema of a deleted database': {
+    patches: [
+      { file: 'engine/database/changes', find: 'this.#store.beginSchemaGeneration();', replace: '' },
+      { file: 'engine/database/database', find: 'isDeletion || store.size === 1', replace: 'isDeletion' },
+    ],
+    accident: 'the database is deleted and loaded again',
+    violation: /healthy, but .* is missing the rows|no such table/,
+    seed: 10,
+  },
   'a removed page file goes unnoticed': {
     patches: [{ file: 'log/page-storage', find: '!(await this.#file.isInPlace())', replace: 'false' }],
     accident: 'files are removed',

@@ -1,6 +1,7 @@
 /** What operators and their scripts do by mistake. An accident knows nothing about how the cluster detects it. */
 
 import { createHash } from 'node:crypto';
+import type { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/lib/errors.ts';
 import type { SeededRandom } from '../../../src/lib/random.ts';
 import { resolvePath } from '../../../src/simulation/disk.ts';
@@ -8,7 +9,8 @@ import type { Folder } from '../../../src/simulation/folder.ts';
 import type { Disk } from '../../../src/simulation/index.ts';
 import { Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
-import type { Machine, Site } from './site.ts';
+import { rowsIn } from './checks.ts';
+import { DATABASE, TABLE, type Machine, type Site } from './site.ts';
 
 export const HOUR_MS = 3_600_000;
 export const DAY_MS: number = 24 * HOUR_MS;
@@ -17,14 +19,15 @@ const YEAR_MS = 365 * DAY_MS;
 export const FILE_NOTICE_MS = 10_000;
 export const ARCHIVE_NOTICE_MS = 90_000;
 const IDLE_ARCHIVE_NOTICE_MS = 330_000;
+const RELOAD_MS = 60_000;
 
 export interface Scene {
   readonly site: Site;
   readonly random: SeededRandom;
   /** The disks of all machines at an earlier time. */
   readonly image: readonly Disk[];
-  /** Tries to write a few rows. */
-  write(): Promise<void>;
+  /** Tries to write a few rows. The same client first runs `mistake`, whose errors it ignores. */
+  write(mistake?: string): Promise<void>;
   /** Waits out the time for which the fault may go unnoticed. Then tests the cluster if it says that it is healthy. */
   observe(noticeMs?: number): Promise<void>;
   /** Lets time pass at once. */
@@ -97,6 +100,26 @@ async function rotateSecret({ site, random, write }: Scene): Promise<void> {
     if (random.chance(0.3)) await write();
     await site.world.sleep(random.pick([1000, 20_000]));
   }
+}
+
+/** Deletes the database, and loads its rows again under another leader. Then the first leader uses the new tables. */
+async function reload({ site }: Scene, tables: readonly string[]): Promise<void> {
+  const run = <Result>(work: (db: Client) => Promise<Result>): Promise<Result> => site.withClient(work, RELOAD_MS);
+  const rows = await run(rowsIn);
+  const { id } = await run(db => db.cluster.leader());
+  const nodes = site.machines.map(({ node }) => node!);
+  const other = nodes.find(node => node.id !== id)?.id;
+  const transfer = (to: bigint): Promise<unknown> => run(db => db.cluster.transfer(to));
+  // A local reader keeps the database open on the first leader.
+  const reader = await nodes.find(node => node.id === id)!.connect(DATABASE, { reads: 'local' });
+  await rowsIn(reader);
+  await run(db => db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'));
+  if (other !== undefined) await transfer(other);
+  const inserts = rows.map(row => `INSERT INTO t VALUES (${row}, NULL)`);
+  await run(db => db.exec(['BEGIN', ...tables, ...inserts, 'COMMIT'].join(';')));
+  if (other !== undefined) await transfer(id);
+  await run(db => db.exec('DELETE FROM scratch'));
+  await reader.close();
 }
 
 const anyError = (random: SeededRandom): number => random.pick([-1, 1]) * random.pick([40 * DAY_MS, 3 * YEAR_MS]);
@@ -294,6 +317,18 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
       const isIdle = random.chance(0.3);
       if (!isIdle) await write();
       await observe(isIdle ? IDLE_ARCHIVE_NOTICE_MS : ARCHIVE_NOTICE_MS);
+    },
+  },
+  'a script leaves its transaction open': {
+    happen: ({ random, write }) =>
+      write(random.pick(['BEGIN; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s', 'BEGIN; COMMIT; SAVEPOINT s'])),
+  },
+  'the database is deleted and loaded again': {
+    async happen(scene) {
+      const tables = [TABLE, 'CREATE TABLE scratch (n INTEGER PRIMARY KEY)'];
+      for (const order of [tables, tables.toReversed()]) await reload(scene, order);
+      // Within the archive's lag, a restore may return the empty database.
+      await scene.site.world.sleep(ARCHIVE_NOTICE_MS);
     },
   },
 };

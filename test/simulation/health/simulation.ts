@@ -13,7 +13,7 @@ import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { World } from '../world.ts';
 import { ACCIDENTS, DAY_MS, HOUR_MS, secretFrom, type Scene } from './accidents.ts';
 import { checkAutoRestore, checkHistory, checkRestart, checkRestore, type Claim, type RestorePoint } from './checks.ts';
-import { Site, Store } from './site.ts';
+import { Site, Store, TABLE } from './site.ts';
 
 export const DEFAULT_ACCIDENTS = 2;
 /** Few heartbeats make simulated minutes cheap. The election timeout is 15 times as long. */
@@ -96,7 +96,7 @@ class HealthSimulation extends World implements Scene {
   async run(): Promise<void> {
     const { site, random } = this;
     await site.bootstrap();
-    await site.withClient(db => db.exec('CREATE TABLE t (n INTEGER PRIMARY KEY, filling)'), WRITE_MS);
+    await site.withClient(db => db.exec(TABLE), WRITE_MS);
     await this.write();
     await this.#awaitHealth(RECOVERY_MS, true);
     this.image = site.machines.map(({ host }) => host.files.disk.clone().disk);
@@ -123,9 +123,10 @@ class HealthSimulation extends World implements Scene {
     site.destroy();
   }
 
-  readonly write = async (): Promise<void> => {
+  readonly write = async (mistake?: string): Promise<void> => {
     const { site, random } = this;
     const writing = site.withClient(async db => {
+      if (mistake !== undefined) await db.exec(mistake).catch((error: unknown) => this.trace(String(error)));
       for (let count = 1 + random.below(8); count > 0; count--) {
         const row = ++this.#lastRow;
         await db.exec('INSERT INTO t VALUES (?, zeroblob(?))', [row, random.pick([10, 9000])], { timeoutMs: WRITE_MS });

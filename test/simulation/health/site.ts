@@ -22,6 +22,7 @@ import type { World } from '../world.ts';
 await Promise.all([import('../../../src/node/local-node.ts'), import('../../../src/admin/index.ts')]);
 
 export const DATABASE = 'x.db';
+export const TABLE = 'CREATE TABLE t (n INTEGER PRIMARY KEY, filling)';
 
 /** An object store that can hang, and deny each kind of request. */
 export class Store extends SimulatedObjects {
