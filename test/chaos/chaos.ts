@@ -9,14 +9,13 @@
  * has its databases in the page file.
  */
 
-import { appendFileSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
 import { survey } from '../../src/cluster/survey.ts';
 import { DqliteError, type Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
-import { ARCHIVE_NOTICE_MS, FILE_NOTICE_MS } from '../simulation/health/accidents.ts';
 import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';
@@ -29,6 +28,7 @@ import { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import { MAIN } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
+import { Accidents } from './accidents.ts';
 import { ApplicationMachine } from './application-machine.ts';
 import { CMachine } from './c-machine.ts';
 import { Clients, type ClientsOptions } from './clients.ts';
@@ -60,6 +60,8 @@ export interface ChaosOptions {
 /** How long a cluster may take until all is well again. */
 const WHOLE_MS = 60_000;
 const ROUND_MS = 25_000;
+const LONG_RUN_SECONDS = 60;
+const WRITER_DATABASE = 'client.db';
 const CLIENTS = 4;
 const VOTERS = 3;
 const APPLICATION_MACHINES = 2;
@@ -147,7 +149,7 @@ export class Chaos extends AnyCluster {
     const { seconds, seed, losesWrites, hasCMember } = this.#options;
     const lan = await this.#create();
     // The client has the first addresses only, as long as it lives.
-    const db = await this.client('client.db');
+    const db = await this.client(WRITER_DATABASE);
     const writer = await SteadyWriter.start(db);
     await writer.more(10);
     await this.#countDeltas();
@@ -339,28 +341,20 @@ export class Chaos extends AnyCluster {
     }
   }
 
-  /**
-   * A running node loses a file. If the cluster then says that it is healthy, that node must restart as the same member.
-   * In a long run the archive is emptied too, so that the final restore depends on its repair.
-   */
+  /** A short run has one of the accidents that are noticed quickly. A long run has all of them. */
   async #haveAccidents(writer: SteadyWriter): Promise<void> {
-    const machine = this.#machines[0]!;
-    const { id } = machine;
-    const losesArchive = this.#options.seconds * 1000 > ARCHIVE_NOTICE_MS;
-    // Without its lock file a node stops, by design.
-    const name = machine.removeFile(names => this.#random.pick(names.filter(one => one !== 'dqlite-node-lock')));
-    this.#note(`${machine.name}: ${name} is removed`);
-    if (losesArchive) rmSync(this.#archive, { recursive: true, maxRetries: 10 });
-    await writer.more(10);
-    await sleep(losesArchive ? ARCHIVE_NOTICE_MS : FILE_NOTICE_MS);
-    const { restartBlockers } = await clusterStatus(nodeHost(), this.servers);
-    const isSafe = restartBlockers.length === 0;
-    this.#count(isSafe ? 'restarts after a removed file' : 'removed files reported');
-    await machine.kill();
-    if (!isSafe) machine.wipe();
-    await machine.start();
-    await this.#whole();
-    if (isSafe && machine.id !== id) throw new Violation(`healthy, but ${machine.name} needed ${name} for a restart`);
+    const { seconds, folder } = this.#options;
+    const accidents = new Accidents({
+      ...{ machines: this.#machines, folder, archive: this.#archive, random: this.#random },
+      ...{ writer, database: WRITER_DATABASE },
+      status: () => clusterStatus(nodeHost(), this.servers),
+      whole: () => this.#whole(),
+      count: what => {
+        this.#note(what);
+        this.#count(what);
+      },
+    });
+    await (seconds >= LONG_RUN_SECONDS ? accidents.haveAll() : accidents.haveOne());
   }
 
   async #loseWrites(writer: SteadyWriter): Promise<void> {
@@ -380,7 +374,7 @@ export class Chaos extends AnyCluster {
     await this.#cMachine?.kill();
     this.#cMachine = undefined;
     const result = await loseCluster({
-      ...{ folder, archive: this.#archive, machines: this.#machines },
+      ...{ folder, archive: this.#archive, cluster: this.#identity!, machines: this.#machines },
       client: database => this.client(database),
       whole: () => {
         this.#identity = undefined;

@@ -27,6 +27,7 @@ export interface LostCluster {
   /** Of the machines' directories, and of the archive. */
   readonly folder: string;
   readonly archive: string;
+  readonly cluster: string;
   /** Opens a database on the leader. */
   readonly client: (database: string) => Promise<Client>;
   /** Resolves when all machines are members and well. */
@@ -34,7 +35,8 @@ export interface LostCluster {
 }
 
 /** Returns what was lost and what is back, as a sentence. Rejects with what must not be. */
-export async function loseCluster({ machines, folder, archive, client, whole }: LostCluster): Promise<string> {
+export async function loseCluster(lost: LostCluster): Promise<string> {
+  const { machines, folder, archive, cluster, client, whole } = lost;
   const db = await client('lost.db');
   const writer = await SteadyWriter.start(db);
   await writer.more(WRITES);
@@ -44,7 +46,7 @@ export async function loseCluster({ machines, folder, archive, client, whole }: 
   await db.close({ timeoutMs: 0 });
   const { acknowledged } = writer;
 
-  const past = await openPast({ archive });
+  const past = await openPast({ archive, cluster });
   const { entry } = past;
   const [first, ...others] = machines;
   for (const { name } of machines) renameSync(path.join(folder, name), path.join(folder, `${name}-lost`));

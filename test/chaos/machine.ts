@@ -1,7 +1,7 @@
 /** A machine with a node on it, started with the same command at every start, as the README says. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
-import { closeSync, cpSync, existsSync, openSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { closeSync, cpSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { within } from '../support/wait.ts';
 import type { Lan } from './lan.ts';
@@ -29,12 +29,14 @@ export class Machine {
   readonly name: string;
   readonly logFile: string;
   readonly #options: MachineOptions;
-  protected readonly directory: string;
+  readonly directory: string;
   readonly #copy: string;
   #child: ChildProcess | undefined = undefined;
   #ended: Promise<unknown> = Promise.resolve();
   /** Something happens to the process: nothing else may, until it is over. */
   isBusy = false;
+  /** Changes the command line at the following starts. */
+  editCommand: (command: string[]) => string[] = command => command;
 
   constructor(options: MachineOptions) {
     const { name, folder } = options;
@@ -67,7 +69,9 @@ export class Machine {
   async start(): Promise<void> {
     const { lan, name, died } = this.#options;
     const log = openSync(this.logFile, 'a');
-    const child = spawn('ip', [...lan.place(name), ...this.command()], { stdio: ['pipe', 'pipe', log] });
+    const child = spawn('ip', [...lan.place(name), ...this.editCommand(this.command())], {
+      stdio: ['pipe', 'pipe', log],
+    });
     closeSync(log);
     this.#child = child;
     this.#ended = new Promise<void>((resolve, reject) => {
@@ -108,13 +112,6 @@ export class Machine {
   /** The node must not run. */
   wipe(): void {
     rmSync(this.directory, { recursive: true, force: true });
-  }
-
-  /** Removes one file from the directory of the running node, as a cleanup job could. Returns its name. */
-  removeFile(choose: (names: string[]) => string): string {
-    const name = choose(readdirSync(this.directory).toSorted());
-    rmSync(path.join(this.directory, name), { recursive: true, force: true });
-    return name;
   }
 
   /** Copies the directory. The node must not run. */
