@@ -1,50 +1,40 @@
 /**
- * Makes data shorter without changing its CRC-32 (`crc32.ts`). For 12 KB this is three times as fast as tables alone,
- * from 100 KB on five to six times.
+ * Makes data shorter without changing its CRC-32 (`crc32.ts`). For a page this is three times as fast as tables alone, and
+ * from 100 KB on five times.
  *
  * The data is a polynomial over GF(2), and its CRC is the remainder of a division by P = 0x104C11DB7. P divides
  *
  *     Q = x^137 + x^84 + x^80 + x^70 + x^29 + x^8 + 1
  *
- * which was found by search. So P also divides Q^128, which is Q with all exponents multiplied by 128. Therefore a
- * block of 16 bytes can be removed if it is added (xor) to the blocks 53, 57, 67, 108, 129 and 137 after it. In this
- * way all blocks but the last 137 are removed. Each block needs only six loads and xors of SIMD, and no table. The idea
+ * which was found by search. So P also divides Q^32, which is Q with all exponents multiplied by 32. Therefore a word
+ * of 4 bytes can be removed if it is added (xor) to the words 53, 57, 67, 108, 129 and 137 after it. In this way all
+ * but the last 640 bytes are removed. Each block of 16 bytes needs only six SIMD loads and xors, and no table. The idea
  * comes from "Chorba" (Russell, 2024).
  */
 
 const BLOCK_SIZE = 16;
 const DEGREE = 137;
+/** The bytes for each degree of Q. With more, too much of a page is left to the tables. With fewer, loads wait for stores. */
+const SCALE = 4;
 /** The exponents of the other terms of Q. */
 const TERMS = [84, 80, 70, 29, 8, 0];
-/** Blocks per turn of the loop. At most 53, because a turn must not read what it writes. */
+/** Blocks per turn of the loop. At most 13, so that a turn does not read what it writes. */
 const UNROLLED = 8;
 const STEP_SIZE = UNROLLED * BLOCK_SIZE;
 /** The size of a piece after folding. */
-const REST_SIZE = DEGREE * BLOCK_SIZE;
-/** The number of bytes that are removed from a piece at most. A usual batch of the log fits into one piece. */
-const HEAD_SIZE = 120 * 1024;
-/** Zeros after the head, which the loop adds where no earlier block was removed. */
-const NOTHING_SIZE = REST_SIZE + STEP_SIZE;
+const REST_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
+/** The largest piece. A usual batch of the log fits into one. */
+const MAX_SIZE = 120 * 1024;
 
-// Offsets in the module's memory.
-const HEAD_AT = REST_SIZE;
-const REST_AT = HEAD_AT + HEAD_SIZE + NOTHING_SIZE;
-const FOLDED_AT = REST_AT + NOTHING_SIZE;
-const PAGES = Math.ceil((FOLDED_AT + NOTHING_SIZE) / 65536);
-
-/** The first `size` bytes of the data were processed. `folded` has the same CRC. It is valid until the next call. */
-export interface FoldedPiece {
-  readonly size: number;
-  readonly folded: Uint8Array;
-}
+// Offsets in the module's memory. Zeros precede the data, because nothing is added to its first blocks.
+const DATA_AT = REST_SIZE;
+const FOLDED_AT = DATA_AT + MAX_SIZE;
+const PAGES = Math.ceil((FOLDED_AT + REST_SIZE) / 65536);
 
 interface FoldModule {
   readonly memory: { readonly buffer: ArrayBuffer };
-  /**
-   * Processes the blocks of `data` from `removed` to `end`. Adds to each block the blocks that were removed before it,
-   * and writes the sum to `sums`.
-   */
-  fold(removed: number, end: number, data: number, sums: number): void;
+  /** Removes the first `size` bytes of the data, and writes the rest to `FOLDED_AT`. */
+  fold(size: number): void;
 }
 
 /** The part of WebAssembly that is used here. TypeScript's libraries for Node do not have it. */
@@ -57,16 +47,17 @@ export class Fold {
   /** For fewer bytes, tables are faster. */
   static readonly MIN_SIZE: number = 2 * REST_SIZE;
 
+  /** Has the same CRC as the last piece. */
+  readonly folded: DataView;
   readonly #module: FoldModule;
   readonly #memory: Uint8Array;
   readonly #view: DataView;
-  readonly #folded: Uint8Array;
 
   private constructor(module: FoldModule) {
     this.#module = module;
     this.#memory = new Uint8Array(module.memory.buffer);
     this.#view = new DataView(module.memory.buffer);
-    this.#folded = this.#memory.subarray(FOLDED_AT, FOLDED_AT + REST_SIZE);
+    this.folded = new DataView(module.memory.buffer, FOLDED_AT, REST_SIZE);
   }
 
   /** Returns undefined without WebAssembly, without SIMD, or without address space for the memory. */
@@ -81,29 +72,23 @@ export class Fold {
   }
 
   /**
-   * Processes the beginning of `bytes`, which must have at least `MIN_SIZE` bytes. `crc`: the CRC of the bytes before
-   * them.
+   * Folds a piece at the beginning of `bytes`, which must have at least `MIN_SIZE` bytes, and returns its size. `crc`:
+   * the CRC of the bytes before them.
    */
-  next(bytes: Uint8Array, crc: number): FoldedPiece {
-    const memory = this.#memory;
-    const steps = Math.floor((bytes.length - REST_SIZE) / STEP_SIZE);
-    const headSize = Math.min(steps * STEP_SIZE, HEAD_SIZE);
-    const size = headSize + REST_SIZE;
-    const end = HEAD_AT + headSize;
-    memory.set(bytes.subarray(0, headSize), HEAD_AT);
-    memory.fill(0, end, end + NOTHING_SIZE);
-    memory.set(bytes.subarray(headSize, size), REST_AT);
+  next(bytes: Uint8Array, crc: number): number {
+    const size = Math.min(bytes.length - (bytes.length % STEP_SIZE), MAX_SIZE);
+    this.#memory.set(size === bytes.length ? bytes : bytes.subarray(0, size), DATA_AT);
     // Adding the CRC of the previous bytes to the next four bytes has the same effect as the previous bytes themselves.
-    this.#view.setInt32(HEAD_AT, this.#view.getInt32(HEAD_AT) ^ crc);
-    this.#module.fold(0, headSize, HEAD_AT, HEAD_AT);
-    this.#module.fold(headSize, size, REST_AT, FOLDED_AT);
-    return { size, folded: this.#folded };
+    this.#view.setInt32(DATA_AT, this.#view.getInt32(DATA_AT) ^ crc);
+    this.#module.fold(size - REST_SIZE);
+    return size;
   }
 }
 
 // --- The module (WebAssembly core specification 2.0, section 5) ---------------------------------------------------
 
 const I32 = 0x7f;
+const V128 = 0x7b;
 const EMPTY = 0x40;
 const LOOP = 0x03;
 const END = 0x0b;
@@ -119,25 +104,32 @@ const XOR = [0xfd, 0x51];
 /** Loads and stores promise no alignment but that of a byte. */
 const ALIGNMENT = 0;
 
-/** The numbers of the function's parameters. */
-const [REMOVED, LAST, DATA, SUMS] = [0, 1, 2, 3];
+/** The numbers of the function's parameter and its locals, which start as zeros. */
+const [SIZE, OFFSET, FOLDED, ZEROS] = [0, 1, 2, 3];
 
 function assemble(): Uint8Array {
-  const body: number[] = [0, LOOP, EMPTY];
-  for (let block = 0; block < UNROLLED; block++) {
-    const at = (exponent: number): number[] => [ALIGNMENT, ...unsigned(BLOCK_SIZE * (exponent + block))];
-    body.push(LOCAL_GET, SUMS, LOCAL_GET, DATA, ...LOAD, ...at(0));
-    for (const exponent of TERMS) body.push(LOCAL_GET, REMOVED, ...LOAD, ...at(exponent), ...XOR);
-    body.push(...STORE, ...at(0));
+  const at = (offset: number): number[] => [ALIGNMENT, ...unsigned(offset)];
+  // The two constants have the same encoding as signed and as unsigned numbers.
+  const advance = (local: number): number[] => [LOCAL_GET, local, CONST, ...unsigned(STEP_SIZE), ADD, LOCAL_SET, local];
+  /** Adds to a block the removed data before it. */
+  const sum = (block: number): number[] => [
+    ...[LOCAL_GET, OFFSET, ...LOAD, ...at(DATA_AT + block)],
+    ...TERMS.flatMap(term => [LOCAL_GET, OFFSET, ...LOAD, ...at(DATA_AT + block - SCALE * (DEGREE - term)), ...XOR]),
+  ];
+  const blocks = Array.from({ length: UNROLLED }, (_, i) => i * BLOCK_SIZE);
+  const body = [2, 2, I32, 1, V128, LOOP, EMPTY];
+  for (const block of blocks) body.push(LOCAL_GET, OFFSET, ...sum(block), ...STORE, ...at(DATA_AT + block));
+  body.push(...advance(OFFSET), LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END, LOOP, EMPTY);
+  for (const block of blocks) {
+    body.push(LOCAL_GET, FOLDED, ...sum(block), ...STORE, ...at(FOLDED_AT + block));
+    // This block is not removed, so it must not be added to later ones.
+    body.push(LOCAL_GET, OFFSET, LOCAL_GET, ZEROS, ...STORE, ...at(DATA_AT + block));
   }
-  for (const local of [REMOVED, DATA, SUMS]) {
-    // 128 has the same encoding as a signed and as an unsigned number.
-    body.push(LOCAL_GET, local, CONST, ...unsigned(STEP_SIZE), ADD, LOCAL_SET, local);
-  }
-  body.push(LOCAL_GET, REMOVED, LOCAL_GET, LAST, LESS, BRANCH_IF, 0, END, END);
+  body.push(...advance(OFFSET), ...advance(FOLDED));
+  body.push(LOCAL_GET, FOLDED, CONST, ...unsigned(REST_SIZE), LESS, BRANCH_IF, 0, END, END);
   return Uint8Array.from([
     ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
-    ...section(1, [1, 0x60, 4, I32, I32, I32, I32, 0]),
+    ...section(1, [1, 0x60, 1, I32, 0]),
     ...section(3, [1, 0]),
     ...section(5, [1, 0, PAGES]),
     ...section(7, [2, ...name('memory'), 2, 0, ...name('fold'), 0, 0]),

@@ -50,8 +50,8 @@ test('pieces chained give the CRC of the whole', () => {
 test('long data: the fold gives what the tables give, around each size where it goes another way', () => {
   assert.ok(Fold.create() !== undefined, 'this Node has WebAssembly with SIMD');
   const step = 128;
-  const piece = 120 * 1024 + Fold.MIN_SIZE / 2;
-  const around = [Fold.MIN_SIZE, Fold.MIN_SIZE + step, piece, piece + step, piece + Fold.MIN_SIZE, 3 * piece];
+  const piece = 120 * 1024;
+  const around = [Fold.MIN_SIZE, Fold.MIN_SIZE + step, 4096, piece, piece + step, piece + Fold.MIN_SIZE, 3 * piece];
   const data = new Uint8Array(4 * piece);
   for (let i = 0; i < data.length; i++) data[i] = Math.imul(i + 1, 0x9e3779b1) >>> 24;
   for (const size of around.flatMap(size => [size - 17, size - 1, size, size + 1, size + 15])) {

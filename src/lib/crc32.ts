@@ -38,8 +38,9 @@ export function crc32(bytes: Uint8Array, previous = 0): number {
   while (rest.length >= Fold.MIN_SIZE) {
     fold ??= Fold.create() ?? 'unavailable';
     if (fold === 'unavailable') break;
-    const { size, folded } = fold.next(rest, crc);
-    crc = crc32BySlices(folded, 0);
+    const size = fold.next(rest, crc);
+    crc = crcOfView(fold.folded, 0);
+    if (size === rest.length) return crc;
     rest = rest.subarray(size);
   }
   return crc32BySlices(rest, crc);
@@ -47,8 +48,13 @@ export function crc32(bytes: Uint8Array, previous = 0): number {
 
 /** Returns the same CRC, computed with tables only. */
 export function crc32BySlices(bytes: Uint8Array, previous: number): number {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  const slicedEnd = bytes.length - (bytes.length % SLICES);
+  return crcOfView(new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), previous);
+}
+
+function crcOfView(view: DataView, previous: number): number {
+  const table = TABLE;
+  const size = view.byteLength;
+  const slicedEnd = size - (size % SLICES);
   let crc = previous | 0;
   let offset = 0;
   for (; offset < slicedEnd; offset += SLICES) {
@@ -57,23 +63,23 @@ export function crc32BySlices(bytes: Uint8Array, previous: number): number {
     const c = view.getInt32(offset + 8);
     const d = view.getInt32(offset + 12);
     crc =
-      TABLE[0xf00 + (a >>> 24)]! ^
-      TABLE[0xe00 + ((a >>> 16) & 0xff)]! ^
-      TABLE[0xd00 + ((a >>> 8) & 0xff)]! ^
-      TABLE[0xc00 + (a & 0xff)]! ^
-      TABLE[0xb00 + (b >>> 24)]! ^
-      TABLE[0xa00 + ((b >>> 16) & 0xff)]! ^
-      TABLE[0x900 + ((b >>> 8) & 0xff)]! ^
-      TABLE[0x800 + (b & 0xff)]! ^
-      TABLE[0x700 + (c >>> 24)]! ^
-      TABLE[0x600 + ((c >>> 16) & 0xff)]! ^
-      TABLE[0x500 + ((c >>> 8) & 0xff)]! ^
-      TABLE[0x400 + (c & 0xff)]! ^
-      TABLE[0x300 + (d >>> 24)]! ^
-      TABLE[0x200 + ((d >>> 16) & 0xff)]! ^
-      TABLE[0x100 + ((d >>> 8) & 0xff)]! ^
-      TABLE[d & 0xff]!;
+      table[0xf00 + (a >>> 24)]! ^
+      table[0xe00 + ((a >>> 16) & 0xff)]! ^
+      table[0xd00 + ((a >>> 8) & 0xff)]! ^
+      table[0xc00 + (a & 0xff)]! ^
+      table[0xb00 + (b >>> 24)]! ^
+      table[0xa00 + ((b >>> 16) & 0xff)]! ^
+      table[0x900 + ((b >>> 8) & 0xff)]! ^
+      table[0x800 + (b & 0xff)]! ^
+      table[0x700 + (c >>> 24)]! ^
+      table[0x600 + ((c >>> 16) & 0xff)]! ^
+      table[0x500 + ((c >>> 8) & 0xff)]! ^
+      table[0x400 + (c & 0xff)]! ^
+      table[0x300 + (d >>> 24)]! ^
+      table[0x200 + ((d >>> 16) & 0xff)]! ^
+      table[0x100 + ((d >>> 8) & 0xff)]! ^
+      table[d & 0xff]!;
   }
-  for (; offset < bytes.length; offset++) crc = (crc << 8) ^ TABLE[(crc >>> 24) ^ bytes[offset]!]!;
+  for (; offset < size; offset++) crc = (crc << 8) ^ table[(crc >>> 24) ^ view.getUint8(offset)]!;
   return crc >>> 0;
 }
