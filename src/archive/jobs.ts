@@ -122,13 +122,17 @@ export class Jobs {
    */
   merge(packed: Packed, wanted: Wanted): Index {
     const { object, first } = wanted;
-    const { previousTerm, timeOf, entries } = decoding(packed.source, () => this.#exactEntries(packed, wanted));
+    const unpacked: Uint8Array[] = [];
+    const { previousTerm, timeOf, entries } = decoding(packed.source, () =>
+      this.#exactEntries(packed, wanted, unpacked),
+    );
     const builder = (this.#builder ??= new MergedBuilder(first, previousTerm));
     if (builder.last !== first - 1 || builder.term !== previousTerm) return first - 1;
     for (const entry of entries) {
-      if (builder.isFull) break;
+      if (builder.isFull || (object.kind === 'chunk' && builder.isHalfFull)) break;
       builder.add(entry, timeOf(builder.last + 1), object.isLate);
     }
+    freeBuffers(largeBuffers(unpacked));
     return builder.last;
   }
 
@@ -161,13 +165,15 @@ export class Jobs {
   #exactEntries(
     packed: Packed,
     { object, first, last }: Wanted,
+    unpacked: Uint8Array[],
   ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<Entry> } {
     if (object.kind === 'chunk') {
-      const chunk = checkedChunk(object, this.unpack(packed));
+      unpacked.push(this.unpack(packed));
+      const chunk = checkedChunk(object, unpacked[0]!);
       const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
       return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.moments), entries };
     }
-    const content = this.#merged(packed, object);
+    const content = this.#merged(packed, object, unpacked);
     // Otherwise the new object's checksum could make incorrectly decoded entries look valid.
     content.verify();
     const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.moments)];

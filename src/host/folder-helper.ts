@@ -43,21 +43,25 @@ export function serveFolder(folder: string): void {
   };
   const objects = openFolder(folder, heartbeat);
   let garbageBytes = 0;
-  const respond = async (id: number, request: Request, body: Uint8Array): Promise<void> => {
-    try {
-      const { listed, bytes } = await perform(objects, request, body);
-      writeFrame(stdout, { id, listed, hasBytes: bytes !== undefined } satisfies Response, bytes);
-      garbageBytes += body.length + (bytes?.length ?? 0);
-    } catch (error) {
-      writeFrame(stdout, { id, failure: failureOf(error) } satisfies Response);
-    }
+  const discard = (bytes: number): void => {
+    garbageBytes += bytes;
     if (garbageBytes < COLLECT_BYTES) return;
     garbageBytes = 0;
     setImmediate(() => globalThis.gc?.());
   };
-  stdin.on(
-    'data',
-    frameReader<Request & { id: number }>((request, body) => void respond(request.id, request, body)),
-  );
+  const respond = async (id: number, request: Request, body: Uint8Array): Promise<void> => {
+    try {
+      const { listed, bytes } = await perform(objects, request, body);
+      writeFrame(stdout, { id, listed, hasBytes: bytes !== undefined } satisfies Response, bytes);
+      discard(body.length + (bytes?.length ?? 0));
+    } catch (error) {
+      writeFrame(stdout, { id, failure: failureOf(error) } satisfies Response);
+    }
+  };
+  const read = frameReader<Request & { id: number }>((request, body) => void respond(request.id, request, body));
+  stdin.on('data', (chunk: Buffer) => {
+    read(chunk);
+    discard(chunk.length);
+  });
   heartbeat();
 }

@@ -18,9 +18,12 @@ const TAG_BYTES = 16;
 const WINDOW_BITS = 22;
 /** A block of pages fits into one output buffer of this size, which saves a copy. */
 const MAX_CHUNK_BYTES = 272 * 1024;
+/** Incompressible content also gets a single output buffer, because several would wait for the garbage collector. */
+const SLACK_BYTES = 16 * 1024;
 
 export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Uint8Array {
   const compressed = brotliCompressSync(content, {
+    chunkSize: content.length + SLACK_BYTES,
     params: {
       [constants.BROTLI_PARAM_QUALITY]: quality,
       [constants.BROTLI_PARAM_LGWIN]: WINDOW_BITS,
@@ -32,7 +35,9 @@ export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Ui
   MAGIC.copy(header);
   header[MAGIC.length] = key === undefined ? 0 : 1;
   sumOf(stored).copy(header, MAGIC.length + 8);
-  return Buffer.concat([header, stored]);
+  const packed = Buffer.concat([header, stored]);
+  freeBuffers(largeBuffers([compressed, stored]));
+  return packed;
 }
 
 /** `name` is for errors. `keys`: one of them has encrypted the content. Throws DqliteError DAMAGED or CONFIGURATION. */
@@ -46,9 +51,15 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   if (!sumOf(stored).equals(bytes.subarray(MAGIC.length + 8, HEADER_BYTES))) throw damaged('checksum mismatch');
   const compressed = bytes[MAGIC.length] === 0 ? stored : decrypted(stored, name, keys);
   try {
-    return brotliDecompressSync(compressed, { chunkSize: Math.min(MAX_CHUNK_BYTES, 16_384 + 8 * compressed.length) });
+    const expected = Math.max(
+      Math.min(MAX_CHUNK_BYTES, 8 * compressed.length),
+      compressed.length + (compressed.length >>> 3),
+    );
+    return brotliDecompressSync(compressed, { chunkSize: expected + SLACK_BYTES });
   } catch (error) {
     throw damaged(messageOf(error));
+  } finally {
+    if (compressed !== stored) freeBuffers(largeBuffers(compressed));
   }
 }
 
@@ -86,8 +97,10 @@ function sumOf(bytes: Uint8Array): Buffer {
 export function encrypted(content: Uint8Array, key: Uint8Array): Uint8Array {
   const nonce = randomBytes(NONCE_BYTES);
   const cipher = createCipheriv(CIPHER, key, nonce);
-  const body = Buffer.concat([cipher.update(content), cipher.final()]);
-  return Buffer.concat([nonce, cipher.getAuthTag(), body]);
+  const body = [cipher.update(content), cipher.final()];
+  const result = Buffer.concat([nonce, cipher.getAuthTag(), ...body]);
+  freeBuffers(largeBuffers(body));
+  return result;
 }
 
 /** Throws DqliteError CONFIGURATION if none of the keys has encrypted the content. */
@@ -102,7 +115,10 @@ export function decrypted(content: Uint8Array, name: string, keys: readonly Uint
     const decipher = createDecipheriv(CIPHER, key, content.subarray(0, NONCE_BYTES));
     decipher.setAuthTag(content.subarray(NONCE_BYTES, tagEnd));
     try {
-      return Buffer.concat([decipher.update(content.subarray(tagEnd)), decipher.final()]);
+      const plain = decipher.update(content.subarray(tagEnd));
+      // GCM has no padding, so this only verifies the tag.
+      decipher.final();
+      return plain;
     } catch {
       // Another key has encrypted it.
     }

@@ -69,7 +69,7 @@ export class MergedBuilder {
   readonly #pages: number[] = [];
   readonly #rest = new Writer();
   readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new Writer() };
-  #lastEntry: Entry | undefined = undefined;
+  #lastSum = 0;
   #sum = 0;
   #isLate = false;
   #pageCount = 0;
@@ -92,11 +92,17 @@ export class MergedBuilder {
     return this.#load >= 1;
   }
 
+  /** Whether the object is too large to be merged again. Ending it here halves the memory that a bulk load needs. */
+  get isHalfFull(): boolean {
+    return 2 * (this.#deltaBytes + this.#rest.offset) > MAX_DELTA_BYTES;
+  }
+
   get #load(): number {
     const bytes = (this.#deltaBytes + this.#rest.offset) / MAX_DELTA_BYTES;
     return Math.max(bytes, this.#pageCount / MAX_PAGES, (this.#kinds.length + this.#pages.length) / MAX_VERSIONS);
   }
 
+  /** Keeps no reference to the entry's data. */
   add(entry: Entry, ms: number, isLate: boolean): void {
     const index = this.last + 1;
     if (entry.term !== this.term) {
@@ -106,7 +112,7 @@ export class MergedBuilder {
     if (this.#moments.at(-1)?.ms !== ms) this.#moments.push({ index, ms });
     this.#isLate ||= isLate;
     this.#sum = entrySum(entry, this.#sum);
-    this.#lastEntry = entry;
+    this.#lastSum = entrySum(entry);
     const command = framesOf(entry);
     if (command !== undefined) return this.#addFrames(index, command, entry.data);
     this.#kinds.push(ENTRY_TYPES.indexOf(entry.type));
@@ -155,7 +161,7 @@ export class MergedBuilder {
     const table = { moments, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
     const commits = pack(encodeCommits(table), QUALITY, key);
     const { databases, blocks } = this.#packPages(key);
-    const sums = { sum: this.#sum, lastSum: entrySum(this.#lastEntry!) };
+    const sums = { sum: this.#sum, lastSum: this.#lastSum };
     const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
     const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), QUALITY, key);
     const bytes = joined([index, commits, ...blocks]);

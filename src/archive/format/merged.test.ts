@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto';
 import { test } from 'node:test';
 import { framesEntry, headerPage, Model, Workload } from '../../../test/support/archive/model.ts';
 import { freshSeed } from '../../../test/support/fresh-seed.ts';
-import { nodeHost, unpack } from '../../host/index.ts';
+import { nodeHost, pack, unpack } from '../../host/index.ts';
 import { DecodeError } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SeededRandom } from '../../lib/random.ts';
@@ -11,9 +11,10 @@ import { SnapshotContentReader } from '../../protocol/disk/index.ts';
 import type { Entry } from '../../raft/index.ts';
 import { replay } from '../../admin/index.ts';
 import { Jobs } from '../jobs.ts';
+import { encodeChunk } from './chunk.ts';
 import { framesOf, MergedBuilder } from './merged-builder.ts';
 import { MergedContent } from './merged-content.ts';
-import type { MergedName } from './names.ts';
+import type { ChunkName, MergedName } from './names.ts';
 import { decodeBlock } from './page-block.ts';
 
 const KEY = new Uint8Array(32).fill(7);
@@ -105,6 +106,21 @@ test('an object is full after a bounded number of distinct pages', () => {
   const page = headerPage(1);
   while (!builder.isFull) builder.add(framesEntry(1, 'a', [[builder.last + 1, page]]), 0, false);
   assert.equal(builder.last, 8192);
+});
+
+test('a bulk load is merged into final objects of half the full size', () => {
+  const pages = Array.from({ length: 1000 }, (_, i): [number, Uint8Array] => [i + 2, randomBytes(4096)]);
+  const jobs = new Jobs();
+  const merge = (first: number): number => {
+    const entries = [framesEntry(1, `db${first}`, pages)];
+    const bytes = pack(encodeChunk({ first, previousTerm: 1, moments: [{ index: first, ms: 1 }], entries }), 1, KEY);
+    const object = { kind: 'chunk', first, last: first, isLate: false } as ChunkName;
+    return jobs.merge({ source: 'chunk', bytes, keys: [KEY] }, { object, first, last: first });
+  };
+  assert.deepEqual([1, 2, 3, 4, 5].map(merge), [1, 2, 3, 4, 4]);
+  const { name, bytes } = jobs.finishMerge(KEY)!;
+  assert.ok(name.load > 50, `load ${name.load}`);
+  contentOf({ name: { ...name, node: 1n, writtenMs: 0 }, bytes }).verify();
 });
 
 test('merging a bulk load holds each page once', () => {
