@@ -52,7 +52,7 @@ export class Flush {
 /** Returns the pages of one table that must be written again, so that the table uses no slot from `limit` on. */
 export function pagesBeyond(file: PageFile, { root }: StoredVersion, table: number, limit: number): number[] {
   const entries = new Int32Array(PAGE_SIZE / 4);
-  file.readSlot(root[2 * table]!, root[2 * table + 1]!, new Uint8Array(entries.buffer), 0, false);
+  file.readSlot(root[2 * table]!, root[2 * table + 1]!, new Uint8Array(entries.buffer), 0);
   const pages: number[] = [];
   for (let i = 0; i < TABLE_PAGES; i++) if (entries[2 * i]! >= limit) pages.push(table * TABLE_PAGES + i + 1);
   // Writing any of its pages moves the table itself.

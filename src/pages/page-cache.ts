@@ -19,6 +19,8 @@ const FRAME = 3;
 
 export interface CacheMemory {
   readonly lines: Int32Array;
+  /** For each line, the last slot that a scan has read from the file. */
+  readonly scanned: Int32Array;
   readonly frames: Int32Array;
   readonly blocks: readonly SharedArrayBuffer[];
 }
@@ -34,6 +36,7 @@ export function allocateCache(bytes: number): CacheMemory {
   }
   return {
     lines: new Int32Array(new SharedArrayBuffer(4 * LINE_WORDS * count)),
+    scanned: new Int32Array(new SharedArrayBuffer(4 * count)),
     frames: allocateFrames(count),
     blocks,
   };
@@ -88,6 +91,18 @@ export class PageCache {
   /** Whether the line of this slot has never been filled, or was invalidated. */
   hasRoomFor(slot: number): boolean {
     return this.#lines[LINE_WORDS * (slot % this.#count) + SLOT] === 0;
+  }
+
+  /**
+   * Records that a scan has read a slot, and returns whether the last scan of its line read the same one. That is never
+   * so for data of twice the cache's size. The result is only a hint, so races are harmless.
+   */
+  isRescanned(slot: number): boolean {
+    const { scanned } = this.memory;
+    const line = slot % this.#count;
+    const previous = scanned[line];
+    scanned[line] = slot;
+    return previous === slot;
   }
 
   /** The slot stays uncached if the cache would have to grow beyond `maxBytes` for it. */

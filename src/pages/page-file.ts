@@ -5,6 +5,7 @@
 
 import type { BlockingFile, FileHandle, OpenBlocking } from '../lib/blocking-file.ts';
 import { allocateCache, PageCache, type CacheMemory } from './page-cache.ts';
+import { ReadAhead } from './read-ahead.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import { Slots, type Claim } from './slots.ts';
 import { checksumOf, DamagedSlot, entryOf, tableOf, type StoredVersion } from './stored-version.ts';
@@ -37,6 +38,7 @@ export class PageFile {
   readonly file: BlockingFile;
   readonly slots: Slots;
   readonly #counters: Int32Array;
+  readonly #ahead: ReadAhead;
   #cache: PageCache | undefined = undefined;
   /** The size of the cache, until it is allocated. Small databases never need it. */
   #cacheBytes = 0;
@@ -64,6 +66,7 @@ export class PageFile {
     this.file = file;
     this.slots = slots;
     this.#counters = counters;
+    this.#ahead = new ReadAhead(file, (version, page) => this.locate(version, page)[0]!);
   }
 
   share(): SharedPageFile {
@@ -108,8 +111,17 @@ export class PageFile {
 
   /** Copies a page of a version to `target`. Returns whether it had to read the disk. */
   read(version: StoredVersion, page: number, target: Uint8Array, at: number, fillsCache = true): boolean {
-    const { 0: slot, 1: checksum } = this.locate(version, page);
-    return this.readSlot(slot!, checksum!, target, at, fillsCache);
+    const found = this.locate(version, page);
+    const slot = found[0]!;
+    const checksum = found[1]!;
+    if (this.#readCached(slot, checksum, target, at)) return false;
+    const isScan = this.#ahead.isScanning(page);
+    let content = isScan ? this.#ahead.read(version, page, slot, checksum) : undefined;
+    if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
+    else target.set(content, at);
+    // The cache never shrinks, so data that is scanned only once stays out of it.
+    if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fill(slot, checksum, content);
+    return true;
   }
 
   /** Returns the slot and checksum of a page, in an array that the next call overwrites. */
@@ -127,22 +139,27 @@ export class PageFile {
     return location;
   }
 
-  /** Copies a slot to `target`. Returns whether it had to read the disk. */
-  readSlot(slot: number, checksum: number, target: Uint8Array, at: number, fillsCache: boolean): boolean {
+  /** Copies a slot to `target`, without filling the cache. Returns whether it had to read the disk. */
+  readSlot(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
+    if (this.#readCached(slot, checksum, target, at)) return false;
+    this.#load(slot, checksum, target.subarray(at, at + PAGE_SIZE));
+    return true;
+  }
+
+  /** Returns false if the slot must be read from the disk. */
+  #readCached(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
     if (slot === 0) {
       target.fill(0, at, at + PAGE_SIZE);
-      return false;
+      return true;
     }
-    const cache = this.#usedCache;
-    if (cache?.read(slot, checksum, target, at) === true) {
-      this.#counters[HITS]!++;
-      return false;
-    }
-    this.#counters[MISSES]!++;
-    const content = target.subarray(at, at + PAGE_SIZE);
-    this.#load(slot, checksum, content);
-    if (fillsCache && (!this.isScanner || cache?.hasRoomFor(slot) === true)) cache?.fill(slot, checksum, content);
-    return true;
+    const isHit = this.#usedCache?.read(slot, checksum, target, at) === true;
+    this.#counters[isHit ? HITS : MISSES]!++;
+    return isHit;
+  }
+
+  #fill(slot: number, checksum: number, content: Uint8Array): void {
+    const cache = this.#cache;
+    if (!this.isScanner || cache?.hasRoomFor(slot) === true) cache?.fill(slot, checksum, content);
   }
 
   #load(slot: number, checksum: number, target: Uint8Array): void {

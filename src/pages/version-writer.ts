@@ -85,7 +85,7 @@ export class VersionWriter {
   /** Copies a page of the new version to `target`. Returns whether it had to read the disk. */
   read(page: number, target: Uint8Array, at: number): boolean {
     const table = this.#changeTable(tableOf(page));
-    return this.#file.readSlot(table[entryOf(page)]!, table[entryOf(page) + 1]!, target, at, false);
+    return this.#file.readSlot(table[entryOf(page)]!, table[entryOf(page) + 1]!, target, at);
   }
 
   /** Returns the version as written so far. It stays valid until `close`, and afterwards only if it is retained. */
@@ -122,7 +122,7 @@ export class VersionWriter {
     const table = new Int32Array(PAGE_SIZE / 4);
     const [slot, checksum] = [this.#root[2 * number]!, this.#root[2 * number + 1]!];
     try {
-      this.#file.readSlot(slot, checksum, new Uint8Array(table.buffer), 0, false);
+      this.#file.readSlot(slot, checksum, new Uint8Array(table.buffer), 0);
       return table;
     } catch (error) {
       const isLost = this.#file.lostTables.get(slot) === checksum && this.#base.root[2 * number] === slot;

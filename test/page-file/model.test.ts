@@ -23,6 +23,8 @@ const EVENTS = [
   'snapshots installed',
   'databases made dormant',
   'lock-free reads',
+  'pages read ahead',
+  'flipped bits in read-ahead',
   'reads of held transactions',
   'power failures',
   'leak checks',

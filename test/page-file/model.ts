@@ -11,6 +11,7 @@ import { SnapshotStore } from '../../src/log/index.ts';
 import { inventoryOf } from '../../src/log/snapshot-inventory.ts';
 import { PAGE_SIZE, type StoredVersion } from '../../src/pages/index.ts';
 import { SimulatedFiles, type OperationKind } from '../../src/simulation/index.ts';
+import { countReadAhead } from '../simulation/page-events.ts';
 import { hotPages, sinkInto, type State } from './model-content.ts';
 import { attempt, CLOCK, DIRECTORY, isFault, KEYS, ModelProcess, type Actor, type History } from './model-process.ts';
 import { checkNow, readOnRunner, readPinned, readShared } from './model-readers.ts';
@@ -41,9 +42,14 @@ export async function runModel(seed: number, counts: Counts): Promise<void> {
   const history = { random, hotPages: pages, states: new Map(), lastIndex: 0, durableIndex: 0, lastValue: 0, count };
   let files = new SimulatedFiles({ random });
   await files.makeDirectory(DIRECTORY);
-  for (let number = 0; number < PROCESSES; number++) {
-    files = await new Run(history, files).run();
-    files.heal();
+  const restore = countReadAhead(count);
+  try {
+    for (let number = 0; number < PROCESSES; number++) {
+      files = await new Run(history, files).run();
+      files.heal();
+    }
+  } finally {
+    restore();
   }
 }
 
@@ -94,6 +100,7 @@ class Run {
   async run(): Promise<SimulatedFiles> {
     const [random, process] = [this.#random, this.#process];
     await process.start();
+    if (this.#hasFaults) this.#flipBitsInReadAhead();
     assert.ok((process.newestSnapshot?.index ?? 0) >= this.#history.durableIndex, 'a durable snapshot is lost');
     for (const key of KEYS) if (random.chance(0.5)) checkNow(process, process.catalog.open(key));
     // The speed of the disk, compared with that of the actors.
@@ -112,6 +119,18 @@ class Run {
     this.#history.count(isKilled ? 'restarts after a kill' : 'restarts after a power failure');
     for (const check of this.#powerFailures.splice(0)) await check();
     return next;
+  }
+
+  /** No reader may notice these, because a page with a wrong checksum is read again singly. */
+  #flipBitsInReadAhead(): void {
+    const { file } = this.#process.pages.file;
+    const read = file.read.bind(file);
+    file.read = (target, offset) => {
+      read(target, offset);
+      if (target.length === PAGE_SIZE || !this.#random.chance(0.5)) return;
+      target[(1 + this.#random.below(target.length / PAGE_SIZE)) * PAGE_SIZE - 1]! ^= 1;
+      this.#history.count('flipped bits in read-ahead');
+    };
   }
 
   #cutPower(probability: number): void {

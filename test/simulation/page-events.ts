@@ -7,6 +7,7 @@ import { ReceivedPages } from '../../src/log/received-pages.ts';
 import { SnapshotRoots } from '../../src/log/snapshot-roots.ts';
 import { Log } from '../../src/log/index.ts';
 import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/pages/index.ts';
+import { ReadAhead } from '../../src/pages/read-ahead.ts';
 
 type Count = (what: string) => void;
 type Method = (...values: never[]) => unknown;
@@ -26,6 +27,10 @@ function watch<Name extends string, Target extends Record<Name, Method>>(
   return () => (prototype[name] = method);
 }
 
+export function countReadAhead(count: Count): () => void {
+  return watch(ReadAhead, 'read', content => content && count('pages read ahead'));
+}
+
 /** Counts the events of all nodes in this thread, until the returned function is called. */
 export function countPageEvents(count: Count): () => void {
   const after = <Result>(work: Promise<Result>, seen: (result: Result) => unknown): unknown =>
@@ -36,6 +41,7 @@ export function countPageEvents(count: Count): () => void {
     }),
     watch(PinnedPages, 'read', isCold => isCold && count('cold reads of read runners')),
     watch(SharedPages, 'read', isCold => isCold && count('cold reads of local readers')),
+    countReadAhead(count),
     watch(Flush, 'finish', () => count('flushes')),
     watch(PageStore, 'seal', ({ hasSpilled }) => hasSpilled && count('spilled transactions')),
     watch(PageStore, 'exportBatch', batch => 'stored' in batch && count('spilled transactions of runners')),

@@ -13,6 +13,7 @@ import { PAGE_FILE_MUTANTS, SLOW_MUTANTS } from './mutants-page-file.ts';
 const TESTS: Readonly<Record<string, readonly string[]>> = {
   'page-file/model': [],
   'page-file/slots': [],
+  'page-file/scans': [],
   'page-file/damage': [],
   'page-file/disk': ['after a VACUUM on a runner', 'after a VACUUM on the main', 'of 400 pages on the main'],
   'page-file/dormant': ['installed as a root file'],

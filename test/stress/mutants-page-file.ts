@@ -45,6 +45,14 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   ['a reused slot stays in the cache', 'pages/page-file', 'this.uncache(slot)', '', 'stale cache line'],
   [
+    'read-ahead serves another version',
+    'pages/read-ahead',
+    'version !== this.#version',
+    'false',
+    'old content of a reused slot',
+  ],
+  ['read-ahead verifies no checksums', 'pages/read-ahead', 'checksumOf(content) === checksum', 'true', MODEL],
+  [
     'the file is closed under a write runner',
     'node/local-node',
     'await this.#parts.engine.writeRunners?.close();',
