@@ -208,7 +208,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
     node: true,
   },
   supervisor: { may: ['lib', 'lease', 'host', 'client'], node: true },
-  register: { may: ['lib', 'lease:types', 'host', 'client', 'admin', 'admin/source', 'sync'], node: true },
+  register: { may: ['lib', 'lib/sql', 'lease:types', 'host', 'client', 'admin', 'admin/source', 'sync'], node: true },
   'admin/source': { may: ['lib', 'host', 'admin:types'], node: true },
   'thread.ts': { may: ['archive', 'engine', 'host', 'node', 'point-in-time', 'sync'] },
   admin: {

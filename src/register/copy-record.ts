@@ -3,7 +3,7 @@
  * record is in the node's directory, and all processes of the machine share it.
  */
 
-import { createHash } from 'node:crypto';
+import { createHash, randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -12,6 +12,10 @@ import { hasContent, type ReplicatedFile } from './patterns.ts';
 /** The lock is held for a few system calls, so an older one belongs to a process that has died. */
 const STALE_LOCK_MS = 30_000;
 const LOCK_PAUSE_MS = 10;
+/** The offset of this field in the header of a database file. */
+export const WRITE_VERSION = 18;
+/** The prefix of temporary files. */
+export const TEMPORARY = '.dqlite-copy-';
 
 export interface Copy {
   /** The result of `statOf`. */
@@ -114,8 +118,30 @@ export class CopyRecord {
     return file;
   }
 
+  /** Returns a duplicate of our copy to which SQLite cannot write, even as root. */
+  readOnlyCopy(): string {
+    const file = `${this.#path}.readonly`;
+    const { mtime } = fs.statSync(this.#file);
+    if (fs.statSync(file, { throwIfNoEntry: false })?.mtime.getTime() === mtime.getTime()) return file;
+    const temporary = path.join(this.directory, TEMPORARY + randomUUID());
+    fs.copyFileSync(this.#file, temporary, fs.constants.COPYFILE_FICLONE);
+    fs.chmodSync(temporary, 0o600);
+    const descriptor = fs.openSync(temporary, 'r+');
+    try {
+      // SQLite opens a file with an unknown write version as read-only.
+      fs.writeSync(descriptor, Uint8Array.of(3), 0, 1, WRITE_VERSION);
+      fs.fsyncSync(descriptor);
+    } finally {
+      fs.closeSync(descriptor);
+    }
+    fs.utimesSync(temporary, mtime, mtime);
+    fs.renameSync(temporary, file);
+    return file;
+  }
+
   /** Must be called under the lock. */
   remove(): void {
+    fs.rmSync(`${this.#path}.readonly`, { force: true });
     fs.rmSync(this.#path, { force: true });
   }
 

@@ -12,15 +12,13 @@ import { DqliteError } from '../lib/errors.ts';
 import { parseToken } from '../lib/read-token.ts';
 import { importCommandOf } from '../sync/cluster/options.ts';
 import type { Catalog } from './catalog.ts';
-import { CopyRecord, statOf, syncDirectory, type Copy } from './copy-record.ts';
+import { CopyRecord, statOf, syncDirectory, TEMPORARY, WRITE_VERSION, type Copy } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
 /** A leader that sends nothing for this long is frozen or unreachable. */
 const STALL_MS = 15_000;
-const WRITE_VERSION = 18;
-const TEMPORARY = '.dqlite-copy-';
 /** A temporary file that nobody has written for this long was left by a crash. */
 const ABANDONED_MS = 600_000;
 

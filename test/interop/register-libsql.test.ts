@@ -14,6 +14,7 @@ const skip = !fs.existsSync(PACKAGES) && 'the clients in test/interop/clients ar
 test('redirects @libsql/client for replicated paths', { skip }, async t => {
   const machine = new Machine(t, `127.0.0.1:${await freePort()}`);
   fs.symlinkSync(PACKAGES, machine.at('node_modules/@libsql'));
+  fs.symlinkSync(path.join(PACKAGES, '../libsql'), machine.at('node_modules/libsql'));
   const source = `
     import { createClient } from '@libsql/client';
     async function play(url) {
@@ -38,7 +39,23 @@ test('redirects @libsql/client for replicated paths', { skip }, async t => {
       return [results.map(result => result.toJSON()), code, rawCode];
     }
     assert.deepEqual(await play('file:data/app.db'), await play('file:local.db'));
-    assert.throws(() => createClient({ url: 'file:data/app.db', encryptionKey: 'k' }), /encryptionKey is not supported/);`;
+    assert.throws(() => createClient({ url: 'file:data/app.db', encryptionKey: 'k' }), /encryptionKey is not supported/);
+    const db = createClient({ url: 'file:data/app.db' });
+    for (const sql of ["SELECT vector32('[1]')", 'ALTER TABLE t ALTER COLUMN b TO b TEXT', 'CREATE TABLE r (a) RANDOM ROWID'])
+      await assert.rejects(db.execute(sql), /libSQL's .* is not supported/);
+    assert.throws(() => new (require('libsql/promise'))('data/app.db'), /would not be replicated/);
+
+    const local = new (require('libsql'))('local.db');
+    fs.statSync('data/app.db');
+    local.exec("SELECT 'attach'; ATTACH DATABASE 'data/app.db' AS literal");
+    local.prepare('ATTACH :file AS named').run({ file: 'file:data/app.db?mode=rw' });
+    local.prepare('ATTACH ? AS other').run(['other.db']);
+    local.exec('CREATE TABLE other.t (a)');
+    for (const schema of ['literal', 'named']) {
+      assert.deepEqual(local.prepare('SELECT count(*) FROM ' + schema + '.t').raw().get(), [3]);
+      assert.throws(() => local.exec('CREATE TABLE ' + schema + '.lost (a)'), { code: 'SQLITE_READONLY' });
+    }
+    assert.throws(() => local.exec("VACUUM INTO 'data/app.db'"), { code: 'EROFS' });`;
   await outputOf(machine.start(source));
   assert.ok(fs.existsSync(machine.at('dqlite-data')));
   assert.deepEqual(valuesIn(machine.file, 'SELECT a FROM t ORDER BY rowid'), ['one', 'two', 'three']);

@@ -69,6 +69,7 @@ test('a file that replaces a deleted database is in the cluster when the call re
       () => fs.promises.cp('saved', 'data', { recursive: true }),
       () => require('stream/promises').pipeline(fs.createReadStream(saved), fs.createWriteStream(file)),
       async () => { const handle = await fs.promises.open(file, 'w'); await handle.write(content); await handle.close(); },
+      () => require('child_process').execFileSync('cp', [saved, file]),
     ]) {
       fs.unlinkSync(file);
       await restore();

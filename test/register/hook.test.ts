@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import fs from 'node:fs';
 import { test } from 'node:test';
 import { freePort } from '../support/ports.ts';
-import { Machine, outputOf, valuesIn } from './machine.ts';
+import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
 
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
@@ -44,7 +44,7 @@ test('opens replicated paths in the cluster and all others with the real driver'
 test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VACUUM INTO', async t => {
   const env = { DQLITE_SQLITE3_PACKAGES: 'fork', DQLITE_WRITABLE_SCHEMA: '1' };
   const machine = new Machine(t, await freeAddress(), env);
-  const real = `exports.Database = class extends require('events') { run() { return 'real'; } };
+  const real = `exports.Database = class extends require('events') { run() { return 'real'; } backup() {} };
     exports.Statement = class {}; exports.verbose = () => exports;`;
   machine.install('@louislam/sqlite3', real);
   const application = machine.start(`
@@ -58,6 +58,7 @@ test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VAC
     const db = sqlite3.cached.Database('data/app.db');
     await require('events').once(db, 'open');
     assert.ok(db.open && db instanceof sqlite3.Database && db === sqlite3.cached.Database('./data/app.db'));
+    assert.throws(() => new sqlite3.Database('cache.db').backup('data/app.db', () => {}), { code: 'EROFS' });
     await call(db, 'exec', 'PRAGMA auto_vacuum = INCREMENTAL; CREATE TABLE t (a CHECK (a < 1))');
     assert.deepEqual(await call(db, 'get', 'PRAGMA auto_vacuum'), { auto_vacuum: 2 });
     await call(db, 'run', 'BEGIN');
@@ -129,6 +130,37 @@ test('rejects a replicated path in a bundled native driver, without starting a n
   assert.ok(!fs.existsSync(machine.at('dqlite-data')));
 });
 
+test("rejects a replicated path in Prisma's native engine, unless it has an adapter", async t => {
+  const machine = new Machine(t, await freeAddress());
+  fs.writeFileSync(
+    machine.at('addon.cjs'),
+    'process.dlopen = addon => { addon.exports = { QueryEngine: class {} }; };',
+  );
+  const source = `
+    const addon = {};
+    process.dlopen(addon, 'libquery_engine.so.node');
+    const start = (url, more, adapter) => new addon.exports.QueryEngine(
+      { datamodel: 'datasource db {\\n  url = ' + url + '\\n}', configDir: 'prisma', env: { URL: 'file:../data/app.db?a=1' }, ...more }, () => {}, adapter);
+    assert.throws(() => start('env("URL")'), /Prisma's native engine/);
+    assert.throws(() => start('"file:../data/app.db"'), /Prisma's native engine/);
+    assert.throws(() => start('"file:other.db"', { datasourceOverrides: { db: 'file:../data/app.db' } }), /Prisma's native engine/);
+    start('"postgresql://localhost/data/app.db"');
+    start('env("URL")', {}, {});`;
+  await outputOf(machine.start(source, {}, ['--require', './addon.cjs']));
+});
+
+test('stops before the application learns that a child process has replaced the file', async t => {
+  const machine = new Machine(t, await freeAddress());
+  fs.writeFileSync(machine.at('backup.db'), fileWith('backup'));
+  for (const exec of ['execSync', "exec[require('util').promisify.custom]"]) {
+    fs.rmSync(machine.file, { force: true });
+    const source = `new Database('data/app.db'); await require('child_process').${exec}('cp backup.db data/app.db'); console.log('restored');`;
+    const output = await outputOf(machine.start(source), 1);
+    assert.match(output, /app\.db differs from the database/);
+    assert.doesNotMatch(output, /^restored/m);
+  }
+});
+
 test('warns if an unsupported driver writes to a replicated path', async t => {
   const machine = new Machine(t, await freeAddress());
   const source = `require('child_process').execSync('echo data > data/app.db', { env: {} });`;
@@ -147,6 +179,11 @@ test('stops when a process without the hook opens the published file for writing
     await outputOf(application, 1),
     /app\.db differs from the database app\.db\. It was written or replaced outside the cluster/,
   );
+});
+
+test('refuses to start on a Node.js that cannot require ES modules', async t => {
+  const application = new Machine(t, await freeAddress()).start('', {}, ['--no-experimental-require-module']);
+  assert.match(await outputOf(application, 1), /use 20\.19, or 22\.12 or newer/);
 });
 
 test('refuses to start without a file to replicate', async t => {

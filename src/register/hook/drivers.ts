@@ -8,6 +8,7 @@ import { locationOf } from '../../sync/location.ts';
 import type * as Cached from '../../sync/sqlite3/cached.ts';
 import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
+import { guardSql } from './attach.ts';
 import { either, implementationOf, union, type Class } from './either.ts';
 import { afterWrite, intercept, pathOf } from './file-guard.ts';
 import { load, type Keeper } from './keeper.ts';
@@ -47,7 +48,9 @@ function redirected(keeper: Keeper, api: Api): Class {
     keeper.openedLocally(file);
     return [Real, values];
   };
-  return either(Ours, Real, choose, work => keeper.inside(work));
+  const Database = either(Ours, Real, choose, work => keeper.inside(work));
+  if (Real !== undefined) guardSql(keeper, Database, Real);
+  return Database;
 }
 
 /** A native backup would write to the copy at the path, and report a restore that never reaches the database. */
@@ -167,6 +170,14 @@ export function sqlite3(keeper: Keeper, real: RealModule): unknown {
       values.find(value => typeof value === 'function'),
     ],
   }) as typeof ours.Database;
+  const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
+  Reflect.set(Database.prototype, 'backup', function (this: object, ...values: unknown[]) {
+    const [name, , , isDestination] = values;
+    const file = typeof name === 'string' && isDestination !== false ? locationOf(name).file : undefined;
+    if (file !== undefined && implementationOf(this) !== ours.Database)
+      keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
+    return backup.apply(this, values);
+  });
   const standIn: Exports = {
     ...ours,
     ...native,

@@ -14,6 +14,7 @@ import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/cluster/environme
 import { fileAgeOf, listOf, mayDelete, withHook } from '../environment.ts';
 import { Evidence } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
+import { onChildExit } from './child-exits.ts';
 import { keepHookInChildren } from './children.ts';
 import { guardFiles } from './file-guard.ts';
 import { Keeper } from './keeper.ts';
@@ -34,6 +35,11 @@ const isPackageManager = (): boolean =>
   /^(?:npm|npx|pnpm|yarn|corepack)(?:-cli|-[\d.]+)?(?:\.[cm]?js)?$/.test(path.basename(process.argv[1] ?? ''));
 
 function install(env: NodeJS.ProcessEnv): void {
+  if (!process.features.require_module) {
+    throw new Error(
+      `dqlite-node/register needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
+    );
+  }
   const files = new ReplicatedFiles(listOf(env, 'DQLITE_REPLICATE'), process.cwd(), listOf(env, 'DQLITE_LOCAL'));
   const instance = optional(env, 'DQLITE_INSTANCE');
   const evidence = instance === undefined ? undefined : new Evidence(instance);
@@ -56,6 +62,7 @@ function install(env: NodeJS.ProcessEnv): void {
   keepHookInChildren();
   redirectDrivers(keeper, listOf(env, 'DQLITE_SQLITE3_PACKAGES'));
   guardAddons(keeper);
+  onChildExit(() => keeper.afterChild());
   guardFiles(keeper);
   syncBuiltinESMExports();
   if (isMainThread && !isPackageManager()) evidence?.recordHook();

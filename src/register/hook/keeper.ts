@@ -21,6 +21,8 @@ const THREAD_START_MS = 60_000;
 /** How often a process that has not used a replicated path looks for writes that bypass the hook. */
 const IDLE_CHECK_MS = 10_000;
 const MAX_UNLISTED = 100;
+/** How many files are checked after each child process. The publisher checks all of them, a little later. */
+const MAX_RECENT = 100;
 
 export interface KeeperOptions {
   readonly files: ReplicatedFiles;
@@ -40,6 +42,7 @@ export class Keeper {
   readonly #options: KeeperOptions;
   #link: { readonly port: MessagePort; readonly signs: Int32Array } | undefined = undefined;
   readonly #prepared = new Set<string>();
+  readonly #recent = new Map<string, ReplicatedFile>();
   readonly #reported = new Set<string>();
   readonly #unlisted = new Set<string>();
   /** Whether our own code is running. Its file accesses are not intercepted. */
@@ -86,6 +89,7 @@ export class Keeper {
     if (exists !== true) return exists === undefined;
     if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
     this.#prepared.add(one.database);
+    this.#remember(one);
     return true;
   }
 
@@ -119,6 +123,7 @@ export class Keeper {
   delete(one: ReplicatedFile): void {
     this.#call({ method: 'delete', one });
     this.#prepared.delete(one.database);
+    this.#remember(one);
   }
 
   /** Imports those of the files that have taken the place of a deleted database. */
@@ -131,6 +136,33 @@ export class Keeper {
   placeholderOf(one: ReplicatedFile): string | undefined {
     const { bytes } = this.#call({ method: 'size', one });
     return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, one).placeholder(bytes);
+  }
+
+  /** Returns a file with the data of the copy that SQLite can only read, or undefined if there is no database. */
+  readOnlyCopyOf(one: ReplicatedFile): string | undefined {
+    if (this.stateOf(one) === 'absent') this.refresh(one);
+    else if (this.mayDelete) this.hasDatabase(one);
+    return this.stateOf(one) === 'ours' ? new CopyRecord(this.#options.directory, one).readOnlyCopy() : undefined;
+  }
+
+  /**
+   * Must be called when a child process has ended, before the application learns of it. The child may have restored a
+   * backup: that stops the application, or imports the file if the database was deleted.
+   */
+  afterChild(): void {
+    for (const one of this.#recent.values()) {
+      try {
+        if (this.stateOf(one) === 'unknown') this.#call({ method: 'prepare', one, mayCreate: false });
+      } catch (error) {
+        print(`dqlite-node cannot check ${one.file}: ${(error as Error).message}`);
+      }
+    }
+  }
+
+  #remember(one: ReplicatedFile): void {
+    this.#recent.delete(one.database);
+    this.#recent.set(one.database, one);
+    if (this.#recent.size > MAX_RECENT) this.#recent.delete(this.#recent.keys().next().value!);
   }
 
   /** Must be called before the application writes a file that has no database. */

@@ -3,24 +3,52 @@
  * still has to load its addon.
  */
 
+import path from 'node:path';
 import { locationOf } from '../../sync/location.ts';
 import type { Keeper } from './keeper.ts';
 import { print } from './print.ts';
 
 type Constructor = new (...values: unknown[]) => object;
 
-function refuse(keeper: Keeper, name: unknown): void {
+const DRIVER_ADVICE =
+  'a native driver that dqlite-node/register cannot redirect, such as libsql/promise. If better-sqlite3 or sqlite3 is bundled, ' +
+  'mark it as external. If it is a fork of sqlite3, add its package name to DQLITE_SQLITE3_PACKAGES';
+const PRISMA_ADVICE = "Prisma's native engine. Use a driver adapter, such as @prisma/adapter-better-sqlite3";
+
+function refuse(keeper: Keeper, name: unknown, advice = DRIVER_ADVICE): void {
   if (typeof name !== 'string') return;
   const { file } = locationOf(name);
   if (file === undefined) return;
   if (keeper.inside(() => keeper.files.find(file)) === undefined) return keeper.openedLocally(file);
-  const message =
-    `${file} would not be replicated, because the application opens it with a native driver that dqlite-node/register ` +
-    'cannot redirect, such as libsql/promise. If better-sqlite3 or sqlite3 is bundled, mark it as external. If it is a fork of sqlite3, add its package name ' +
-    'to DQLITE_SQLITE3_PACKAGES';
+  const message = `${file} would not be replicated, because the application opens it with ${advice}`;
   // The application may swallow the exception.
   print(`dqlite-node: ${message}`);
   throw new Error(message);
+}
+
+interface PrismaOptions {
+  readonly datamodel?: string;
+  readonly datasourceOverrides?: Readonly<Record<string, string>>;
+  readonly env?: NodeJS.ProcessEnv;
+  readonly configDir?: string;
+}
+
+/** Returns the SQLite file that the query engine of Prisma 6 or older opens. */
+function prismaFileOf({ datamodel = '', datasourceOverrides, env, configDir = '' }: PrismaOptions): string | undefined {
+  const [, variable = '', literal] = /^\s*url\s*=\s*(?:env\(\s*"(.*?)"|"(.*?)")/m.exec(datamodel) ?? [];
+  const url = Object.values(datasourceOverrides ?? {})[0] ?? literal ?? env?.[variable];
+  const file = /^(?:file|sqlite):([^?]+)/.exec(url ?? '')?.[1];
+  return file && path.resolve(configDir, file);
+}
+
+function guardClass(exports: Record<string, unknown>, name: string, check: (values: unknown[]) => void): void {
+  const guarded = new Proxy(exports[name] as Constructor, {
+    construct(Original, values: unknown[], target): object {
+      check(values);
+      return Reflect.construct(Original, values, target === guarded ? Original : target) as object;
+    },
+  });
+  Reflect.set(exports, name, guarded);
 }
 
 export function guardAddons(keeper: Keeper): void {
@@ -39,14 +67,13 @@ export function guardAddons(keeper: Keeper): void {
         };
         Reflect.set(exports!, name, new Proxy(open, { apply }));
       }
-      if (typeof exports?.['Database'] !== 'function' || typeof exports['Statement'] !== 'function') return;
-      const guarded = new Proxy(exports['Database'] as Constructor, {
-        construct(Database, given: unknown[], target): object {
-          refuse(keeper, given[0]);
-          return Reflect.construct(Database, given, target === guarded ? Database : target) as object;
-        },
+      if (typeof exports?.['Database'] === 'function' && typeof exports['Statement'] === 'function')
+        guardClass(exports, 'Database', ([name]) => refuse(keeper, name));
+      if (typeof exports?.['QueryEngine'] !== 'function') return;
+      // With an adapter, the engine opens no file.
+      guardClass(exports, 'QueryEngine', ([options, , adapter]) => {
+        if (!adapter) refuse(keeper, prismaFileOf(options ?? {}), PRISMA_ADVICE);
       });
-      Reflect.set(exports, 'Database', guarded);
     },
   });
 }

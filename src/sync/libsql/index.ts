@@ -1,6 +1,6 @@
 /** The API of the `libsql` package for replicated paths. `@libsql/client` uses it for `file:` URLs. */
 
-import { SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
+import { SQLITE_ERROR, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 import { transactional } from '../better-sqlite3/transaction.ts';
 import {
   SqlFailure,
@@ -14,6 +14,24 @@ import { openConnection } from '../open.ts';
 
 /** Only libSQL has this statement. An optimistic transaction is like it: it has a snapshot and takes no lock. */
 const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
+
+/** Explains the failure of a statement. A match alone rejects nothing. */
+const LIBSQL_ONLY =
+  /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|REGEXP|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
+
+/** Runs `work`, which compiles `sql`. */
+function explained<T>(sql: string, work: () => T): T {
+  try {
+    return work();
+  } catch (error) {
+    const isUnknown =
+      error instanceof SqlFailure &&
+      /syntax error|no such function|no such table: vector|unknown table option/.test(error.message);
+    const feature = isUnknown ? LIBSQL_ONLY.exec(sql)?.[0] : undefined;
+    if (!isUnknown || feature === undefined) throw error;
+    throw sqliteFailure(SQLITE_ERROR, `${error.message}. ${unsupported(`libSQL's ${feature}`).message}`);
+  }
+}
 
 export type ErrorClass = new (message: string, code: string, rawCode: number | undefined) => Error;
 
@@ -59,7 +77,9 @@ class Statement {
   constructor(state: State, sql: string) {
     this.#state = state;
     this.#beginsReadOnly = BEGIN_READONLY.test(sql);
-    this.#compiled = state.call(() => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql));
+    this.#compiled = state.call(() =>
+      explained(sql, () => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql)),
+    );
     this.#bigints = state.bigints;
   }
 
@@ -192,7 +212,7 @@ export class Database {
   exec(sql: string): void {
     const state = this.#state;
     if (BEGIN_READONLY.test(sql)) this.prepare(sql).run();
-    else state.call(() => state.connection.exec(sql));
+    else state.call(() => explained(sql, () => state.connection.exec(sql)));
   }
 
   pragma(source: string, options?: { readonly simple?: boolean }): unknown {
