@@ -6,9 +6,12 @@ import { messageOf } from '../lib/errors.ts';
 import type { Node } from '../node/index.ts';
 import {
   fileAgeOf,
+  FileGlobs,
+  FileService,
   hookOption,
   InstanceCheck,
   mayDelete,
+  parseGlobs,
   pathWithShim,
   ReplicatedFiles,
   SupervisedFiles,
@@ -45,22 +48,36 @@ export class RunFiles {
   /** The variables that load the hook into the application. */
   readonly env: NodeJS.ProcessEnv;
   readonly #files: ReplicatedFiles;
+  /** Undefined without `--replicate-files`. */
+  readonly #service: FileService | undefined;
   readonly #maxAgeMs: number | undefined;
   readonly #clock = nodeHost().clock;
   #running: { readonly supervised: SupervisedFiles; readonly machine: Machine } | undefined = undefined;
 
-  /** Returns undefined if no file is named. Throws UsageError. */
-  static of(values: Values<typeof RUN_OPTIONS>): RunFiles | undefined {
+  /** Resolves with undefined if no file is named. No glob matches the `reserved` paths. Rejects with UsageError. */
+  static async open(values: Values<typeof RUN_OPTIONS>, reserved: readonly string[]): Promise<RunFiles | undefined> {
     const { env } = process;
     const lists = values.replicate ?? [optional(env, 'DQLITE_REPLICATE') ?? []].flat();
-    if (lists.length === 0) return undefined;
+    const globLists = values['replicate-files'] ?? [optional(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
+    if (lists.length + globLists.length === 0) return undefined;
     const text = values['file-age-seconds'];
     const age = text === 'off' ? text : durationOption('file-age-seconds', text, [1, WEEK_SECONDS])?.toString();
     const patterns = entriesOf(lists);
     const local = entriesOf(values.local ?? [optional(env, 'DQLITE_LOCAL') ?? '']);
-    if (patterns.length === 0) throw new UsageError('--replicate requires the path of a database file');
+    const globs = entriesOf(globLists);
+    if (lists.length > 0 && patterns.length === 0)
+      throw new UsageError('--replicate requires the path of a database file');
+    if (globLists.length > 0 && globs.length === 0) throw new UsageError('--replicate-files requires a glob');
+    if (globs.length > 0 && values.all === true)
+      throw new UsageError('--replicate-files cannot be combined with --all: only one machine may write the files');
     try {
-      const files = new RunFiles(new ReplicatedFiles(patterns, process.cwd(), local), age ?? env['DQLITE_FILE_AGE']);
+      const databases = new ReplicatedFiles(patterns, process.cwd(), local);
+      const service =
+        globs.length === 0
+          ? undefined
+          : new FileService(new FileGlobs(parseGlobs(globs, databases.local, reserved), databases));
+      const files = new RunFiles(databases, service, age ?? env['DQLITE_FILE_AGE']);
+      files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
       return files;
     } catch (error) {
@@ -68,7 +85,8 @@ export class RunFiles {
     }
   }
 
-  private constructor(files: ReplicatedFiles, age: string | undefined) {
+  private constructor(files: ReplicatedFiles, service: FileService | undefined, age: string | undefined) {
+    this.#service = service;
     this.#files = files;
     this.env = {
       NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} ${hookOption()}`.trim(),
@@ -81,7 +99,12 @@ export class RunFiles {
 
   /** Whether the first import is still to come. */
   get isWaiting(): boolean {
-    return this.#running?.supervised.isWaiting ?? true;
+    return (this.#running?.supervised.isWaiting ?? true) || this.#service?.isWaiting === true;
+  }
+
+  /** See `MachineStatus.files`. */
+  get digest(): string | undefined {
+    return this.#service?.digest;
   }
 
   /** Imports existing files, and then keeps a copy of each database at its path. Rejects if the first import fails. */
@@ -98,6 +121,12 @@ export class RunFiles {
     });
     this.#running = { supervised, machine };
     changed();
+    void this.#service?.run({
+      ...{ application, node: nodeOptions },
+      connect: (database, epoch) => node.connect(database, { epoch }),
+      report: text => logger.warn({}, text),
+      changed: concerns => machine.report('replicated files', concerns),
+    });
     return supervised.run();
   }
 
@@ -105,6 +134,7 @@ export class RunFiles {
   async prepare(start: Start): Promise<Oversight> {
     const { supervised, machine } = this.#running!;
     await supervised.beforeStart();
+    const session = await this.#service?.begin(start.epoch!, start.signal);
     // The publisher reports errors itself, at its next check.
     await within(this.#clock, REFRESH_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
     await supervised.reveal();
@@ -114,13 +144,14 @@ export class RunFiles {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
       started: () => supervised.started(),
       mayServe: peer => {
+        session?.check();
         const mayServe = peer === undefined || check.mayServe(peer);
         if (check.hasHook || this.#clock.monotonicMs() > reportMs) machine.report('instance', check.concerns);
         return mayServe;
       },
       ended: async () => {
         machine.report('instance', []);
-        await within(this.#clock, SUSPEND_MS, supervised.ended()).catch(() => {});
+        await within(this.#clock, SUSPEND_MS, Promise.all([supervised.ended(), session?.scan(true)])).catch(() => {});
       },
     };
   }
@@ -133,6 +164,7 @@ export class RunFiles {
   }
 
   async close(): Promise<void> {
+    this.#service?.close();
     await this.#running?.supervised.close();
   }
 }

@@ -8,6 +8,7 @@ import { numberOption, UsageError, type Values } from './usage.ts';
 
 export const RUN_OPTIONS = {
   replicate: { type: 'string', multiple: true },
+  'replicate-files': { type: 'string', multiple: true },
   local: { type: 'string', multiple: true },
   'file-age-seconds': { type: 'string' },
   'allow-delete': { type: 'boolean' },
@@ -25,7 +26,9 @@ export const RUN_OPTIONS = {
 
 export const RUN_USAGE = `Application:
   --replicate PATH         an SQLite file to replicate, or a glob; can be repeated (or DQLITE_REPLICATE)
-  --local PATH             an SQLite file, or a glob, that stays on its machine on purpose, such as a cache or a backup;
+  --replicate-files GLOB   other files to replicate, of up to 16 MiB each, such as 'data/keys/**'; can be repeated
+                           (or DQLITE_REPLICATE_FILES)
+  --local PATH             a file, or a glob, that stays on its machine on purpose, such as a cache or a backup;
                            can be repeated (or DQLITE_LOCAL)
   --file-age-seconds DURATION
                            how old the copy of the database at that path may be, or "off" for no copy (default: 60s)

@@ -60,8 +60,8 @@ export async function run(args: string[]): Promise<number> {
     thread: true,
   };
   const application = applicationOf(values, options.address, options.join !== undefined);
-  const files = RunFiles.of(values);
   const protection = protectionOf(values);
+  const files = await RunFiles.open(values, [options.directory, protection.secretFile ?? []].flat());
   const host = hostOfClient(nodeHost(), protection);
   const times = leaseTimes(timingOf(options).electionTimeoutMs);
   const env = { ...environmentOf(options, protection), ...files?.env };
@@ -70,6 +70,7 @@ export async function run(args: string[]): Promise<number> {
   const machine = new Machine({
     ...application,
     ...{ host, logger, command, env, times },
+    files: files?.digest,
     instancesDirectory: path.join(options.directory, 'instances'),
     isWaiting: () => files?.isWaiting === true,
   });
@@ -115,7 +116,7 @@ function parse(args: string[]): { readonly values: RunValues; readonly command: 
     throw new UsageError('run does not support certificates: use --secret-file');
   }
   if (process.platform === 'win32') throw new UsageError('run requires process groups, which Windows does not have');
-  if (values.replicate !== undefined && !process.features.require_module) {
+  if ((values.replicate ?? values['replicate-files']) !== undefined && !process.features.require_module) {
     throw new UsageError(
       `--replicate needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
     );

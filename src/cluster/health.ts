@@ -43,6 +43,7 @@ export function healthOf(evidence: Evidence): Health {
     ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
     ...rated('warning', separateArchives(answers)),
     ...applications.flatMap(applicationVerdicts),
+    ...rated('problem', applications.flatMap(mixedFiles)),
     ...rated('warning', applications.flatMap(mixedVersions)),
     ...rated(
       'unsafe-restart',
@@ -144,6 +145,17 @@ function unarchived({ members, answers, leading }: Evidence): string[] {
   if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
   return [
     `no node is writing the archive: ${leading.leader} leads without one, and no other member has taken over yet`,
+  ];
+}
+
+function mixedFiles({ name, machines }: ApplicationStatus): string[] {
+  const groups = [...new Set(machines.map(({ files }) => files))].map(files => {
+    const addresses = machines.flatMap(machine => (machine.files === files ? machine.address : []));
+    return `${files === undefined ? 'none' : 'one list'} on ${addresses.join(', ')}`;
+  });
+  if (groups.length < 2) return [];
+  return [
+    `the machines of the application "${name}" have different --replicate-files or exceptions in --local, so a failover can lose files: ${groups.join('; ')}`,
   ];
 }
 

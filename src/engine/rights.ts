@@ -19,6 +19,9 @@ export const RIGHTS_DATABASE = 'dqlite-node-rights';
 /** Whether only the node writes to a database. Administrators can read it. */
 export const isSystemDatabase = (key: string): boolean => key === RIGHTS_DATABASE || key === EPOCHS_DATABASE;
 
+/** The databases of `run --replicate-files` begin with this. They contain an application's keys, so only owners have access. */
+const FILES_PREFIX = 'dqlite-node-files-';
+
 /** The identity of anyone who authenticates as a member. It has all permissions. */
 export const MEMBER = 'member';
 /** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
@@ -87,6 +90,7 @@ export class Rights {
     if (client === NODE) return LEVEL.admin;
     const isFree = !this.#state.isOn || client === MEMBER;
     const level = isFree ? LEVEL.admin : Math.max(this.#granted(client, key), this.#granted(EVERYBODY, key));
+    if (level < LEVEL.owner && key.startsWith(FILES_PREFIX)) return LEVEL.none;
     if (!isSystemDatabase(key)) return level;
     return level === LEVEL.admin ? LEVEL.read : LEVEL.none;
   }

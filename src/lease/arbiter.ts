@@ -143,12 +143,13 @@ export class Arbiter {
       epoch,
       active: supervisor === '' ? undefined : address,
       movingTo: this.#movingTo,
-      machines: reports.map(({ address, state, listen, failure, version, concerns }) => ({
+      machines: reports.map(({ address, state, listen, failure, version, files, concerns }) => ({
         address,
         state,
         listen,
         failure,
         ...(version !== undefined && { version }),
+        ...(files !== undefined && { files }),
         ...(concerns && { concerns }),
       })),
     };

@@ -21,6 +21,8 @@ export interface MachineStatus {
   readonly failure?: string | undefined;
   /** The version of the application that runs on this machine, or that would start there. Missing if it is unknown. */
   readonly version?: string | undefined;
+  /** A digest of the machine's `--replicate-files`. Missing without that option. */
+  readonly files?: string | undefined;
   /** What endangers the application's data, or keeps it from running on this machine. Missing if there is nothing. */
   readonly concerns?: readonly Concern[] | undefined;
 }
@@ -112,6 +114,7 @@ const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (val
     listen: isOptionalText,
     failure: isOptionalText,
     version: isOptionalText,
+    files: isOptionalText,
     concerns: value =>
       value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
     isEverywhere: isFlag,
@@ -128,7 +131,7 @@ export function readLeaseRequest(value: unknown): LeaseRequest {
   const request: Record<string, unknown> = { kind };
   for (const [name, isValid] of Object.entries(FIELDS[kind])) {
     if (!isValid(given[name])) throw new Error(`"${name}" is missing or invalid`);
-    if ((name !== 'concerns' && name !== 'version') || given[name] !== undefined) request[name] = given[name];
+    if (!['concerns', 'version', 'files'].includes(name) || given[name] !== undefined) request[name] = given[name];
   }
   return request as unknown as LeaseRequest;
 }

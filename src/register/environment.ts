@@ -27,8 +27,8 @@ export const hookOption = (): string =>
 
 /** An environment without DQLITE_REPLICATE was cleared on purpose, for example for a sandbox, and stays as it is. */
 export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
-  const { NODE_OPTIONS: options = '', DQLITE_REPLICATE: files } = env;
-  if (!files || options.includes(hookOption())) return env;
+  const { NODE_OPTIONS: options = '', DQLITE_REPLICATE: databases, DQLITE_REPLICATE_SERVICE: files } = env;
+  if (!(databases || files) || options.includes(hookOption())) return env;
   const all: NodeJS.ProcessEnv = {};
   // oxlint-disable-next-line guard-for-in -- Node.js passes on inherited properties too
   for (const name in env) all[name] = env[name];

@@ -156,7 +156,7 @@ async function startTogether(
 }
 
 /** Returns one address for each machine. A DNS name can stand for several. */
-async function machinesIn(join: readonly string[]): Promise<string[]> {
+export async function machinesIn(join: readonly string[]): Promise<string[]> {
   const machines = new Set<string>();
   for (const entry of join) {
     const others = ((await nodeHost().serversAt(entry)) ?? []).filter(server => server !== entry);

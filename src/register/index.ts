@@ -1,6 +1,8 @@
 /** Keeps an application's database files and the cluster in step (docs/guides/register.md). The hook is `hook/index.ts`. */
 
 export { fileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
+export { FileGlobs, parseGlobs } from './files/globs.ts';
+export { FileService } from './files/service.ts';
 export { importFiles } from './first-start.ts';
 export { InstanceCheck, pathWithShim } from './instance-check.ts';
 export type { FilesOptions } from './options.ts';

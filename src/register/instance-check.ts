@@ -40,7 +40,7 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
   const script = [
     // Unlike dash, bash passes on variables with names such as "a.b". With -p, it reads no startup file.
     fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
-    `case $NODE_OPTIONS in *${option}*) ;; *) [ -z "$DQLITE_REPLICATE" ] || export NODE_OPTIONS="$NODE_OPTIONS "${option} ;; esac`,
+    `case $NODE_OPTIONS in *${option}*) ;; *) [ -z "$DQLITE_REPLICATE$DQLITE_REPLICATE_SERVICE" ] || export NODE_OPTIONS="$NODE_OPTIONS "${option} ;; esac`,
     'set -f; IFS=:',
     // A version manager's shim may search PATH again, and would then come back here.
     'rest=; for one in $PATH; do',
@@ -136,7 +136,7 @@ export class InstanceCheck {
     if (unlisted.length === 0) return [];
     const message = hasReplicated
       ? `a failover loses the data in ${named(unlisted)}: add it to --replicate, or declare it with --local`
-      : `the application uses ${named(unlisted)}, which is not replicated, and does not use ${named(String(this.#files).split(','))}: correct --replicate, or declare the file with --local`;
+      : `the application uses ${named(unlisted)}, which is not replicated, and does not use ${named(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
     return [{ severity: hasReplicated ? 'warning' : 'problem', message }];
   }
 

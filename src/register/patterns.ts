@@ -5,7 +5,7 @@ import path from 'node:path';
 
 /** SQLite's side files, and files that were set aside after an import or a deletion. */
 const NEVER = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
-const LABEL = /^([\w.-]+)=(.+)$/s;
+export const LABEL: RegExp = /^([\w.-]+)=(.+)$/s;
 /** The prefix of the helper databases. */
 const RESERVED = 'dqlite-node-';
 /** Ends the search in a loop of symbolic links. */
@@ -33,7 +33,7 @@ interface Pattern {
 }
 
 /** Resolves symbolic links, even if their target is missing, as it is between the import and the first copy. */
-function canonical(file: string, links = 0): string {
+export function canonical(file: string, links = 0): string {
   try {
     return realpathSync.native(file);
   } catch {
@@ -57,7 +57,7 @@ function linkTarget(file: string): string | undefined {
   }
 }
 
-const escaped = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
+export const escaped = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
 
 /** As in a shell, a wildcard does not match a leading dot. */
 const segmentOf = (glob: string): string =>
@@ -124,8 +124,6 @@ export class ReplicatedFiles {
   /** `local` names the files that stay on their machine on purpose. It overrides globs, but not plain paths. Throws TypeError. */
   constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
     this.#local = local.map(pattern => patternOf(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
-    if (patterns.length === 0)
-      throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
     // Plain paths take precedence, and then the globs with the longest names.
     const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
     this.#patterns = patterns.map(pattern => patternOf(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));

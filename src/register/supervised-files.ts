@@ -193,7 +193,7 @@ export class SupervisedFiles {
     if (replicated.length > 0)
       this.#sharingMs = startMs + Math.max(SHARING_MS, REST_FACTOR * (performance.now() - startMs));
     const messages = others.flatMap(({ application, paths }) => {
-      const files = new ReplicatedFiles(paths.split(','));
+      const files = new ReplicatedFiles(paths.split(',').filter(Boolean));
       const shared = replicated.map(({ database }) => database).filter(database => files.fileOf(database));
       return shared.length === 0
         ? []

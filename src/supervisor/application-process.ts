@@ -16,6 +16,10 @@ import { killInstance, processesOf, send } from './survivors.ts';
 export interface Start {
   /** An empty directory that is removed after the instance. Its processes find it in DQLITE_INSTANCE. */
   readonly directory: string;
+  /** Undefined if the application runs on every machine. */
+  readonly epoch: string | undefined;
+  /** Aborted when the instance has ended, even if its command was never run. */
+  readonly signal: AbortSignal;
   processes(): number[];
 }
 
@@ -60,6 +64,7 @@ export class ApplicationProcess implements Instance {
   stopSignal: NodeJS.Signals = 'SIGTERM';
   readonly #options: ProcessOptions;
   readonly #directory: string;
+  readonly #ending = new AbortController();
   /** Why the instance was killed, if it failed a check. */
   #rejection: string | undefined = undefined;
   /** Undefined before the command has started, and after its group has ended. */
@@ -75,7 +80,9 @@ export class ApplicationProcess implements Instance {
     this.#options = options;
     this.#directory = path.join(options.instancesDirectory, randomBytes(8).toString('hex'));
     this.serving = new Promise(resolve => (this.#served = resolve));
-    this.ended = this.#run().catch((error: Error) => ({ code: 1, text: `could not be started: ${error.message}` }));
+    this.ended = this.#run()
+      .catch((error: Error) => ({ code: 1, text: `could not be started: ${error.message}` }))
+      .finally(() => this.#ending.abort());
   }
 
   stop(): void {
@@ -110,7 +117,7 @@ export class ApplicationProcess implements Instance {
   }
 
   async #run(): Promise<Exit> {
-    const { to, prepare, guard, instancesDirectory } = this.#options;
+    const { to, env, prepare, guard, instancesDirectory } = this.#options;
     const directory = this.#directory;
     mkdirSync(instancesDirectory, { recursive: true });
     // An instance survives if its supervisor and the guard are both killed.
@@ -122,7 +129,12 @@ export class ApplicationProcess implements Instance {
     chmodSync(instancesDirectory, 0o711);
     chmodSync(directory, 0o1777);
     const canceled = new Promise<undefined>(resolve => (this.#cancel = () => resolve(undefined)));
-    const start: Start = { directory, processes: () => processesOf(directory) };
+    const start: Start = {
+      directory,
+      epoch: env['DQLITE_EPOCH'],
+      signal: this.#ending.signal,
+      processes: () => processesOf(directory),
+    };
     const oversight = this.#stopEndMs === undefined ? await Promise.race([prepare(start), canceled]) : undefined;
     if (this.#stopEndMs !== undefined) return { code: 0, text: 'was not started' };
     oversight?.started();

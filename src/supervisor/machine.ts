@@ -13,7 +13,7 @@ import { versionOf } from './version.ts';
 
 export interface MachineOptions extends Pick<
   SupervisorOptions,
-  'application' | 'address' | 'isEverywhere' | 'maxRestarts' | 'times'
+  'application' | 'address' | 'isEverywhere' | 'files' | 'maxRestarts' | 'times'
 > {
   readonly host: Host;
   readonly logger: Logger;

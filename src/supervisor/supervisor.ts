@@ -44,6 +44,7 @@ export interface SupervisorOptions {
   readonly address: string;
   /** See `MachineStatus`. */
   readonly listen: string | undefined;
+  readonly files?: string | undefined;
   readonly isEverywhere: boolean;
   /** The supervisor ends when the application fails again after so many restarts in a row. */
   readonly maxRestarts: number;
@@ -183,12 +184,12 @@ export class Supervisor {
 
   /** Resolves with whether a leader has answered. */
   async #renew(): Promise<boolean> {
-    const { application, address, listen, isEverywhere, times } = this.#options;
+    const { application, address, listen, files, isEverywhere, times } = this.#options;
     // A leader of version 0.6.0 shows only the failure.
     const failure = this.#obstacle === undefined ? this.#failure : `is ${this.#obstacle}`;
     const version = this.#options.version?.(this.#running !== undefined);
     const renewal: Renewal = {
-      ...{ kind: 'renew', application, address, listen, isEverywhere, supervisor: this.#id },
+      ...{ kind: 'renew', application, address, listen, files, isEverywhere, supervisor: this.#id },
       ...{ state: this.state, released: this.#released, stays: this.#stays },
       ...withinLimits({ failure, version, concerns: this.#concerns }),
     };

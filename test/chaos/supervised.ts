@@ -1,10 +1,10 @@
 /**
  * `dqlite-node run` on three machines of their own. The active machine's supervisor, application or both are killed,
- * paused and partitioned while the application writes.
+ * paused and partitioned while the application writes rows and files. Operators make mistakes too.
  */
 
 import assert from 'node:assert/strict';
-import { rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '../../src/client/index.ts';
@@ -14,11 +14,13 @@ import { SeededRandom } from '../../src/lib/random.ts';
 import { checkCounts, isAlive, SupervisedMachine } from '../support/supervision/machine.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
+import { Documents } from './documents.ts';
 import { Lan } from './lan.ts';
 
 const NAMES = ['m1', 'm2', 'm3'];
 const PORT = 9001;
 const RECOVERY_MS = 120_000;
+const FILES = ['--replicate-files', 'files/**'];
 
 export interface SupervisedOptions {
   readonly seconds: number;
@@ -60,6 +62,9 @@ export class SupervisedChaos {
   readonly #random: SeededRandom;
   readonly #secretFile: string;
   readonly #acknowledged: number[] = [];
+  readonly #documents = new Documents();
+  /** The files that other programs have written on the active machine. Each contains its name. */
+  readonly #foreignFiles = new Set<string>();
   #machines: readonly SupervisedMachine[] = [];
   #lan: Lan | undefined = undefined;
   #isOver = false;
@@ -79,7 +84,11 @@ export class SupervisedChaos {
       name =>
         new SupervisedMachine(this.#scope, {
           ...{ name, directory: path.join(folder, name), host: lan.address(name), port: PORT },
-          ...{ args: ['--secret-file', this.#secretFile], env: { WRITE_MS: '50' }, prefix: ['ip', ...lan.place(name)] },
+          ...{
+            args: ['--secret-file', this.#secretFile, ...FILES],
+            env: { WRITE_MS: '50' },
+            prefix: ['ip', ...lan.place(name)],
+          },
         }),
     );
     try {
@@ -104,9 +113,10 @@ export class SupervisedChaos {
       await sleep(this.#random.below(1000));
       await this.#inject(names[round % names.length]!, active);
       active = await this.#settled();
-      await this.#verify();
+      await this.#verify(active);
     }
     this.counts['acknowledged writes'] = this.#acknowledged.length;
+    this.counts['acknowledged changes of documents'] = this.#documents.acknowledged;
   }
 
   async #inject(name: string, active: Active): Promise<void> {
@@ -123,8 +133,10 @@ export class SupervisedChaos {
     // The old instance must meet one that is already writing.
     if (end !== undefined) await this.#written();
     await end?.();
-    const { process: child } = active.machine.supervisor;
-    if (child.exitCode !== null || child.signalCode !== null) active.machine.start(this.#machines);
+    for (const machine of this.#machines) {
+      const { process: child } = machine.supervisor;
+      if (child.exitCode !== null || child.signalCode !== null) machine.start(this.#machines);
+    }
   }
 
   async #written(): Promise<void> {
@@ -166,7 +178,64 @@ export class SupervisedChaos {
       supervisor.signal('SIGTERM');
       assert.equal((await supervisor.end()).code, 0);
     },
+    'standby without --replicate-files': active => this.#misconfigure(active, []),
+    'standby with another glob': active => this.#misconfigure(active, ['--replicate-files', 'files/*']),
+    'standby with files declared as local': active => this.#misconfigure(active, [...FILES, '--local', 'files/1*/**']),
+    'file over the limit': active => this.#writeForeign(active, file => writeFileSync(file, Buffer.alloc(2 ** 24 + 1))),
+    'symbolic link among the files': active => this.#writeForeign(active, file => symlinkSync('../app.db', file)),
+    'files of the standbys changed': async active => {
+      for (const { directory } of this.#machines.filter(machine => machine !== active.machine)) {
+        rmSync(path.join(directory, 'files'), { recursive: true, force: true });
+        for (const id of [0, 1, 2, 3, 4, 5]) {
+          mkdirSync(path.join(directory, `files/${id}`), { recursive: true });
+          writeFileSync(path.join(directory, `files/${id}/text`), 'changed on a standby');
+        }
+      }
+      await this.#killWhenHealthy();
+    },
   };
+
+  /** A mistake must show in `status`. Once it is corrected and `status` is healthy, a failover must lose nothing. */
+  async #misconfigure(active: Active, options: readonly string[]): Promise<void> {
+    const standby = this.#machines.filter(machine => machine !== active.machine)[this.#random.below(2)]!;
+    const restart = async (files: readonly string[]): Promise<void> => {
+      standby.supervisor.signal('SIGKILL');
+      await standby.supervisor.end();
+      standby.start(this.#machines, ['--secret-file', this.#secretFile, ...files]);
+    };
+    await restart(options);
+    await this.#shows('different --replicate-files');
+    await restart(FILES);
+    await this.#killWhenHealthy();
+  }
+
+  /** Another program creates something that cannot be replicated, and then replaces it with a small file. */
+  async #writeForeign({ machine }: Active, create: (file: string) => void): Promise<void> {
+    const name = `files/foreign-${this.#foreignFiles.size}`;
+    const file = path.join(machine.directory, name);
+    mkdirSync(path.dirname(file), { recursive: true });
+    create(file);
+    await this.#shows(`${name} is not replicated`);
+    writeFileSync(path.join(machine.directory, 'replacement'), name);
+    renameSync(path.join(machine.directory, 'replacement'), file);
+    this.#foreignFiles.add(name);
+    await this.#killWhenHealthy();
+  }
+
+  async #shows(text: string): Promise<void> {
+    const host = hostOfClient(nodeHost(), { secretFile: this.#secretFile });
+    const isShown = async (): Promise<boolean> => {
+      await sleep(200);
+      return (await clusterStatus(host, this.#servers)).problems.some(problem => problem.includes(text));
+    };
+    await until(isShown, `status shows "${text}"`, RECOVERY_MS);
+  }
+
+  async #killWhenHealthy(): Promise<void> {
+    const { machine, application, guard, supervisor } = await this.#settled();
+    signal('SIGKILL', application, guard, supervisor);
+    await machine.supervisor.end();
+  }
 
   async #partition({ name }: SupervisedMachine): Promise<() => Promise<void>> {
     const links = NAMES.filter(other => other !== name).flatMap(other => [
@@ -181,6 +250,7 @@ export class SupervisedChaos {
     for (; !this.#isOver; await sleep(100)) {
       const n = (await machine.ask('/add', 2000).catch(() => undefined))?.n;
       if (n !== undefined) this.#acknowledged.push(n);
+      if (n !== undefined) await this.#documents.write(machine);
     }
   }
 
@@ -210,9 +280,11 @@ export class SupervisedChaos {
     return this.#machines.map(({ address }) => address);
   }
 
-  async #verify(): Promise<void> {
+  async #verify({ machine }: Active): Promise<void> {
     const acknowledged = [...this.#acknowledged];
     await using db = await connect({ servers: this.#servers, database: 'app.db', secretFile: this.#secretFile });
     checkCounts(await db.query('SELECT n, epoch FROM counts ORDER BY rowid'), acknowledged);
+    assert.deepEqual(await this.#documents.losses(db, machine), [], 'acknowledged documents are lost');
+    for (const name of this.#foreignFiles) assert.equal(readFileSync(path.join(machine.directory, name), 'utf8'), name);
   }
 }

@@ -188,6 +188,20 @@ test('rights hold on every node and after a change of the leader, and a revocati
   assert.deepEqual(await numbers(owner), [1, 2, 4]);
 });
 
+test('only owners can read the database with the files of an application', async t => {
+  const secret = createSecret();
+  const cluster = await TestCluster.start(t, 1, { secret });
+  const database = 'dqlite-node-files-app';
+  await (await cluster.client(database)).exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)');
+  const { client, text } = ownFile(secret, 'ann');
+  await cluster.admin.grant({ client, right: 'write' });
+  await cluster.admin.enforceRights(true);
+  await assert.rejects(cluster.client(database, { secret: text }), NO_RIGHT);
+  await assert.rejects(administer({ servers: cluster.servers, secret: text }).dump(database), NO_RIGHT);
+  await cluster.admin.grant({ client, right: 'owner', database });
+  assert.deepEqual(await numbers(await cluster.client(database, { secret: text })), [1]);
+});
+
 async function outcome(work: Promise<unknown>): Promise<string | undefined> {
   try {
     await work;

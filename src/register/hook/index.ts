@@ -16,6 +16,7 @@ import { Evidence } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
 import { onChildExit } from './child-exits.ts';
 import { keepHookInChildren } from './children.ts';
+import { commitFiles } from './file-commits.ts';
 import { guardFiles } from './file-guard.ts';
 import { Keeper } from './keeper.ts';
 import { redirectDrivers } from './loader.ts';
@@ -41,6 +42,11 @@ function install(env: NodeJS.ProcessEnv): void {
     );
   }
   const files = new ReplicatedFiles(listOf(env, 'DQLITE_REPLICATE'), process.cwd(), listOf(env, 'DQLITE_LOCAL'));
+  const service = optional(env, 'DQLITE_REPLICATE_SERVICE');
+  if (files.entries.length === 0 && service === undefined)
+    throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
+  if (optional(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
+    throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
   const instance = optional(env, 'DQLITE_INSTANCE');
   const evidence = instance === undefined ? undefined : new Evidence(instance);
   const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
@@ -64,6 +70,7 @@ function install(env: NodeJS.ProcessEnv): void {
   guardAddons(keeper);
   onChildExit(() => keeper.afterChild());
   guardFiles(keeper);
+  if (service !== undefined) commitFiles(keeper, service);
   syncBuiltinESMExports();
   if (isMainThread && !isPackageManager()) evidence?.recordHook();
 }

@@ -7,15 +7,17 @@ import http from 'node:http';
 import { createRequire } from 'node:module';
 import { WebSocketServer } from 'ws';
 import type Driver from '../../../src/sync/index.ts';
+import { saveDocument } from './documents.ts';
 
 const require = createRequire(import.meta.url);
 const Database = require('better-sqlite3') as typeof Driver;
-const { PORT, MACHINE, WRITE_MS, DQLITE_EPOCH = ':0' } = process.env;
+const { PORT, MACHINE, WRITE_MS, DQLITE_REPLICATE_SERVICE, DQLITE_EPOCH = ':0' } = process.env;
 const epoch = Number(DQLITE_EPOCH.split(':')[1]);
 console.log(`started ${process.pid} ${epoch}`);
 
 const db = new Database('app.db');
 db.exec('CREATE TABLE IF NOT EXISTS counts (n, epoch)');
+if (DQLITE_REPLICATE_SERVICE) db.exec('CREATE TABLE IF NOT EXISTS documents (id INTEGER PRIMARY KEY, version)');
 let count = db.prepare('SELECT coalesce(max(n), 0) FROM counts').pluck().get() as number;
 const insert = db.prepare('INSERT INTO counts VALUES (?, ?)');
 
@@ -34,7 +36,15 @@ function add(): number | undefined {
 const server = http.createServer(({ url }, response) => {
   const answer = { machine: MACHINE, pid: process.pid, epoch, n: url === '/add' ? add() : undefined };
   if (url === '/lock') db.exec(`BEGIN IMMEDIATE; INSERT INTO counts VALUES (-1, ${epoch})`);
-  response.setHeader('connection', 'close').end(JSON.stringify(answer));
+  const respond = (isSaved?: boolean): void =>
+    void response.setHeader('connection', 'close').end(JSON.stringify({ ...answer, isSaved }));
+  const [, id, version] = /^\/documents\/(\d+)\/(\d+)$/.exec(url!) ?? [];
+  if (id === undefined) respond();
+  else
+    saveDocument(db, Number(id), Number(version)).then(
+      () => respond(true),
+      () => respond(false),
+    );
 });
 const limits = { maxPayload: 1000, perMessageDeflate: false, closeTimeout: 1000 };
 const sockets = new WebSocketServer({ noServer: true, ...limits, handleProtocols: () => false });

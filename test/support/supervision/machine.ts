@@ -17,6 +17,8 @@ export interface CounterAnswer {
   readonly epoch: number;
   /** The stored number, if the request has written one. */
   readonly n?: number;
+  /** Whether the request has saved its document. */
+  readonly isSaved?: boolean;
 }
 
 export interface MachineSetting {
@@ -74,8 +76,8 @@ export class SupervisedMachine {
     return time === undefined ? undefined : Date.parse(time);
   }
 
-  start(all: readonly SupervisedMachine[]): Child {
-    const { name, directory, port, args, env, prefix = [] } = this.#setting;
+  start(all: readonly SupervisedMachine[], args: readonly string[] = this.#setting.args): Child {
+    const { name, directory, port, env, prefix = [] } = this.#setting;
     const [program, ...words] = [
       ...[...prefix, process.execPath, MAIN, 'run', '--address', this.address],
       ...['--join', all.map(({ address }) => address).join(), '--listen', this.listen, '--to', `127.0.0.1:${port + 2}`],

@@ -1,0 +1,133 @@
+/** Reads the files of `--replicate-files` from this machine's disk. */
+
+import { createHash } from 'node:crypto';
+import fs from 'node:fs';
+import path from 'node:path';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { isWithin, type FileGlobs } from './globs.ts';
+
+/** Each change commits the whole file. */
+export const MAX_FILE_BYTES: number = 16 * 2 ** 20;
+/** The same thread renews the lease and forwards connections, so it never blocks for longer than this and one file. */
+const SLICE_MS = 4;
+/** A file can change again without a new timestamp for this long. */
+const TIMESTAMP_MS = 2000;
+
+/** What the cluster stores about a file or directory. */
+export interface Entry {
+  readonly name: string;
+  readonly mode: number;
+  readonly modifiedMs: number;
+  readonly size: number;
+  /** The SHA-256 of the content. Null for a directory. */
+  readonly hash: string | null;
+}
+
+export interface Found {
+  readonly file: string;
+  readonly name: string;
+  readonly stats: fs.Stats;
+}
+
+let sliceEndMs = 0;
+
+export async function yieldIfDue(): Promise<void> {
+  if (performance.now() < sliceEndMs) return;
+  await nextTurn();
+  sliceEndMs = performance.now() + SLICE_MS;
+}
+
+/** Returns undefined if the path does not exist. */
+export function unlessMissing<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code === 'ENOENT' || code === 'ENOTDIR' || code === 'ENAMETOOLONG') return undefined;
+    throw error;
+  }
+}
+
+export const statsOf = (file: string): fs.Stats | undefined =>
+  unlessMissing(() => fs.lstatSync(file, { throwIfNoEntry: false }));
+
+/** Returns what is at a replicated path, or undefined. */
+export function find(globs: FileGlobs, file: string): Found | undefined {
+  const stats = statsOf(file);
+  if (stats === undefined) return undefined;
+  const isLinkedDirectory = stats.isSymbolicLink() && leadsToDirectory(file);
+  const name = globs.nameOf(file, stats.isDirectory()) ?? (isLinkedDirectory ? globs.nameOf(file, true) : undefined);
+  // Sockets and pipes have no content.
+  const hasData = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink();
+  return name === undefined || !hasData ? undefined : { file, name, stats };
+}
+
+/** Whether a directory on the way to the file has been replaced by a symbolic link, or removed. */
+export const hasLinkedParent = (file: string): boolean =>
+  unlessMissing(() => fs.realpathSync.native(path.dirname(file))) !== path.dirname(file);
+
+function leadsToDirectory(link: string): boolean {
+  try {
+    return fs.statSync(link).isDirectory();
+  } catch {
+    return false;
+  }
+}
+
+/** Returns everything that is replicated at or below a path, with each directory before its content. */
+export async function list(globs: FileGlobs, top = '/'): Promise<Map<string, Found>> {
+  const all = new Map<string, Found>();
+  const visit = async (file: string): Promise<void> => {
+    await yieldIfDue();
+    const found = all.has(file) ? undefined : find(globs, file);
+    if (found === undefined) return;
+    all.set(file, found);
+    if (!found.stats.isDirectory()) return;
+    for (const bytes of unlessMissing(() => fs.readdirSync(file, 'buffer')) ?? []) {
+      const child = path.join(file, bytes.toString());
+      if (!bytes.equals(Buffer.from(bytes.toString())) && globs.isAffectedBy(child))
+        throw new Error(`the name of ${child} is not valid UTF-8`);
+      await visit(child);
+    }
+  };
+  for (const file of [top, ...globs.roots.filter(root => isWithin(root, top)).toSorted()]) await visit(file);
+  return all;
+}
+
+export type Flaw = 'link' | 'size';
+
+/** Returns why something cannot be replicated, or undefined. */
+export function flawOf(stats: fs.Stats): Flaw | undefined {
+  if (stats.isSymbolicLink()) return 'link';
+  return stats.isFile() && stats.size > MAX_FILE_BYTES ? 'size' : undefined;
+}
+
+/** Returns a value that changes with the file. */
+export function signatureOf(stats: fs.Stats | undefined): string {
+  if (stats === undefined) return 'missing';
+  const { ino, mode, size, mtimeMs, ctimeMs } = stats;
+  return stats.isDirectory() ? String(mode) : [ino, mode, size, mtimeMs, ctimeMs].join();
+}
+
+/** Whether every later change will change the signature. */
+export const isSettled = (stats: fs.Stats): boolean =>
+  stats.isDirectory() || Math.abs(Date.now() - stats.ctimeMs) > TIMESTAMP_MS;
+
+export const hashOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex');
+
+/** Reads a directory's entry, or a file without a flaw. Returns undefined if it has just been removed. */
+export function read({ file, name, stats }: Found): { readonly entry: Entry; readonly content?: Buffer } | undefined {
+  if (stats.isDirectory()) return { entry: { name, mode: stats.mode & 0o7777, modifiedMs: 0, size: 0, hash: null } };
+  const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK } = fs.constants;
+  const descriptor = unlessMissing(() => fs.openSync(file, O_RDONLY | O_NOFOLLOW | O_NONBLOCK));
+  if (descriptor === undefined) return undefined;
+  try {
+    const { mode, mtimeMs } = fs.fstatSync(descriptor);
+    const content = fs.readFileSync(descriptor);
+    // Without the setuid and setgid bits, because another machine may give the file another owner.
+    const entry = { name, mode: mode & 0o777, modifiedMs: Math.round(mtimeMs), size: content.length };
+    return { entry: { ...entry, hash: hashOf(content) }, content };
+  } finally {
+    fs.closeSync(descriptor);
+  }
+}

@@ -1,0 +1,190 @@
+/** The globs of `--replicate-files`. They map paths to names that are the same on every machine, and back. */
+
+import { statSync } from 'node:fs';
+import path from 'node:path';
+import { canonical, escaped, LABEL, type ReplicatedFiles } from '../patterns.ts';
+
+/** Files that belong to a replicated database: SQLite's side files, and files that were set aside. */
+const DATABASE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
+/** The temporary files of the publisher. */
+const OUR_FILE = /\/\.dqlite-copy-[^/]*$/;
+
+export interface Glob {
+  /** The directory before the first wildcard, without symbolic links. */
+  readonly root: string;
+  /** The name of the root. */
+  readonly name: string;
+  /** The segments below the root. */
+  readonly rest: readonly string[];
+}
+
+/** The supervisor passes this to the hook as JSON. */
+export interface GlobSettings {
+  readonly globs: readonly Glob[];
+  /** From `--local`. */
+  readonly local: readonly Glob[];
+  /** The node's data directory and secret file. */
+  readonly reserved: readonly string[];
+}
+
+export const isWithin = (file: string, directory: string): boolean =>
+  file === directory || file.startsWith(directory.endsWith('/') ? directory : `${directory}/`);
+
+const relativeTo = (root: string, file: string): string => file.slice(root.length).replace(/^\//, '');
+
+/** `local` has the entries of `--local`. Throws TypeError. */
+export const parseGlobs = (
+  globs: readonly string[],
+  local: readonly string[],
+  reserved: readonly string[],
+): GlobSettings => ({
+  globs: globs.map(glob => parseGlob(glob, process.cwd())),
+  local: local.map(glob => parseGlob(glob, process.cwd())),
+  reserved: reserved.map(file => canonical(path.resolve(file))),
+});
+
+function parseGlob(given: string, cwd: string): Glob {
+  const [, label, written = given] = LABEL.exec(given) ?? [];
+  const invalid = (reason: string): TypeError => new TypeError(`cannot use --replicate-files "${given}": ${reason}`);
+  if (/[?[{]/.test(written)) throw invalid('the only wildcards are * and **');
+  if (/^~(?:\/|$)/.test(written)) throw invalid('~ is not expanded, so write the full path');
+  const absolute = path.resolve(cwd, written);
+  if (written.endsWith('/') || statSync(absolute, { throwIfNoEntry: false })?.isDirectory() === true)
+    throw invalid(`it is a directory. For all files below it, use '${path.join(written, '**')}'`);
+  const segments = absolute.replace(/\/\*\*$/, '/**/*').split('/');
+  const wild = segments.findIndex(segment => segment.includes('*'));
+  const directory = segments.slice(0, wild).join('/') || '/';
+  const isPortable = !path.isAbsolute(written) || (cwd !== '/' && isWithin(directory, cwd));
+  const name = isPortable ? path.relative(cwd, directory) || '.' : directory;
+  return { root: canonical(directory), name: label === undefined ? name : `${label}=`, rest: segments.slice(wild) };
+}
+
+/** Unlike in a shell, a wildcard matches a leading dot, because applications keep their keys in such files. */
+const sourceOf = (segment: string): string =>
+  segment === '**' ? '(?:[^/]+/)*' : `${segment.split(/\*+/).map(escaped).join('[^/]*')}/`;
+
+/** The expressions match paths below the root, with a slash at the end. */
+class Matcher {
+  readonly root: string;
+  readonly name: string;
+  readonly entry: string;
+  readonly #files: RegExp;
+  /** The directories that can contain a match, at any depth. */
+  readonly #directories: RegExp;
+  /** The directories in which everything matches. */
+  readonly #trees: RegExp | undefined;
+
+  constructor({ root, name, rest }: Glob) {
+    const sources = rest.map(sourceOf);
+    this.root = root;
+    this.name = name;
+    this.entry = path.join(name, ...rest);
+    this.#files = new RegExp(`^${sources.join('')}$`);
+    this.#directories = new RegExp(`^${sources.slice(0, -1).reduceRight((inner, one) => `(?:${one}${inner})?`, '')}$`);
+    this.#trees = rest.slice(-2).join('/') === '**/*' ? new RegExp(`^${sources.slice(0, -1).join('')}$`) : undefined;
+  }
+
+  matches(file: string, isDirectory: boolean): boolean {
+    return this.#test(isDirectory ? this.#directories : this.#files, file);
+  }
+
+  matchesAllIn(directory: string): boolean {
+    return this.#trees !== undefined && this.#test(this.#trees, directory);
+  }
+
+  #test(expression: RegExp, file: string): boolean {
+    return isWithin(file, this.root) && expression.test(file === this.root ? '' : `${relativeTo(this.root, file)}/`);
+  }
+}
+
+/** Returns a function that tests whether a name belongs to one of these entries. */
+export function coverageOf(entries: readonly string[]): (name: string, isDirectory: boolean) => boolean {
+  const rooted = (name: string): string => (path.isAbsolute(name) ? `/absolute${name}` : `/relative/${name}`);
+  const matchers = entries.map(entry => new Matcher({ root: '/', name: '', rest: rooted(entry).split('/').slice(1) }));
+  return (name, isDirectory) => matchers.some(matcher => matcher.matches(rooted(name), isDirectory));
+}
+
+/** All paths are absolute, and have no symbolic link before their last segment. */
+export class FileGlobs {
+  readonly settings: GlobSettings;
+  readonly roots: readonly string[];
+  readonly #globs: readonly Matcher[];
+  readonly #local: readonly Matcher[];
+  readonly #databases: ReplicatedFiles;
+
+  /** Throws TypeError. */
+  constructor(settings: GlobSettings, databases: ReplicatedFiles) {
+    this.settings = settings;
+    this.#databases = databases;
+    // The order of the options must not decide the name of a file that two globs match.
+    this.#globs = settings.globs.map(glob => new Matcher(glob)).toSorted((a, b) => (a.entry < b.entry ? -1 : 1));
+    this.#local = settings.local.map(glob => new Matcher(glob));
+    this.roots = [...new Set(this.#globs.map(({ root }) => root))];
+    for (const { name, root } of this.#globs) {
+      if (this.#globs.some(other => other.name === name && other.root !== root))
+        throw new TypeError(`--replicate-files uses the name ${name} for two directories`);
+      if (settings.reserved.some(reserved => isWithin(root, reserved)))
+        throw new TypeError(`cannot use --replicate-files in ${root}: it is in the node's data directory`);
+    }
+  }
+
+  /** The globs, in a form that is the same on every machine. */
+  get entries(): string[] {
+    return [...new Set(this.#globs.map(({ entry }) => entry))];
+  }
+
+  /** The entries of `--local` that can override a glob, in the same form. */
+  get exceptions(): string[] {
+    const exceptions = this.settings.local.flatMap(({ root, rest }) =>
+      this.#globs.flatMap(glob => {
+        if (isWithin(root, glob.root)) return path.join(glob.name, relativeTo(glob.root, root), ...rest);
+        return isWithin(glob.root, root) && rest.length > 1 ? rest.join('/') : [];
+      }),
+    );
+    return [...new Set(exceptions)].toSorted();
+  }
+
+  /** Returns undefined if the path is not replicated. A directory is replicated if it can contain a match. */
+  nameOf(file: string, isDirectory: boolean): string | undefined {
+    const glob = this.#globs.find(one => one.matches(file, isDirectory));
+    if (glob === undefined || this.#isExcluded(file, isDirectory)) return undefined;
+    return path.join(glob.name, relativeTo(glob.root, file));
+  }
+
+  /** Returns undefined if no glob has this name. */
+  pathOf(name: string, isDirectory: boolean): string | undefined {
+    // The round trip also rejects names that would lead out of the directory.
+    return this.#globs
+      .map(glob => path.join(glob.root, glob.name === '.' ? name : name.slice(glob.name.length), '.'))
+      .find(file => this.nameOf(file, isDirectory) === name);
+  }
+
+  /** Returns the entries that match a file. */
+  entriesOf(file: string): string[] {
+    return this.#globs.filter(glob => glob.matches(file, false)).map(({ entry }) => entry);
+  }
+
+  /** Whether a change at the path can affect a replicated file or directory. */
+  isAffectedBy(file: string): boolean {
+    return (this.nameOf(file, false) ?? this.nameOf(file, true)) !== undefined || this.isAboveRoot(file);
+  }
+
+  isAboveRoot(file: string): boolean {
+    return this.roots.some(root => isWithin(root, file));
+  }
+
+  #isExcluded(file: string, isDirectory: boolean): boolean {
+    if (this.settings.reserved.some(reserved => isWithin(file, reserved)) || OUR_FILE.test(file)) return true;
+    if (this.#local.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false)))) return true;
+    return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(DATABASE_SUFFIX, '')));
+  }
+
+  #isDatabase(file: string): boolean {
+    try {
+      return this.#databases.mayMatch(file) && this.#databases.find(file) !== undefined;
+    } catch {
+      // Two databases have one name, which the drivers report.
+      return true;
+    }
+  }
+}

@@ -1,0 +1,165 @@
+/** Makes the local files equal to the cluster's, before the application starts. */
+
+import fs from 'node:fs';
+import path from 'node:path';
+import { flawOf, hashOf, list, read, statsOf, yieldIfDue, type Entry, type Found } from './disk.ts';
+import { isWithin, type FileGlobs } from './globs.ts';
+import { batchesOf, type FileStore } from './store.ts';
+
+export interface PlacementOptions {
+  readonly globs: FileGlobs;
+  readonly store: FileStore;
+  /** Whether the application last ran on this machine. */
+  readonly wasHere: boolean;
+  /** Where local files are kept that differ from the cluster's. */
+  readonly asideDirectory: string;
+  /** The hashes of the files that this machine has had from the cluster. Those files are stale, not different. */
+  readonly committed: ReadonlySet<string>;
+  readonly signal: AbortSignal;
+}
+
+/** Returns the files that were moved aside. Can be repeated after any interruption. */
+export function placeFiles(options: PlacementOptions): Promise<string[]> {
+  return new Placement(options).run();
+}
+
+class Placement {
+  readonly #options: PlacementOptions;
+  /** By path. */
+  readonly #wanted = new Map<string, Entry>();
+  readonly #moved: string[] = [];
+
+  constructor(options: PlacementOptions) {
+    this.#options = options;
+    for (const entry of options.store.entries.values()) {
+      const file = options.globs.pathOf(entry.name, entry.hash === null);
+      if (file !== undefined) this.#wanted.set(file, entry);
+    }
+  }
+
+  async run(): Promise<string[]> {
+    const { globs, store, wasHere } = this.#options;
+    const local = [...(await list(globs)).values()];
+    await this.#pause();
+    for (const { file, stats } of local) if (stats.isDirectory()) setMode(file, stats.mode | 0o700);
+    for (const found of local.toReversed()) {
+      await this.#pause();
+      // The cluster has only an earlier version of a file that has outgrown the limit here.
+      if (wasHere && flawOf(found.stats) === 'size') this.#wanted.delete(found.file);
+      else if (!this.#wanted.has(found.file)) this.#removeUnwanted(found);
+    }
+    const wanted = [...this.#wanted].map(([file, entry]) => ({ file, entry }));
+    const directories = wanted
+      .filter(({ entry }) => entry.hash === null)
+      .toSorted((a, b) => b.file.length - a.file.length);
+    const missing = [];
+    for (const { file, entry } of wanted) {
+      await this.#pause();
+      this.#makeDirectory(entry.hash === null ? file : path.dirname(file));
+      if (entry.hash === null) continue;
+      if (this.#hashAt(file) === entry.hash) setAttributes(file, entry);
+      else missing.push({ file, entry });
+    }
+    for (const batch of batchesOf(missing)) {
+      const contents = await store.contents(batch.map(({ entry }) => entry.hash!));
+      for (const { file, entry } of batch) {
+        await this.#pause();
+        this.#write(file, entry, contents.get(entry.hash!));
+      }
+    }
+    // The working directory is not the application's data.
+    for (const { file, entry } of directories) if (entry.name !== '.') setMode(file, entry.mode);
+    return this.#moved;
+  }
+
+  /** The instance may have been canceled, and the next one may be running. */
+  async #pause(): Promise<void> {
+    await yieldIfDue();
+    this.#options.signal.throwIfAborted();
+  }
+
+  /** What cannot be replicated stays in place, and `status` reports it. */
+  #removeUnwanted({ file, stats }: Found): void {
+    if (!stats.isDirectory()) {
+      if (flawOf(stats) === undefined) this.#clear(file);
+    } else if (!this.#options.globs.isAboveRoot(file) && fs.readdirSync(file).length === 0) {
+      fs.rmdirSync(file);
+    }
+  }
+
+  #hashAt(file: string): string | undefined {
+    const stats = statsOf(file);
+    if (stats?.isFile() !== true || flawOf(stats) !== undefined) return undefined;
+    return read({ file, name: '', stats })?.entry.hash ?? undefined;
+  }
+
+  /** Frees a path. */
+  #clear(file: string): void {
+    const { asideDirectory, committed } = this.#options;
+    const stats = statsOf(file);
+    if (stats === undefined) return;
+    const hash = this.#hashAt(file);
+    if (hash !== undefined && committed.has(hash)) return fs.unlinkSync(file);
+    if (stats.isDirectory() && fs.readdirSync(file).length === 0) return fs.rmdirSync(file);
+    // A file that comes back with each new container is kept only once.
+    const target = path.join(asideDirectory, (hash ?? hashOf(`${stats.ino} ${stats.ctimeMs}`)).slice(0, 16), file);
+    fs.mkdirSync(path.dirname(target), { recursive: true, mode: 0o700 });
+    try {
+      fs.renameSync(file, target);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EXDEV') throw error;
+      fs.cpSync(file, target, { recursive: true, preserveTimestamps: true, verbatimSymlinks: true });
+      fs.rmSync(file, { recursive: true });
+    }
+    this.#moved.push(file);
+  }
+
+  /** Follows no symbolic link, because it could lead out of the globs' directories. */
+  #makeDirectory(directory: string): void {
+    if (directory === '/') return;
+    this.#makeDirectory(path.dirname(directory));
+    const stats = statsOf(directory);
+    if (stats?.isDirectory() === true) return;
+    if (stats !== undefined && !this.#options.globs.roots.some(root => isWithin(directory, root)))
+      throw new Error(`${directory} is not a directory`);
+    this.#clear(directory);
+    fs.mkdirSync(directory, this.#wanted.has(directory) ? 0o700 : 0o777);
+    inheritOwner(directory);
+  }
+
+  #write(file: string, entry: Entry, content: Uint8Array | undefined): void {
+    if (content === undefined || hashOf(content) !== entry.hash)
+      throw new Error(`the cluster's content of ${entry.name} does not match its hash`);
+    const owner = statsOf(file);
+    this.#clear(file);
+    fs.writeFileSync(file, content, { flag: 'wx', mode: 0o600 });
+    inheritOwner(file, owner);
+    setAttributes(file, entry);
+  }
+}
+
+/** A supervisor that runs as root may start the application as another user. */
+function inheritOwner(file: string, owner?: fs.Stats): void {
+  if (process.getuid?.() !== 0) return;
+  const { uid, gid } = owner ?? fs.statSync(path.dirname(file));
+  unlessForeign(() => fs.lchownSync(file, uid, gid));
+}
+
+function setAttributes(file: string, { mode, modifiedMs }: Entry): void {
+  setMode(file, mode);
+  if (Math.round(fs.lstatSync(file).mtimeMs) !== modifiedMs)
+    unlessForeign(() => fs.utimesSync(file, new Date(), new Date(modifiedMs)));
+}
+
+function setMode(file: string, mode: number): void {
+  if ((fs.lstatSync(file).mode & 0o7777) !== (mode & 0o7777)) unlessForeign(() => fs.chmodSync(file, mode & 0o7777));
+}
+
+/** A mounted volume or file often belongs to another user, or is read-only. */
+function unlessForeign(change: () => void): void {
+  try {
+    change();
+  } catch (error) {
+    if (!['EPERM', 'EROFS'].includes((error as NodeJS.ErrnoException).code!)) throw error;
+  }
+}

@@ -1,0 +1,158 @@
+/** The replicated files during one instance of the application: their placement, the uploads, and the scan. */
+
+import fs from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Client } from '../../client/index.ts';
+import type { Concern } from '../../lease/index.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
+import { isTransient } from '../first-start.ts';
+import { named } from '../instance-check.ts';
+import { MAX_FILE_BYTES, unlessMissing, type Flaw } from './disk.ts';
+import { newEntries } from './first-import.ts';
+import type { FileGlobs } from './globs.ts';
+import { placeFiles } from './placement.ts';
+import { FileStore, StoreChanged } from './store.ts';
+import { Uploader } from './uploader.ts';
+
+const RETRY_MS = 50;
+const SCAN_MS = 1000;
+/** The pause between scans is at least this many times their duration. */
+const REST_FACTOR = 5;
+
+export interface SessionOptions {
+  readonly globs: FileGlobs;
+  readonly address: string;
+  /** In the node's data directory. */
+  readonly directory: string;
+  /** Aborted when the instance has ended. */
+  readonly signal: AbortSignal;
+  /** Returns a client with the instance's epoch. */
+  connect(): Promise<Client>;
+  /** Called when `concerns` may have changed. */
+  changed(): void;
+}
+
+export class FileSession {
+  readonly uploader: Uploader;
+  readonly #options: SessionOptions;
+  readonly #ledger: string;
+  readonly #aside: string;
+  #client: Client | undefined = undefined;
+  #store: FileStore | undefined = undefined;
+  /** After an error, the store does not know what has been committed. */
+  #isInDoubt = true;
+  #turn: Promise<unknown> = Promise.resolve();
+  #moved: readonly string[] = [];
+  #recorded = '';
+  #failure: unknown = undefined;
+
+  constructor(options: SessionOptions) {
+    this.#options = options;
+    this.#ledger = path.join(options.directory, 'committed');
+    this.#aside = path.join(options.directory, 'aside');
+    this.uploader = new Uploader(options.globs, work => this.#withStore(work));
+    options.signal.addEventListener('abort', () => void this.#client?.close({ timeoutMs: 0 }));
+  }
+
+  get concerns(): Concern[] {
+    const { flaws, unmatched } = this.uploader;
+    const flawed = (flaw: Flaw): string[] => [...flaws].flatMap(([file, one]) => (one === flaw ? file : [])).toSorted();
+    const concern = (severity: Concern['severity'], files: readonly string[], text: string): Concern[] =>
+      files.length === 0 ? [] : [{ severity, message: `${named(files)} ${text}` }];
+    const limit = `${MAX_FILE_BYTES / 2 ** 20} MiB`;
+    const failures = this.#failure === undefined ? [] : [messageOf(this.#failure)];
+    return [
+      ...failures.map(text => ({ severity: 'problem' as const, message: `files cannot be replicated: ${text}` })),
+      ...concern(
+        'problem',
+        flawed('size'),
+        `is not replicated, because it exceeds the limit of ${limit}. Store it elsewhere, or declare it with --local`,
+      ),
+      ...concern(
+        'problem',
+        flawed('link'),
+        'is not replicated, because it is a symbolic link. Add its target to --replicate-files, and declare the link with --local',
+      ),
+      ...concern('warning', unmatched, 'of --replicate-files matches no file'),
+      ...concern('warning', this.#moved, `differed from the cluster's version, and was moved to ${this.#aside}`),
+    ];
+  }
+
+  /** Puts the cluster's files in place, and begins to scan. */
+  async open(): Promise<void> {
+    const { globs, address, signal } = this.#options;
+    const committed = new Set(unlessMissing(() => fs.readFileSync(this.#ledger, 'utf8'))?.split('\n'));
+    let wasHere: boolean | undefined;
+    await this.#withStore(async store => {
+      // An empty database would move every file aside.
+      if ((await newEntries(this.#client!, globs)).length > 0) throw new StoreChanged();
+      wasHere ??= store.previous === address;
+      this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#aside });
+    });
+    // `status` must show a file over the limit as soon as the application runs.
+    await this.scan(true);
+    this.#keepScanning().catch(() => {});
+  }
+
+  /** Throws if the instance must be replaced, so that it starts with the files that the cluster has now. */
+  check(): void {
+    if (this.#failure instanceof StoreChanged) throw this.#failure;
+  }
+
+  /** Never rejects. A failure becomes a concern. */
+  async scan(isLast: boolean): Promise<void> {
+    try {
+      await this.uploader.scan(isLast);
+      this.#failure = undefined;
+      this.#record();
+    } catch (error) {
+      this.#failure = error;
+    }
+    this.#options.changed();
+  }
+
+  async #keepScanning(): Promise<never> {
+    for (let pauseMs = SCAN_MS; ;) {
+      await sleep(pauseMs, undefined, { signal: this.#options.signal });
+      const { active } = performance.eventLoopUtilization();
+      await this.scan(false);
+      // Waiting for a leader is no reason to scan less often.
+      pauseMs = Math.max(SCAN_MS, REST_FACTOR * (performance.eventLoopUtilization().active - active));
+    }
+  }
+
+  /** Stores which contents the cluster has. If the record is outdated, a stale file is moved aside instead of deleted. */
+  #record(): void {
+    const text = [...this.#store!.entries.values()].flatMap(({ hash }) => hash ?? []).join('\n');
+    if (text === this.#recorded) return;
+    fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
+    fs.writeFileSync(this.#ledger, text, { mode: 0o600 });
+    this.#recorded = text;
+  }
+
+  #withStore<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
+    const done = this.#turn.then(() => this.#retrying(work));
+    this.#turn = done.catch(() => {});
+    return done;
+  }
+
+  /** Without a leader, this ends when the supervisor gives up its lease. */
+  async #retrying<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
+    const { address, signal } = this.#options;
+    for (; ; await sleep(RETRY_MS, undefined, { signal })) {
+      this.check();
+      try {
+        this.#client ??= await this.#options.connect();
+        if (signal.aborted) await this.#client.close({ timeoutMs: 0 });
+        if (this.#isInDoubt) this.#store = await FileStore.open(this.#client, address, this.#store);
+        this.#isInDoubt = false;
+        return await work(this.#store!);
+      } catch (error) {
+        if (error instanceof DqliteError) this.#isInDoubt = true;
+        if (error instanceof StoreChanged) this.#failure = error;
+        if (!isTransient(error)) throw error;
+      }
+    }
+  }
+}

@@ -1,0 +1,250 @@
+/**
+ * Commits the changes of the local files while the application runs. The hook and the scan only name paths. This class
+ * reads what is at them, one batch at a time, so the cluster's state never goes back, whichever process has written.
+ */
+
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  find,
+  flawOf,
+  hasLinkedParent,
+  isSettled,
+  list,
+  read,
+  signatureOf,
+  statsOf,
+  yieldIfDue,
+  type Entry,
+  type Flaw,
+} from './disk.ts';
+import { isWithin, type FileGlobs } from './globs.ts';
+import type { FileStore } from './store.ts';
+
+/** For how long the scan ignores a file that the application is writing. It may never close the file. */
+const HOLD_MS = 10_000;
+/** For how long a commit waits for a concurrent call that is overwriting the same file. */
+const OVERWRITE_MS = 250;
+/** A file that keeps changing is uploaded at this scan. */
+const MAX_SCANS = 3;
+
+/** What a call of the application does to its paths. */
+export interface Change {
+  readonly paths: readonly string[];
+  /** `content`: one call writes the file. `stream`: it is open for writing. `tree`: anything below may change too. */
+  readonly kind: 'entry' | 'content' | 'stream' | 'tree';
+}
+
+/** A change that has begun. */
+export interface Hold extends Change {
+  readonly startMs: number;
+}
+
+const isRecent = ({ startMs }: Hold): boolean => performance.now() - startMs < HOLD_MS;
+
+interface Request extends Hold {
+  readonly isScan: boolean;
+  resolve(): void;
+  reject(error: unknown): void;
+}
+
+interface Outcome {
+  /** Undefined unless the same signature will prove that the path is unchanged. */
+  readonly signature: string | undefined;
+  readonly flaw: Flaw | undefined;
+}
+
+/** Runs work on the store, and repeats it after a transient error. */
+export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
+
+export class Uploader {
+  /** The paths that cannot be replicated. */
+  readonly flaws: Map<string, Flaw> = new Map();
+  /** The entries that matched no file at the last scan. */
+  unmatched: readonly string[] = [];
+  readonly #globs: FileGlobs;
+  readonly #withStore: WithStore;
+  readonly #holds = new Set<Hold>();
+  /** By path: the signature of what the cluster has. */
+  readonly #signatures = new Map<string, string>();
+  /** By path: the signature of a file whose writer has died in the middle of a call. */
+  readonly #torn = new Map<string, string>();
+  /** By path: what the last scan found changed, and how many scans in a row have. */
+  #changed = new Map<string, { readonly signature: string; readonly scans: number }>();
+  readonly #paths = new WeakMap<Entry, string | undefined>();
+  #queue: Request[] = [];
+  #isBusy = false;
+
+  constructor(globs: FileGlobs, withStore: WithStore) {
+    this.#globs = globs;
+    this.#withStore = withStore;
+  }
+
+  /** Must be called before a change, so that the scan does not commit half of it. */
+  hold(change: Change): Hold {
+    const hold = { ...change, startMs: performance.now() };
+    this.#holds.add(hold);
+    return hold;
+  }
+
+  release(hold: Hold): void {
+    this.#holds.delete(hold);
+  }
+
+  /** Must be called if the process of a change has died. The cluster keeps the last complete version. */
+  abandon(hold: Hold): void {
+    this.release(hold);
+    if ((hold.kind !== 'content' && hold.kind !== 'stream') || !isRecent(hold)) return;
+    for (const file of hold.paths) this.#torn.set(file, signatureOf(statsOf(file)));
+  }
+
+  /** Resolves when the cluster has what is at the paths now, or something newer. */
+  commit(change: Change, hold?: Hold): Promise<void> {
+    return this.#request(change, hold?.startMs ?? Infinity, false);
+  }
+
+  #request(change: Change, startMs: number, isScan: boolean): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#queue.push({ ...change, startMs, isScan, resolve, reject });
+      if (!this.#isBusy) void this.#drain();
+    });
+  }
+
+  /** Commits the changes that the hook has not reported. Unless `isLast`, it waits for the next scan to confirm them. */
+  async scan(isLast: boolean): Promise<void> {
+    const globs = this.#globs;
+    const local = await list(globs);
+    const signatures = new Map([...local].map(([file, { stats }]) => [file, signatureOf(stats)]));
+    const stored = await this.#withStore(store => this.#storedPaths(store, '/'));
+    for (const file of [...stored, ...this.flaws.keys()]) if (!local.has(file)) signatures.set(file, 'missing');
+    const before = this.#changed;
+    this.#changed = new Map();
+    const paths = [];
+    for (const [file, signature] of signatures) {
+      if (signature === this.#signatures.get(file)) continue;
+      const { signature: last, scans = 1 } = before.get(file) ?? {};
+      // Another program may be in the middle of writing a file that has just changed.
+      const isDue = isLast || signature === last || scans >= MAX_SCANS;
+      if (isDue) paths.push(file);
+      this.#changed.set(file, { signature, scans: isDue ? 1 : scans + 1 });
+    }
+    const matched = new Set([...local.values()].flatMap(one => (one.stats.isFile() ? globs.entriesOf(one.file) : [])));
+    this.unmatched = globs.entries.filter(entry => !matched.has(entry));
+    await this.#request({ paths, kind: 'entry' }, Infinity, true);
+  }
+
+  async #drain(): Promise<void> {
+    this.#isBusy = true;
+    while (this.#queue.length > 0) {
+      const requests = this.#queue.splice(0);
+      if (await this.#settle(requests, requests.length === 1)) continue;
+      // One unreadable file must not fail the calls for other files.
+      for (const request of requests) await this.#settle([request], true);
+    }
+    this.#isBusy = false;
+  }
+
+  /** Returns false if the requests have failed, and are still open. */
+  async #settle(requests: readonly Request[], isFinal: boolean): Promise<boolean> {
+    try {
+      await this.#withStore(store => this.#upload(store, requests));
+      for (const request of requests) request.resolve();
+    } catch (error) {
+      if (!isFinal) return false;
+      for (const request of requests) request.reject(error);
+    }
+    return true;
+  }
+
+  async #upload(store: FileStore, requests: readonly Request[]): Promise<void> {
+    /** By path: when its first change began. */
+    const reported = new Map<string, number>();
+    for (const { paths, kind, startMs } of requests.filter(({ isScan }) => !isScan)) {
+      const affected = new Set<string>();
+      for (const file of paths) await this.#expand(store, file, kind, affected);
+      for (const file of affected) reported.set(file, Math.min(startMs, reported.get(file) ?? Infinity));
+    }
+    const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
+    const changes = new Map<string, Entry | undefined>();
+    const outcomes = new Map<string, Outcome>();
+    for (const file of new Set([...reported.keys(), ...scanned])) {
+      await yieldIfDue();
+      const endMs = performance.now() + OVERWRITE_MS;
+      while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
+        await sleep(1);
+      if (reported.has(file) || this.#mayScan(file)) outcomes.set(file, await this.#compare(store, file, changes));
+    }
+    await store.commit(changes);
+    for (const [file, { signature, flaw }] of outcomes) {
+      this.#torn.delete(file);
+      if (flaw === undefined) this.flaws.delete(file);
+      else this.flaws.set(file, flaw);
+      if (signature === undefined) this.#signatures.delete(file);
+      else this.#signatures.set(file, signature);
+    }
+  }
+
+  /** Adds the paths that a change at `top` can affect. */
+  async #expand(store: FileStore, top: string, kind: Change['kind'], paths: Set<string>): Promise<void> {
+    const globs = this.#globs;
+    const isStored = (directory: string): boolean => store.entries.get(globs.nameOf(directory, true)!)?.hash === null;
+    paths.add(top);
+    for (let file = top; file !== '/' && globs.nameOf((file = path.dirname(file)), true) !== undefined;)
+      if (!isStored(file)) paths.add(file);
+    if (kind !== 'tree' || !(statsOf(top)?.isDirectory() === true || isStored(top) || globs.isAboveRoot(top))) return;
+    for (const [file, { stats }] of await list(globs, top))
+      if (this.#signatures.get(file) !== signatureOf(stats)) paths.add(file);
+    for (const file of await this.#storedPaths(store, top))
+      if (this.#signatures.get(file) !== signatureOf(statsOf(file))) paths.add(file);
+  }
+
+  async #storedPaths(store: FileStore, top: string): Promise<string[]> {
+    const paths = [];
+    for (const entry of store.entries.values()) {
+      if (!this.#paths.has(entry)) {
+        await yieldIfDue();
+        this.#paths.set(entry, this.#globs.pathOf(entry.name, entry.hash === null));
+      }
+      const file = this.#paths.get(entry);
+      if (file !== undefined && isWithin(file, top)) paths.push(file);
+    }
+    return paths;
+  }
+
+  /** Adds what differs at a path to `changes`. */
+  async #compare(store: FileStore, file: string, changes: Map<string, Entry | undefined>): Promise<Outcome> {
+    const found = hasLinkedParent(file) ? undefined : find(this.#globs, file);
+    const signature = found !== undefined && isSettled(found.stats) ? signatureOf(found.stats) : undefined;
+    const flaw = found && flawOf(found.stats);
+    if (flaw === 'size') return { signature, flaw };
+    const { entry, content } = (found !== undefined && flaw === undefined ? read(found) : undefined) ?? {};
+    for (const isDirectory of [false, true]) {
+      const name = this.#globs.nameOf(file, isDirectory);
+      const stored = name === undefined ? undefined : store.entries.get(name);
+      if (stored !== undefined && (stored.hash === null) === isDirectory && name !== entry?.name)
+        changes.set(name!, undefined);
+    }
+    if (entry === undefined) return { signature: flaw && signature, flaw };
+    const stored = store.entries.get(entry.name);
+    if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
+      changes.set(entry.name, entry);
+    if (content !== undefined && stored?.hash !== entry.hash) await store.stage(entry.hash!, content);
+    return { signature, flaw };
+  }
+
+  /** A descriptor that was opened before `sinceMs` may be the one that is waiting for this commit. */
+  #isBeingOverwritten(file: string, sinceMs: number): boolean {
+    return [...this.#holds].some(
+      ({ kind, paths, startMs }) =>
+        (kind === 'content' || (kind === 'stream' && startMs > sinceMs)) && paths.includes(file),
+    );
+  }
+
+  /** The scan leaves a file to the call that is changing it, so that both sides of a rename are in one transaction. */
+  #mayScan(file: string): boolean {
+    const changes = [...[...this.#holds].filter(isRecent), ...this.#queue];
+    const covers = ({ paths, kind }: Change): boolean =>
+      paths.some(one => (kind === 'tree' ? isWithin(file, one) : one === file));
+    return !changes.some(covers) && this.#torn.get(file) !== signatureOf(statsOf(file));
+  }
+}

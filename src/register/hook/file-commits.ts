@@ -1,0 +1,308 @@
+/**
+ * Intercepts `node:fs` for `--replicate-files`. Each call changes the local file as usual, and then waits until the
+ * supervisor has committed the result (design rules, "Replicated files").
+ */
+
+import fs from 'node:fs';
+import path from 'node:path';
+import { FileGlobs } from '../files/globs.ts';
+import type { Reply, ServiceSettings } from '../files/service.ts';
+import type { Change } from '../files/uploader.ts';
+import { canonical } from '../patterns.ts';
+import { CommitLink } from './commit-link.ts';
+import { pathOf } from './file-guard.ts';
+import type { Keeper } from './keeper.ts';
+
+/** How an argument names a file. `target` follows a symbolic link at the end, and may also be a descriptor. */
+type Argument = 'target' | 'link' | undefined;
+type Style = 'sync' | 'callback' | 'promise';
+type FileFunction = (...values: unknown[]) => unknown;
+
+/** The kind of each function's change, and the arguments that it changes. */
+const CHANGES: Readonly<Record<string, readonly [Change['kind'], ...Argument[]]>> = {
+  writeFile: ['content', 'target'],
+  appendFile: ['content', 'target'],
+  copyFile: ['content', undefined, 'target'],
+  cp: ['tree', undefined, 'target'],
+  rename: ['tree', 'link', 'link'],
+  rm: ['tree', 'link'],
+  rmdir: ['tree', 'link'],
+  link: ['entry', undefined, 'link'],
+  symlink: ['entry', undefined, 'link'],
+  unlink: ['entry', 'link'],
+  lutimes: ['entry', 'link'],
+  ...Object.fromEntries(
+    ['truncate', 'ftruncate', 'chmod', 'fchmod', 'utimes', 'futimes', 'fsync', 'fdatasync'].map(name => [
+      name,
+      ['entry', 'target'],
+    ]),
+  ),
+};
+const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
+
+/** What happens around one call. */
+interface Plan {
+  /** Committed after the call, even if it fails, because it may have done a part of its work. */
+  readonly change?: Change | undefined;
+  /** The id of the message that has announced the change. */
+  readonly begun?: number | undefined;
+  /** Called with the result of a successful call. Returns false if there is nothing to commit yet. */
+  succeeded?(result: unknown): boolean;
+}
+
+interface Descriptor {
+  /** The path that was opened. */
+  readonly file: string;
+  readonly begun: number | undefined;
+  /** Whether its stream has committed everything, and is about to close it. */
+  readonly isFinished?: boolean;
+}
+
+interface Finishing {
+  readonly fd: number;
+  readonly autoClose: boolean;
+}
+
+const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC } = fs.constants;
+
+const isWriting = (flags: unknown): boolean =>
+  typeof flags === 'number'
+    ? (flags & (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC)) !== 0
+    : typeof flags === 'string' && /[wa+]/.test(flags);
+
+function descriptorOf(value: unknown): number | undefined {
+  const descriptor = typeof value === 'object' ? (value as { fd?: unknown } | null)?.fd : value;
+  return typeof descriptor === 'number' ? descriptor : undefined;
+}
+
+function errorOf({ error }: Reply, name: string, { paths }: Change): Error | undefined {
+  const message = `${error?.code}: ${name} cannot replicate ${paths.join(' and ')}: ${error?.message}`;
+  return error && Object.assign(new Error(message), { code: error.code, syscall: name, path: paths[0] });
+}
+
+class Commits {
+  readonly #keeper: Keeper;
+  readonly #settings: ServiceSettings;
+  readonly #globs: FileGlobs;
+  /** The descriptors that are open for writing. Any of them may be renamed to a replicated path. */
+  readonly #descriptors = new Map<number, Descriptor>();
+  readonly #patchedPrototypes = new WeakSet<object>();
+  #link: CommitLink | undefined = undefined;
+  /** Functions of `node:fs` call each other, and only the outer one commits. */
+  #isNested = false;
+
+  constructor(keeper: Keeper, settings: ServiceSettings) {
+    this.#keeper = keeper;
+    this.#settings = settings;
+    this.#globs = new FileGlobs(settings, keeper.files);
+  }
+
+  install(): void {
+    const patch = (name: string, plan: (values: unknown[]) => Plan | undefined): void => {
+      this.#patch(fs, name, 'callback', plan);
+      this.#patch(fs, `${name}Sync`, 'sync', plan);
+      this.#patch(fs.promises, name, 'promise', plan);
+    };
+    for (const [name, [kind, ...types]] of Object.entries(CHANGES))
+      patch(name, values =>
+        this.#change(
+          name,
+          kind,
+          types.map((type, i) => type && this.#resolve(values[i], type)),
+        ),
+      );
+    patch('mkdir', ([value]) => this.#mkdir(this.#resolve(value, 'link')));
+    patch('open', ([file, flags]) => this.#open(file, flags));
+    patch('mkstemp', () => ({ succeeded: result => this.#madeTemporary(result) }));
+    patch('close', ([descriptor]) => this.#close(descriptor));
+    // Applications take the "finish" event as the end of a write, and it comes before the file is closed.
+    const stream = Object.assign(fs.WriteStream.prototype, {
+      _final: fs.WriteStream.prototype._final ?? ((done: () => void): void => done()),
+    });
+    this.#patch(stream, '_final', 'callback', (_, self) => this.#finish(self as Finishing));
+    // The system closes these files.
+    process.once('exit', () => {
+      for (const descriptor of this.#descriptors.keys()) {
+        const { change, begun } = this.#close(descriptor) ?? {};
+        if (change !== undefined) this.#linked.call({ ...change, step: 'commit', begun });
+      }
+    });
+  }
+
+  get #linked(): CommitLink {
+    return (this.#link ??= this.#keeper.inside(() => new CommitLink(this.#settings)));
+  }
+
+  /** Returns the path that an argument stands for, or undefined if the call will reject it. */
+  #resolve(value: unknown, type: Argument = 'target'): string | undefined {
+    const descriptor = descriptorOf(value);
+    try {
+      if (descriptor !== undefined) return this.#pathAt(descriptor);
+      const given = pathOf(value);
+      if (!given || given.includes('\0')) return undefined;
+      // Unlike path.resolve, the system applies ".." after following a link.
+      const file = path.isAbsolute(given) ? given : `${process.cwd()}/${given}`;
+      return type === 'target' ? canonical(file) : path.join(canonical(path.dirname(file)), path.basename(file));
+    } catch {
+      return undefined;
+    }
+  }
+
+  #pathAt(descriptor: number): string | undefined {
+    const { file, isFinished } = this.#descriptors.get(descriptor) ?? {};
+    if (isFinished === true) return undefined;
+    if (process.platform !== 'linux') return file;
+    return fs.readlinkSync(`/proc/self/fd/${descriptor}`).replace(/ \(deleted\)$/, '');
+  }
+
+  #affected(kind: Change['kind'], files: readonly (string | undefined)[]): Change | undefined {
+    const paths = files.filter((file): file is string => file !== undefined && this.#globs.isAffectedBy(file));
+    return paths.length === 0 ? undefined : { kind, paths };
+  }
+
+  /** Throws if this machine must not change the files. */
+  #begin(name: string, change: Change): number {
+    const reply = this.#linked.call({ ...change, step: 'begin' });
+    if (reply.error !== undefined) throw errorOf(reply, name, change)!;
+    return reply.id;
+  }
+
+  #change(name: string, kind: Change['kind'], files: readonly (string | undefined)[]): Plan | undefined {
+    const change = this.#affected(kind, files);
+    return change && { change, begun: this.#begin(name, change) };
+  }
+
+  /** Tools make sure that their directories exist, which must also work on a standby. */
+  #mkdir(directory: string | undefined): Plan | undefined {
+    return fs.existsSync(directory ?? '') ? undefined : this.#change('mkdir', 'entry', [directory]);
+  }
+
+  #open(value: unknown, flags: unknown): Plan | undefined {
+    const file = isWriting(flags) ? this.#resolve(value) : undefined;
+    const plan = this.#change('open', 'stream', [file]);
+    return { ...plan, succeeded: opened => this.#opened(opened, file, plan?.begun) };
+  }
+
+  #madeTemporary(result: unknown): boolean {
+    const { path: file, fd, handle } = result as { path: unknown; fd?: number; handle?: object };
+    return this.#opened(handle ?? fd, this.#resolve(file), undefined);
+  }
+
+  /** `file` is undefined if it is open only for reading. */
+  #opened(opened: unknown, file: string | undefined, begun: number | undefined): boolean {
+    const descriptor = descriptorOf(opened)!;
+    if (file === undefined) this.#descriptors.delete(descriptor);
+    else this.#descriptors.set(descriptor, { file, begun });
+    if (typeof opened !== 'object' || opened === null) return false;
+    // Each FileHandle has its own `close`, and the class is not exported.
+    if (file !== undefined) this.#patch(opened, 'close', 'promise', () => this.#close(opened));
+    const prototype = Object.getPrototypeOf(opened) as object;
+    if (this.#patchedPrototypes.has(prototype)) return false;
+    this.#patchedPrototypes.add(prototype);
+    for (const name of HANDLE_METHODS)
+      this.#patch(prototype, name, 'promise', (_, self) => this.#change(name, 'entry', [this.#resolve(self)]));
+    return false;
+  }
+
+  /** The application may overwrite the file before the stream closes it, so the close must not commit it again. */
+  #finish({ fd, autoClose }: Finishing): Plan | undefined {
+    const file = this.#descriptors.get(fd)?.file;
+    if (file === undefined || !autoClose) return this.#change('end', 'entry', [this.#resolve(fd)]);
+    const plan = this.#close(fd);
+    this.#descriptors.set(fd, { file, begun: undefined, isFinished: true });
+    return plan;
+  }
+
+  #close(value: unknown): Plan | undefined {
+    const descriptor = descriptorOf(value) ?? -1;
+    const { file, begun } = this.#descriptors.get(descriptor) ?? {};
+    if (file === undefined) return undefined;
+    const change = this.#affected('entry', [this.#resolve(descriptor)]);
+    this.#descriptors.delete(descriptor);
+    return { change: change ?? (begun === undefined ? undefined : { kind: 'entry', paths: [file] }), begun };
+  }
+
+  /** Makes a function report a failed commit like its own errors: by throwing, by rejecting, or to its callback. */
+  #patch(api: object, key: string, style: Style, planOf: (values: unknown[], self: unknown) => Plan | undefined): void {
+    const original: unknown = Reflect.get(api, key);
+    if (typeof original !== 'function') return;
+    const name = key.replace(/Sync$/, '');
+    const apply = (target: FileFunction, self: unknown, values: unknown[]): unknown => {
+      if (this.#isNested) return Reflect.apply(target, self, values);
+      let plan: Plan | undefined;
+      try {
+        plan = this.#keeper.inside(() => planOf(values, self));
+      } catch (error) {
+        const callback = values.at(-1);
+        if (style === 'promise') return Promise.reject(error);
+        if (style === 'sync' || typeof callback !== 'function') throw error;
+        return process.nextTick(callback, error);
+      }
+      if (plan === undefined) return Reflect.apply(target, self, values);
+      const call = (given: unknown[]): unknown => {
+        this.#isNested = plan.change !== undefined;
+        try {
+          return Reflect.apply(target, self, given);
+        } catch (error) {
+          if (plan.change !== undefined) this.#linked.call({ ...plan.change, step: 'commit', begun: plan.begun });
+          throw error;
+        } finally {
+          this.#isNested = false;
+        }
+      };
+      if (style === 'sync') return this.#completeSync(name, plan, call(values));
+      if (style === 'promise') return this.#completePromise(name, plan, call(values) as Promise<unknown>);
+      return call(this.#withCallback(name, plan, values));
+    };
+    Reflect.set(api, key, new Proxy(original as FileFunction, { apply }));
+  }
+
+  #completeSync(name: string, plan: Plan, result: unknown): unknown {
+    const { change, begun } = plan;
+    if (plan.succeeded?.(result) === false || change === undefined) return result;
+    const error = errorOf(this.#linked.call({ ...change, step: 'commit', begun }), name, change);
+    if (error !== undefined) throw error;
+    return result;
+  }
+
+  /** Resolves with the error of the commit, if it has failed. */
+  async #commit(name: string, { change, begun }: Plan): Promise<Error | undefined> {
+    return change && errorOf(await this.#linked.send({ ...change, step: 'commit', begun }), name, change);
+  }
+
+  async #completePromise(name: string, plan: Plan, call: Promise<unknown>): Promise<unknown> {
+    const result = await call.catch(async (error: unknown) => {
+      await this.#commit(name, plan);
+      throw error;
+    });
+    const error = plan.succeeded?.(result) === false ? undefined : await this.#commit(name, plan);
+    if (error !== undefined) throw error;
+    return result;
+  }
+
+  #withCallback(name: string, plan: Plan, values: unknown[]): unknown[] {
+    // Only `close` may be called without a callback.
+    const given = name === 'close' && values[1] === undefined ? [values[0], throwIfError] : values;
+    const position = given.findLastIndex(value => typeof value === 'function');
+    if (position === -1) return given;
+    const callback = given[position] as FileFunction;
+    return given.with(position, (...results: unknown[]): void => {
+      const [failure, result] = results;
+      if ((!failure && plan.succeeded?.(result) === false) || plan.change === undefined)
+        return void callback(...results);
+      // An exception in the callback must not become a rejection.
+      void this.#commit(name, plan).then(error =>
+        process.nextTick(callback, ...(error && !failure ? [error] : results)),
+      );
+    });
+  }
+}
+
+function throwIfError(error: unknown): void {
+  if (error) throw error as Error;
+}
+
+/** `settings` is the value of DQLITE_REPLICATE_SERVICE. */
+export function commitFiles(keeper: Keeper, settings: string): void {
+  new Commits(keeper, JSON.parse(settings) as ServiceSettings).install();
+}
