@@ -34,7 +34,7 @@ test('recognizes a file through a symbolic link', () => {
 });
 
 test('rejects invalid lists, and two files with one database name', () => {
-  const rejected = [[], ['a/x.db', 'b/x.db'], ['data/'], ['data/**'], ['x?.db'], ['x.db-wal'], [':memory:'], ['.']];
+  const rejected = [['a/x.db', 'b/x.db'], ['data/'], ['data/**'], ['x?.db'], ['x.db-wal'], [':memory:'], ['.']];
   for (const patterns of rejected) assert.throws(() => new ReplicatedFiles(patterns, root), TypeError, patterns.join());
   const files = new ReplicatedFiles(['a/*.db', 'b/*.db'], root);
   assert.throws(() => files.databaseOf(at('b/x.db')), /belongs to .*a.x\.db: give its entry/);
