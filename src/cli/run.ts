@@ -52,14 +52,15 @@ export async function run(args: string[]): Promise<number> {
   const { values, command } = parse(args);
   const logger = stderrLogger(choiceOption('log-level', values['log-level'] ?? 'info', LOG_LEVELS));
   const served = optionsOf(values, logger);
+  const application = applicationOf(values, served.address, served.join !== undefined);
   const options: NodeOptions = {
     ...served,
+    supervisedApplication: application.application,
     directory: path.resolve(served.directory),
     engine: { ...served.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
     // Forwarded traffic must not delay heartbeats.
     thread: true,
   };
-  const application = applicationOf(values, options.address, options.join !== undefined);
   const protection = protectionOf(values);
   const files = await RunFiles.open(values, [options.directory, protection.secretFile ?? []].flat());
   const host = hostOfClient(nodeHost(), protection);

@@ -74,7 +74,11 @@ export function statusText(status: ClusterStatus): string {
 function applicationLines({ name, isEverywhere, epoch, active, movingTo, machines }: ApplicationStatus): string[] {
   const place = active === undefined ? 'no active machine' : `active on ${active}`;
   const move = movingTo === undefined ? '' : `, moving to ${movingTo}`;
-  const rows = machines.map(({ address, state, listen, failure }) => [address, state, listen ?? '', failure ?? '']);
+  const rows = machines.map(({ address, state, listen, failure, concerns }) => {
+    // The list of problems has the whole message.
+    const obstacle = concerns?.find(({ severity }) => severity === 'obstacle')?.message.split(': ', 1)[0];
+    return [address, state, listen ?? '', obstacle ?? failure ?? ''];
+  });
   return [
     `application ${name}: ${isEverywhere ? 'on every machine' : `${place}, epoch ${epoch}${move}`}`,
     ...aligned([['address', 'state', 'listens on', 'last failure'], ...rows]),

@@ -42,6 +42,7 @@ export function healthOf(evidence: Evidence): Health {
     ),
     ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
     ...rated('warning', separateArchives(answers)),
+    ...rated('problem', unreported(evidence)),
     ...applications.flatMap(applicationVerdicts),
     ...rated('problem', applications.flatMap(mixedFiles)),
     ...rated('warning', applications.flatMap(mixedVersions)),
@@ -85,6 +86,8 @@ function selfReported({ id, address, state, hasAnswered }: MemberStatus, answers
 function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
   if (members.length === 0) {
     const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
+    if (answers.some(({ report }) => report?.supervises !== undefined))
+      return ['no responding server belongs to a cluster: start "dqlite-node run" on all machines in --join'];
     const next = isWaiting
       ? ': run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost'
       : '';
@@ -157,6 +160,15 @@ function mixedFiles({ name, machines }: ApplicationStatus): string[] {
   return [
     `the machines of the application "${name}" have different --replicate-files or exceptions in --local, so a failover can lose files: ${groups.join('; ')}`,
   ];
+}
+
+/** A leader knows only the applications whose supervisors have reported to it. */
+function unreported({ members, answers, leading, applications = [] }: Evidence): string[] {
+  const reports = answers.flatMap(({ report }) => (members.some(({ id }) => id === report?.id) ? report! : []));
+  const expected = new Set(leading === undefined ? [] : reports.flatMap(({ supervises }) => supervises ?? []));
+  return [...expected]
+    .filter(name => !applications.some(application => application.name === name))
+    .map(name => `the application "${name}" is not running, or its supervisors have not reported to the leader yet`);
 }
 
 function mixedVersions({ name, machines }: ApplicationStatus): string[] {

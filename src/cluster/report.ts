@@ -38,6 +38,8 @@ export interface NodeReport {
   readonly pageDamage?: string | undefined;
   /** The applications that `dqlite-node run` supervises. Only the leader reports them, and only if there are any. */
   readonly applications?: readonly ApplicationStatus[] | undefined;
+  /** The application of the `dqlite-node run` that runs this node. */
+  readonly supervises?: string | undefined;
   /** What the node has found to be wrong. Undefined for versions before 0.7.0, which do not check. */
   readonly findings?: readonly Finding[] | undefined;
   readonly metrics: NodeMetrics;

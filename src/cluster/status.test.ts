@@ -253,6 +253,14 @@ test("a clock in the future does not hide another member's failed verification",
   assert.deepEqual([4, 5, 6].map(problemsAt), [defect, defect, []]);
 });
 
+test('an application whose supervisors have not reported to the leader is a problem', () => {
+  const problemsWith = (report: Partial<NodeReport>): readonly string[] =>
+    statusOf([checkingLeader(report), checking(2, { supervises: 'app' }), checking(3)]).problems;
+  const machines = [{ address: address(2), state: 'running' }] as const;
+  assert.deepEqual(problemsWith({ applications: [{ name: 'app', isEverywhere: false, epoch: 1, machines }] }), []);
+  assert.match(problemsWith({}).join(), /^the application "app" is not running, or its supervisors have not reported/);
+});
+
 test('an archive that no node writes is a problem', () => {
   const problemsWith = (isDeputy: boolean): readonly string[] =>
     statusOf([checkingLeader(), checking(2, { archive: { place: 'archive', lagMs: 0, isDeputy } }), checking(3)])

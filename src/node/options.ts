@@ -153,6 +153,8 @@ export interface NodeOptions extends Protection {
   readonly snapshotThreshold?: number | undefined;
   /** The number of log entries kept on disk from before the latest snapshot. Default 20,000. */
   readonly snapshotTrailing?: number | undefined;
+  /** The application of `dqlite-node run`, which `status` then expects to run. @internal */
+  readonly supervisedApplication?: string | undefined;
 
   // --- Tests ---------------------------------------------------------------------------------------------------------
 
@@ -250,6 +252,7 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   logCacheBytes: range(0, MAX),
   snapshotThreshold: range(0, MAX),
   snapshotTrailing: range(0, MAX),
+  supervisedApplication: ofType('string'),
   host: ofType('object'),
 };
 

@@ -30,6 +30,8 @@ export interface Published {
   readonly token: string;
   /** When the file was last known to be current. */
   readonly atMs: number;
+  /** The path of the copy. Missing in the records of version 0.6.0. */
+  readonly file?: string;
 }
 
 /** Returns what changes when a file is written or replaced, or undefined if it is missing or empty. */
@@ -49,15 +51,26 @@ export function syncDirectory(directory: string): void {
   }
 }
 
+const pathFor = (directory: string, key: string): string =>
+  path.join(directory, createHash('sha256').update(key).digest('hex').slice(0, 32));
+
+/** Returns the database whose copy was at this path before its entry got another one. The path must have no links. */
+export function formerDatabaseAt(nodeDirectory: string, file: string): string | undefined {
+  const marker = `${pathFor(path.resolve(nodeDirectory, 'published'), file)}.former`;
+  return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
+}
+
 export class CopyRecord {
   readonly directory: string;
+  readonly #database: string;
   readonly #file: string;
   readonly #path: string;
 
   constructor(nodeDirectory: string, { database, file }: ReplicatedFile) {
     this.directory = path.resolve(nodeDirectory, 'published');
     this.#file = file;
-    this.#path = path.join(this.directory, createHash('sha256').update(database).digest('hex').slice(0, 32));
+    this.#database = database;
+    this.#path = pathFor(this.directory, database);
   }
 
   read(): Published | undefined {
@@ -83,9 +96,14 @@ export class CopyRecord {
 
   /** Must be called under the lock. */
   write(published: Published): void {
-    fs.writeFileSync(`${this.#path}.new`, JSON.stringify(published), { flush: true });
+    fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.#file }), { flush: true });
     fs.renameSync(`${this.#path}.new`, this.#path);
     syncDirectory(this.directory);
+  }
+
+  /** Records that an outdated copy remains at another path. */
+  markFormerPath(file: string): void {
+    fs.writeFileSync(`${pathFor(this.directory, file)}.former`, this.#database);
   }
 
   /** The permissions of the imported file, which its copies inherit. */

@@ -156,7 +156,7 @@ export class PublishedFile {
     return new FileChanged(
       file,
       `${file} differs from the database ${this.#database}. ${cause}.\n` +
-        'To keep the database, move the file and its -wal or -journal file elsewhere, and restart.\n' +
+        'To keep the database, move the file and its -wal or -journal file elsewhere. Without "dqlite-node run", restart the application then.\n' +
         'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.' +
         (mayLoad
           ? `\nTo discard the database and load this file instead, first run: ${importCommandOf(this.#options.node, this.#database, file)} --replace`
@@ -183,6 +183,7 @@ export class PublishedFile {
       const mode = present?.mode ?? record.mode;
       if (mode !== undefined) fs.chmodSync(temporary, mode);
       const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
+      if (previous?.file !== undefined && previous.file !== this.#file) record.markFormerPath(previous.file);
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
       fs.renameSync(temporary, this.#file);
       syncDirectory(directory);

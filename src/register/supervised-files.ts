@@ -42,7 +42,7 @@ export class SupervisedFiles {
   readonly #closing = new AbortController();
   #table: MachineTable | undefined = undefined;
   #others: readonly MachineRow[] = [];
-  #waitsFor = 'the import of the database files';
+  #waitsFor = 'the check of its files';
   #change: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;

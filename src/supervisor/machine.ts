@@ -3,7 +3,7 @@
 import { within, type Host, type Logger } from '../host/index.ts';
 import type { Concern } from '../lease/index.ts';
 import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
-import type { Endpoint } from './endpoint.ts';
+import { addressText, type Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
 import { Guard } from './guard.ts';
 import { serveHealth, type Health } from './health.ts';
@@ -127,6 +127,7 @@ export class Machine {
     const supervisor: Supervisor = (this.#supervisor = new Supervisor({
       ...options,
       listen: listen?.advertised,
+      target: to && addressText(to),
       leader,
       concerns: [...this.#concerns.values()].flat(),
       // A running instance keeps the code that it has loaded.

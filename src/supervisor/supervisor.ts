@@ -52,6 +52,8 @@ export interface SupervisorOptions {
   readonly leader: () => string | undefined;
   /** `epoch` is undefined if the application runs on every machine. */
   readonly start: (epoch: string | undefined) => Instance;
+  /** Where the application must listen, for messages. */
+  readonly target?: string | undefined;
   /** Returns the version that is running, or that would start. */
   readonly version?: (isRunning: boolean) => string | undefined;
   /** The concerns at the start. See `setConcerns`. */
@@ -133,6 +135,15 @@ export class Supervisor {
     return this.#concerns.find(({ severity }) => severity === 'obstacle')?.message;
   }
 
+  /** Names the port, because a wrong one looks like a slow start. */
+  get #wait(): Concern[] {
+    const { target } = this.#options;
+    if (target === undefined || this.state !== 'starting') return [];
+    return [
+      { severity: 'warning', message: `it is starting, and the supervisor is waiting for it at ${target} (--to)` },
+    ];
+  }
+
   /** Replaces what this machine reports. An obstacle kills the application at once, because it may be losing writes. */
   setConcerns(concerns: readonly Concern[]): void {
     this.#concerns = concerns;
@@ -191,7 +202,7 @@ export class Supervisor {
     const renewal: Renewal = {
       ...{ kind: 'renew', application, address, listen, files, isEverywhere, supervisor: this.#id },
       ...{ state: this.state, released: this.#released, stays: this.#stays },
-      ...withinLimits({ failure, version, concerns: this.#concerns }),
+      ...withinLimits({ failure, version, concerns: [...this.#concerns, ...this.#wait] }),
     };
     const sentMs = this.#clock.monotonicMs();
     let lease: LeaseAnswer;

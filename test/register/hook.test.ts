@@ -161,6 +161,15 @@ test('stops before the application learns that a child process has replaced the 
   }
 });
 
+test('rejects the outdated copy that a mistyped path leaves behind', async t => {
+  const machine = new Machine(t, await freeAddress());
+  await outputOf(machine.start(`new Database('data/app.db');`));
+  const source = `fs.statSync('dat/app.db'); assert.throws(() => new Database('data/app.db'), /outdated copy.*dat.app\\.db/);`;
+  await outputOf(machine.start(source, { DQLITE_REPLICATE: 'dat/app.db' }));
+  const declared = { DQLITE_REPLICATE: 'dat/app.db', DQLITE_LOCAL: 'data/app.db' };
+  assert.equal(await outputOf(machine.start(`new Database('data/app.db');`, declared)), '');
+});
+
 test('warns if an unsupported driver writes to a replicated path', async t => {
   const machine = new Machine(t, await freeAddress());
   const source = `require('child_process').execSync('echo data > data/app.db', { env: {} });`;

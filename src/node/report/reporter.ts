@@ -55,6 +55,7 @@ export class Reporter {
       archiveFormat: ARCHIVE_FORMAT,
       pageDamage: replica.pageDamage,
       applications: this.#of.leases.status(),
+      supervises: options.supervisedApplication,
       findings: findingsOf(this.#of),
       metrics: this.metrics(),
     };

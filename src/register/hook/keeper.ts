@@ -1,13 +1,13 @@
 /** The hook's interface to the thread that imports and publishes files. Each call blocks until that thread is done. */
 
-import { statSync } from 'node:fs';
+import { existsSync, realpathSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { isMainThread, MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
 import type * as Host from '../../host/index.ts';
 import type * as SyncNode from '../../sync/cluster/node.ts';
 import type * as SyncOptions from '../../sync/cluster/options.ts';
-import { CopyRecord } from '../copy-record.ts';
+import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
 import type { Evidence } from '../evidence.ts';
 import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
 import type { Answer, Call, Start } from './keeper-thread.ts';
@@ -93,14 +93,22 @@ export class Keeper {
     return true;
   }
 
-  /** Must be called when a native driver opens a file that is not replicated. */
+  /** Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy. */
   openedLocally(given: string): void {
     const file = path.resolve(given);
     if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED) return;
     this.inside(() => {
       if (!this.files.isUnlisted(file)) return;
-      this.#unlisted.add(file);
       this.#options.evidence?.recordUnlisted(file);
+      const database = existsSync(file) ? formerDatabaseAt(this.#options.directory, realpathSync(file)) : undefined;
+      const listed = database && this.files.fileOf(database);
+      if (listed) {
+        const message = `${file} is an outdated copy of the database ${database}, which is now replicated at ${listed}: correct the list of replicated files, or declare this file as local`;
+        // The application may swallow the exception.
+        print(`dqlite-node: ${message}`);
+        throw new Error(message);
+      }
+      this.#unlisted.add(file);
       print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
     });
   }

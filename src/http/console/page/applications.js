@@ -20,8 +20,10 @@ function panel(application, page) {
   );
 }
 
-function card({ address, state, listen, failure }, { name, isEverywhere, movingTo }, page) {
+function card({ address, state, listen, failure, version, concerns = [] }, { name, isEverywhere, movingTo }, page) {
   const mayMove = !isEverywhere && state === 'standby' && movingTo === undefined;
+  // The summary at the top of the page has the whole message.
+  const obstacle = concerns.find(({ severity }) => severity === 'obstacle')?.message.split(': ', 1)[0];
   return h(
     `article.member${state === 'running' ? '.leader' : ''}`,
     {},
@@ -32,7 +34,10 @@ function card({ address, state, listen, failure }, { name, isEverywhere, movingT
       h(`span.badge.${TONES[state] ?? 'plain'}`, {}, state),
       listen !== undefined && `Listens on ${listen}`,
     ),
-    failure !== undefined && h('p.quiet', {}, `Last failure: ${sentence(failure)}.`),
+    version !== undefined && h('p.quiet', {}, `Version: ${version}`),
+    obstacle === undefined
+      ? failure !== undefined && h('p.quiet', {}, `Last failure: ${sentence(failure)}.`)
+      : h('p.quiet', {}, `${sentence(obstacle)}.`),
     mayMove &&
       h(
         'p.actions',
