@@ -64,6 +64,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'transaction that ships pages': path('sync', 'engine/session/shipped-pages', 'shipPages'),
   'synchronous transaction at the leader': path('sync-fallback', 'sync/cluster/cursors', 'withNumbers'),
   'statement of the sqlite3 API': path('sqlite3', 'sync/sqlite3/replicated', '#call'),
+  'statement of the libsql API': path('libsql', 'sync/libsql/index', '#execute'),
+  "read after a sibling's commit": path('libsql', 'sync/thread/databases', '#refresh'),
   'request on a channel': path('cluster', 'multiplex/channel', 'receive'),
   'page delta': path('cluster', 'protocol/peer/deltas', 'readPage'),
 

@@ -57,7 +57,7 @@ class Player {
     this.#stage = stage;
     this.#counts = counts;
     this.#mine = new Reference(undefined, stage.subject.hasBooleans);
-    this.#other = new Reference(this.#mine.file, true);
+    this.#other = new Reference(this.#mine.file, stage.other.hasBooleans);
   }
 
   async play(): Promise<void> {

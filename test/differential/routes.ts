@@ -8,6 +8,7 @@ import { nodeHost } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
 import Database from '../../src/sync/index.ts';
+import { Database as Libsql } from '../../src/sync/libsql/index.ts';
 import sqlite3 from '../../src/sync/sqlite3/index.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
@@ -16,6 +17,7 @@ import type { Scope } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 import { until } from '../support/wait.ts';
 import type { Stage } from './play.ts';
+import { startSibling } from './sibling.ts';
 import { clientSubject, httpSubject, liveSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
 
 type Engine = NonNullable<NodeOptions['engine']>;
@@ -168,6 +170,25 @@ const NO_MIRROR: Patch = {
   replace: 'maxBytes: 0',
 };
 
+/** The API of libsql reads a mirror in this thread, while another thread of the machine writes. */
+const libsqlRoute: Route = {
+  async start(scope, directory) {
+    const address = await freeAddress();
+    await serve(scope, { address, directory });
+    Object.assign(process.env, { DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory, DQLITE_SUPERVISED: '1' });
+    const openSibling = startSibling();
+    return async database => {
+      const file = path.join(directory, database);
+      const db = new Libsql(file, { database, SqliteError: Database.SqliteError, timeout: 60_000 });
+      const options = { transactions: 'locked', hasFunctions: false, hasTime: false } as const;
+      const stage = await stageOf(address, database, syncSubject(db as unknown as Database), options);
+      const close = (): Promise<unknown> => stage.other.close();
+      // An upload comes from another machine, so a local read need not see it yet.
+      return { ...stage, other: { ...(await openSibling(file)), close }, upload: async () => {} };
+    };
+  },
+};
+
 const sqlite3Route: Route = {
   async start(_scope, directory) {
     const address = await freeAddress();
@@ -204,6 +225,7 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'sync-fallback': syncRoute('secondary without mirror', 'leader'),
   live: serverRoute(INLINE, 'locked', 'live'),
   sqlite3: sqlite3Route,
+  libsql: libsqlRoute,
   cluster: clusterRoute,
   'paged-inline': serverRoute({ ...INLINE, ...PAGED }, 'locked'),
   'paged-runners': serverRoute({ ...RUNNERS, ...PAGED }, 'locked'),
