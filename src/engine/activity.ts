@@ -108,7 +108,7 @@ export class Activities {
       transactionForMs: transactionSinceMs && nowMs - transactionSinceMs,
       holdsLock: session.keepsLock,
       waitsForLock: session.waitsForLock,
-      progress: session.keepsLock && owner instanceof LongWrite ? owner.report() : undefined,
+      progress: session.keepsLock && owner instanceof LongWrite ? owner.report() : session.client.long?.report(),
       isCommitting: session.isCommitting,
     };
   }

@@ -64,6 +64,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   observer: Observer | undefined = undefined;
   preparedBytes = 0;
   concurrentBytes = 0;
+  recordedBytes = 0;
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
   readonly catalog: Databases = new Databases(this.pool, key => this.#newDatabase(key), isSystemDatabase);

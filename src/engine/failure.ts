@@ -66,6 +66,10 @@ export const cannotShrink = (): SqliteError => new SqliteError(SQLITE_IOERR_WRIT
 export const transactionAborted = (cause: string): SqliteError =>
   new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to continue`);
 
+/** A transaction on a runner cannot continue after one of its writes was stopped. */
+export const statementCanceled = (): SqliteError =>
+  new SqliteError(SQLITE_ABORT_ROLLBACK, 'one of its statements was canceled');
+
 /** SQLite's own error for a BEGIN inside a transaction. */
 export const nestedBegin = (): SqliteError =>
   new SqliteError(SQLITE_ERROR, 'cannot start a transaction within a transaction');

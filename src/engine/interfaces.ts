@@ -194,6 +194,8 @@ export interface SessionEngine extends StreamEngine {
   preparedBytes: number;
   /** The memory used by optimistic transactions, in bytes. */
   concurrentBytes: number;
+  /** The memory used by the records of locked transactions, in bytes. */
+  recordedBytes: number;
   readonly connections: Connections;
   readonly heapRoom: { keep(): void };
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */

@@ -10,8 +10,8 @@ import {
   type RowSource,
   type RowStyle,
   type Session,
+  type StatementDescription,
 } from '../engine/index.ts';
-import type { Statement } from '../sqlite/index.ts';
 
 /** Receives the JSON of results. */
 export interface Output {
@@ -25,7 +25,7 @@ export interface StatementRequest {
   readonly mode: ExecutionMode;
   readonly parameters: Parameters;
   readonly style: RowStyle;
-  readonly compiled?: ((statement: Statement) => void) | undefined;
+  readonly compiled?: ((statement: StatementDescription) => void) | undefined;
 }
 
 export interface Effect {

@@ -58,8 +58,9 @@ export interface DqliteErrorOptions {
 /** The message for a statement that was interrupted because of the time limit on the node's own thread. */
 export const TOO_SLOW = 'the statement ran longer than one step may take (maxStepMs)';
 
-export const TOO_SLOW_HINT =
-  'run the statement outside a transaction, where the time limit is higher, or start the nodes with a larger --max-step-ms';
+export const TOO_SLOW_HINT: string =
+  'run the statement outside a transaction or at the start of one, on a connection without temporary objects, ' +
+  'or start the nodes with a larger --max-step-ms';
 
 const brand = Symbol.for('dqlite-node.DqliteError');
 

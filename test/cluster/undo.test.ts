@@ -700,13 +700,18 @@ test('creates an index after the commit if that takes too long for one step of a
   const scene = await UndoScene.play(
     slow,
     `CREATE TABLE t (a); WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000) INSERT INTO t SELECT i FROM n;
-     CREATE INDEX costly ON t (length(hex(zeroblob(100000 + a))))`,
-    'DROP INDEX costly',
+     CREATE INDEX costly ON t (length(hex(zeroblob(100000 + a))));
+     CREATE TABLE large (b); INSERT INTO large SELECT zeroblob(1000000) FROM t LIMIT 17`,
+    'DROP INDEX costly; DELETE FROM large',
   );
+  // After so much data, a transaction cannot move to a runner.
   await assert.rejects(
-    scene.db.transaction(tx => tx.exec('CREATE INDEX other ON t (length(hex(zeroblob(100000 + a))))')),
+    scene.db.transaction(async tx => {
+      await tx.sql`INSERT INTO large VALUES (${new Uint8Array(17_000_000)})`;
+      await tx.exec('CREATE INDEX other ON t (length(hex(zeroblob(100000 + a))))');
+    }),
     /maxStepMs/,
   );
-  assert.deepEqual(await scene.undo({ tables: ['costly'] }), []);
+  assert.deepEqual(await scene.undo({ tables: ['costly', 'large'] }), []);
   assert.deepEqual(await scene.rows("SELECT name FROM sqlite_schema WHERE type = 'index'"), ['costly']);
 });

@@ -40,8 +40,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 
   'write in a group': path('inline', 'engine/database/group-statements', 'run'),
   'write on a dedicated connection': path('inline', 'engine/session/dedicated-statements', '#runGranted'),
-  'write on a runner': path('runners', 'engine/session/long-write', '#setOf'),
-  'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', '#setOf'),
+  'write on a runner': path('runners', 'engine/session/long-write', 'done'),
+  'write that is stopped and moves to a runner': path('handover', 'engine/session/long-write', 'done'),
   'write in the thread of the synchronous driver': path('sync', 'sync/cluster/local-transaction', 'autocommit'),
   'write whose journal is on disk': path('runners', 'host/blocking-file', 'read'),
   'file upload': path('inline', 'engine/database/upload', '#publishAll'),
@@ -55,6 +55,28 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'engine/session/text-transaction',
     'rollBack',
   ),
+  'transaction on a runner': path('runners', 'engine/runners/hosted-transaction', '#execute'),
+  'transaction over HTTP, on a runner': path('http-runners', 'engine/runners/hosted-transaction', '#execute'),
+  'read in a transaction that may move': path('inline', 'engine/session/recorded-step', 'bind'),
+  'transaction that is stopped, and replayed on a runner': path(
+    'handover',
+    'engine/runners/replay',
+    'replay',
+    'transaction on a runner',
+  ),
+  'read that is replayed on a runner': path(
+    'moved-transactions',
+    'engine/runners/replay',
+    'read',
+    'transaction on a runner',
+  ),
+  'optimistic transaction that is replayed on a runner': path(
+    'optimistic-moved',
+    'engine/runners/replay',
+    'replay',
+    'transaction on a runner',
+  ),
+  'transaction that returns from a runner': path('moved-transactions', 'engine/session/moved-transaction', '#return'),
   'optimistic transaction, replayed in a group': path(
     'optimistic',
     'engine/session/concurrent-transaction',
@@ -95,5 +117,6 @@ export const SHARED: readonly string[] = [
   'engine/database/shadow',
   'engine/database/write-group',
   'engine/rows/bind',
+  'engine/session/lent-pages',
   'sync/cluster/local-statements',
 ];

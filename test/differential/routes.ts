@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
 import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal.ts';
+import { TRANSACTION_PATIENCE } from '../../src/engine/options.ts';
 import { nodeHost } from '../../src/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/pages/index.ts';
@@ -43,12 +44,28 @@ const PAGED: Engine = {
 const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThreshold'> =>
   flushBytes === undefined ? {} : { snapshotThreshold: 5 };
 
-/** Options take whole milliseconds. This makes a limit of 1 ms end at once. */
+/** Options take whole milliseconds. This makes a limit of 1 ms end at once, also where a transaction multiplies it. */
 const NO_TIME: Patch = {
   file: 'sqlite/sqlite',
   find: 'this.#grantedMs = ms;',
-  replace: 'if (ms === 1) ms = 1e-6; this.#grantedMs = ms;',
+  replace: `if (ms === 1 || ms === ${TRANSACTION_PATIENCE}) ms = 1e-6; this.#grantedMs = ms;`,
 };
+
+/** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. */
+const MOVES: readonly Patch[] = [
+  {
+    file: 'engine/session/recorded-step',
+    find: 'return Math.min(TRANSACTION_PATIENCE',
+    replace:
+      'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_PATIENCE',
+  },
+  {
+    file: 'engine/runners/hosted-transaction',
+    find: 'if (reply.isRefused)',
+    replace:
+      'if (reply.isRefused ||= action.mayReturn && (HostedTransaction.calls = (HostedTransaction.calls ?? 0) + 1) % 8 === 0)',
+  },
+];
 
 export interface Route {
   /** Starts a node in `directory`. Returns a function that opens a new database. */
@@ -209,12 +226,14 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   runners: serverRoute(RUNNERS, 'locked'),
   handover: serverRoute(HANDOVER, 'locked'),
   lazy: serverRoute(INLINE, 'lazy'),
+  'moved-transactions': { ...serverRoute({ ...INLINE, ...PAGED }, 'locked'), patches: MOVES },
   'one-text': serverRoute(INLINE, 'one text'),
   'one-text-runners': serverRoute(RUNNERS, 'one text'),
   'one-text-handover': serverRoute({ ...HANDOVER, ...PAGED }, 'one text'),
   optimistic: serverRoute(INLINE, 'optimistic'),
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
   'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),
+  'optimistic-moved': { ...serverRoute({ ...INLINE, maxFastWriteMs: 1 }, 'optimistic'), patches: [NO_TIME, ...MOVES] },
   'local-reads': serverRoute(INLINE, 'optimistic', 'local reads'),
   http: serverRoute(INLINE, 'locked', 'http'),
   'http-runners': serverRoute(RUNNERS, 'locked', 'http'),

@@ -145,21 +145,26 @@ test('an endless read ends after maxStatementMs, and others are served meanwhile
   }
 });
 
-test('a long statement in a transaction fails after maxStepMs, and the error says what to do', async t => {
+test('a long statement in a transaction with a temporary table fails after maxStepMs, and the error says what to do', async t => {
   const options = { http: { address: '127.0.0.1:0' }, engine: { maxStepMs: 100, maxStatementMs: 1000 } };
   const cluster = await TestCluster.start(t, 1, options);
   const db = await cluster.client('app');
   const address = cluster.members[0]!.node.httpAddress!;
   const long = `CREATE TABLE long AS ${ENDLESS}`;
   const advice = /outside a transaction.*--max-step-ms/;
-  assert.match(await answerOf(address, 'batch', { statements: ['CREATE TABLE t (a)', long] }), advice);
+  const temporary = 'CREATE TEMP TABLE bound (a)';
+  assert.match(await answerOf(address, 'batch', { statements: [temporary, long] }), advice);
+  assert.match(await answerOf(address, 'batch', { statements: ['CREATE TABLE t (a)', long] }), /maxStatementMs/);
   const failure = { sqliteName: 'SQLITE_INTERRUPT', committed: false };
   await assert.rejects(
     db.transaction(tx => tx.exec(long)),
+    { ...failure, message: /maxStatementMs/ },
+  );
+  await assert.rejects(db.batch(['CREATE TABLE t (a)', long]), { ...failure, message: /maxStatementMs/ });
+  await assert.rejects(
+    db.transaction(tx => tx.exec(`${temporary}; ${long}`)),
     { ...failure, hint: advice },
   );
-  // This one is sent as one text. So it runs on another thread, where it has more time.
-  await assert.rejects(db.batch(['CREATE TABLE t (a)', long]), { ...failure, message: /maxStatementMs/ });
 });
 
 test('a read ends when its client disconnects, and so do those behind it', async t => {

@@ -213,19 +213,24 @@ test('a transaction that outgrows its limit is ended', async () => {
   await expectWell(client);
 });
 
-test('a write that takes too long ends its transaction, a read does not', async () => {
-  const { name, clients } = await fresh(2);
-  const [client, other] = clients as [Connection, Connection];
-  await client.exec('BEGIN; INSERT INTO t VALUES (1)');
-  await fails(client.query(`${FOREVER} count(*) FROM c`), 9, /maxStepMs/);
-  assert.deepEqual(await values(client), [1]);
-  await fails(client.exec(`INSERT INTO t ${FOREVER} x FROM c WHERE x < 0`), 9, /maxStepMs/);
-  await other.exec('INSERT INTO t VALUES (2)');
-  await expectAborted(client, name, /maxStepMs/);
-  await client.exec('ROLLBACK');
-  await expectWell(client);
-  assert.deepEqual(await values(client), [2]);
-});
+for (const [where, setup, limit] of [
+  ['on a runner', 'BEGIN', /maxStatementMs/],
+  ['on the main thread', 'BEGIN; CREATE TEMP TABLE bound (a)', /maxStepMs/],
+] as const) {
+  test(`a write that takes too long ${where} ends its transaction, a read does not`, async () => {
+    const { name, clients } = await fresh(2);
+    const [client, other] = clients as [Connection, Connection];
+    await client.exec(`${setup}; INSERT INTO t VALUES (1)`);
+    await fails(client.query(`${FOREVER} count(*) FROM c`), 9, limit);
+    assert.deepEqual(await values(client), [1]);
+    await fails(client.exec(`INSERT INTO t ${FOREVER} x FROM c WHERE x < 0`), 9, limit);
+    await other.exec('INSERT INTO t VALUES (2)');
+    await expectAborted(client, name, limit);
+    await client.exec('ROLLBACK');
+    await expectWell(client);
+    assert.deepEqual(await values(client), [2]);
+  });
+}
 
 test('a restart of SQLite ends transactions, and requests that wait go on waiting', async () => {
   const { name, clients } = await fresh(5);

@@ -38,7 +38,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ['a truncated page comes back', 'pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
   [
     'a runner keeps its claim',
-    'engine/session/long-write',
+    'engine/session/lent-pages',
     'this.#claim !== undefined',
     'false',
     'after a VACUUM on a runner',

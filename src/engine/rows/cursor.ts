@@ -39,6 +39,8 @@ export class Cursor {
   #started = false;
   /** Rows of the result that were written, or skipped. */
   rows = 0;
+  /** Whether a slow query ends a message early. If not, equal rows always have equal bytes. */
+  cutsByTime = true;
 
   /** `isStored` requests values as SQLite stores them. */
   constructor(statement: Statement, encoder: RowWriter, maxStepMs: number, isStored: boolean) {
@@ -59,7 +61,7 @@ export class Cursor {
       sqlite.limited({ maxStepMs, grantedMs }, startMs => {
         const sliceEndMs = startMs + SLICE_MS;
         for (;;) {
-          const done = this.#message(writer, sliceEndMs);
+          const done = this.#message(writer, this.cutsByTime ? sliceEndMs : Infinity);
           if (done) return true;
           if (writer.offset >= size || sqlite.lookedAtMs > sliceEndMs) return false;
         }

@@ -5,7 +5,7 @@
 
 import type { Statement } from '../../sqlite/index.ts';
 import type { Parameters } from './json/parameters.ts';
-import type { RowStyle } from './json/rows.ts';
+import { columnsOf, type Column, type RowStyle } from './json/rows.ts';
 
 /** What a runner needs: only data, because it travels in a message. */
 export interface JsonForm {
@@ -13,7 +13,21 @@ export interface JsonForm {
   readonly style: RowStyle;
 }
 
+export interface StatementDescription {
+  /** Undefined for a `?` or an unused number. */
+  readonly parameterNames: readonly (string | undefined)[];
+  readonly columns: readonly Column[];
+  readonly isExplain: boolean;
+  readonly isReadOnly: boolean;
+}
+
 export interface Form extends JsonForm {
-  /** Called for `prepare` with the compiled statement, which is freed afterwards. */
-  readonly compiled?: ((statement: Statement) => void) | undefined;
+  /** Called for `prepare`. */
+  readonly compiled?: ((statement: StatementDescription) => void) | undefined;
+}
+
+export function describeStatement(statement: Statement): StatementDescription {
+  const { parameterCount, isExplain, isReadOnly } = statement;
+  const parameterNames = Array.from({ length: parameterCount }, (_, index) => statement.parameterName(index + 1));
+  return { parameterNames, columns: columnsOf(statement), isExplain, isReadOnly };
 }

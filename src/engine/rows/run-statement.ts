@@ -134,6 +134,8 @@ function spool(
 ): Writer {
   const { sqlite } = statement.connection;
   const cursor = new Cursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
+  // A replay compares these bytes.
+  cursor.cutsByTime = false;
   const endMs = maxStepMs === 0 ? Infinity : sqlite.lookedAtMs + maxStepMs;
   const rows = new Writer(512);
   while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {

@@ -31,22 +31,22 @@ export interface LongReads {
 }
 
 /** What a result needs from `ReadRunners`. */
-export interface ResultScheduler {
+export interface ResultScheduler<Version = PinnedVersion> {
   readonly clock: Clock;
   /** The memory of answers that clients have not read. */
   readonly unread: UnreadAnswers;
   /** Produces the next chunk when a runner is free. */
-  wants(result: RemoteRead): void;
-  drop(result: RemoteRead): void;
+  wants(result: RemoteRead<Version>): void;
+  drop(result: RemoteRead<Version>): void;
 }
 
-export class RemoteRead {
+export class RemoteRead<Version = PinnedVersion> {
   /** Identifies the statement to runners. */
   readonly number: number;
   readonly job: ReadJob;
-  /** Keeps the version readable. Released when no runner is reading it. */
-  readonly version: PinnedVersion;
-  readonly #scheduler: ResultScheduler;
+  /** Keeps the version readable. Released when no runner is reading it. A moved transaction has its own. */
+  readonly version: Version;
+  readonly #scheduler: ResultScheduler<Version>;
   /** The number of rows and bytes received so far. */
   rows = 0;
   bytes = 0;
@@ -68,7 +68,7 @@ export class RemoteRead {
   #isClosed = false;
   #waiting: (() => void) | undefined = undefined;
 
-  constructor(number: number, job: ReadJob, version: PinnedVersion, scheduler: ResultScheduler) {
+  constructor(number: number, job: ReadJob, version: Version, scheduler: ResultScheduler<Version>) {
     this.number = number;
     this.job = job;
     this.version = version;
@@ -145,6 +145,15 @@ export class RemoteRead {
     this.#pieces.push(piece);
     this.want();
     this.#wake();
+  }
+
+  /** Ends the result with an error, which follows a last chunk. */
+  failedAfter(piece: Uint8Array | undefined, error: SqliteError): void {
+    if (!this.#isClosed && piece !== undefined && piece.length > 0) {
+      this.#unread.set(this.#unread.bytes + piece.length);
+      this.#pieces.push(piece);
+    }
+    this.failed(error);
   }
 
   /** Discards the buffered chunks and fails the result. */

@@ -1,7 +1,8 @@
 /** What a node and the threads for long writes send each other. */
 
 import type { Claim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
-import type { ClientCounters, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
+import type { ClientCounters, Moment, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
+import type { StatementDescription } from '../rows/form.ts';
 import type { Failure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
 /** One autocommit write of a client, or a whole transaction in one SQL string. */
@@ -22,7 +23,8 @@ export interface WriteJob extends ReadJob {
   readonly flags: number;
 }
 
-export interface WriteStart extends WriteJob, Pick<ReadStart, 'version'> {
+/** The version that a write starts from, and its limits. */
+export interface PagesStart extends Pick<ReadStart, 'version'> {
   /** Lets the runner write to the page file. */
   readonly claim: Claim | undefined;
   /** Where the runner reports its progress (`write-meter.ts`). */
@@ -32,6 +34,8 @@ export interface WriteStart extends WriteJob, Pick<ReadStart, 'version'> {
   readonly otherPages: number;
   readonly limits: PageLimits;
 }
+
+export type WriteStart = WriteJob & PagesStart;
 
 /** How a write has ended. */
 export interface WriteResult {
@@ -54,31 +58,127 @@ export interface WriteResult {
   readonly computedMs: number;
 }
 
-export type ToWriteRunner =
+/** A statement, and everything besides the database that its result depends on. */
+export interface TransactionStatement {
+  readonly job: ReadJob;
+  readonly mode: WriteJob['mode'];
+  /** Position of the statement in the text. */
+  readonly offset: number;
+  /** The number of parameters that earlier statements consumed. */
+  readonly usedParameters: number;
+  readonly moment: Moment;
+  /** The client's counters before the statement. If undefined, those of the previous statement apply. */
+  readonly counters: ClientCounters | undefined;
+  /** The settings of the client's connection (`Connection.flags`). */
+  readonly flags: number;
+  /** See `StatementRules`. */
+  readonly keepsChildren: boolean;
+}
+
+export interface RecordedStatement extends TransactionStatement {
+  /** A digest of what the client has received (`answerOf`). */
+  readonly answer: string;
+  /** `last_insert_rowid()` after the statement. Undefined if it failed. */
+  readonly rowid: bigint | undefined;
+}
+
+export interface RunAction extends Omit<TransactionStatement, 'job'> {
+  readonly kind: 'run';
+  /** Undefined if the previous statement came from the same request, so that a long script is sent only once. */
+  readonly job: ReadJob | undefined;
+  readonly counters: ClientCounters;
+  readonly mayHaveTail: boolean;
+  /** What the client may do (`refusal.ts`). */
+  readonly level: number;
+  readonly database: { readonly key: string };
+  /** Why the node rejects writes now. */
+  readonly refusal: Failure | undefined;
+  /** The transaction can return to the client's dedicated connection, if the statement needs that connection. */
+  readonly mayReturn: boolean;
+}
+
+export type TransactionAction =
   | {
-      readonly kind: 'begin';
-      readonly limits: SqliteLimits;
-      readonly spill: SpillOptions | undefined;
-      readonly maxSpoolBytes: number;
-      readonly maxSchemaBytes: number;
-      /** Whether VACUUM and schema changes may exceed the time limit. */
-      readonly exemptsMaintenance: boolean;
-      readonly control: Int32Array;
-      /** The temporary files of all these threads together, and the place of this thread (`SharedBudget`). */
-      readonly tempUsed: Int32Array;
-      readonly place: number;
+      readonly kind: 'replay';
+      readonly statements: readonly RecordedStatement[];
+      /** Set in the first step. Without `needsBegin`, the first statement is a SAVEPOINT that opens the transaction. */
+      readonly opens?: { readonly pages: PagesStart; readonly needsBegin: boolean };
     }
-  /** Runs a write, with a time limit of `maxMs` (0 means none). The runner replies with one message. */
-  | { readonly kind: 'run'; readonly job: number; readonly maxMs: number; readonly start: WriteStart };
+  | RunAction
+  /** Requests the next chunk of the last statement's rows. Any other action discards those rows. */
+  | { readonly kind: 'more' }
+  | { readonly kind: 'close' };
 
-export type FromWriteRunner = { readonly kind: 'done' } & WriteResult;
+export interface TransactionStep {
+  readonly transaction: number;
+  readonly action: TransactionAction;
+}
 
-/** A write on a thread. Exactly one of `done` and `failed` is called, once. */
+/** What the node needs to know about a statement that only the runner has compiled. */
+export interface StatementTraits {
+  readonly facts: number;
+  readonly isReadOnly: boolean;
+  /** The statement only returns rows, so it can be stopped without any effect on its transaction. */
+  readonly isQuery: boolean;
+}
+
+/**
+ * The reply to a step. Without `isOpen`, the runner has closed the transaction. With `isRefused`, the statement has not
+ * run. `computedMs` is the total of all steps so far.
+ */
+export interface StepResult extends WriteResult {
+  /** Undefined if no statement was compiled. */
+  readonly traits?: StatementTraits | undefined;
+  /** The statement was executed, and is not a query. */
+  readonly hasRun?: boolean;
+  /** Set for `prepare` over HTTP. */
+  readonly description?: StatementDescription | undefined;
+  /** `rows` is a chunk, and more follow. */
+  readonly hasMore?: boolean;
+}
+
+export interface WriteSettings {
+  readonly limits: SqliteLimits;
+  readonly spill: SpillOptions | undefined;
+  readonly maxSpoolBytes: number;
+  readonly maxRowBytes: number;
+  readonly maxSchemaBytes: number;
+  /** Whether VACUUM and schema changes may exceed the time limit. */
+  readonly exemptsMaintenance: boolean;
+  readonly control: Int32Array;
+  /** The temporary files of all these threads together, and the place of this thread (`SharedBudget`). */
+  readonly tempUsed: Int32Array;
+  readonly place: number;
+}
+
+export type ToWriteRunner =
+  | ({ readonly kind: 'begin' } & WriteSettings)
+  /** Runs a write or a step, with a time limit of `maxMs` (0 means none). The runner replies with one message. */
+  | {
+      readonly kind: 'run';
+      readonly job: number;
+      readonly maxMs: number;
+      readonly start: WriteStart | TransactionStep;
+    };
+
+export type FromWriteRunner = { readonly kind: 'done' } & StepResult;
+
+/** A transaction that stays open on one thread. It occupies that thread only during its steps. */
+export interface Guest {
+  /** The thread has ended, and the transaction with it. */
+  lost(error: SqliteError): void;
+}
+
+/** A write, or a step of a transaction, on a thread. Exactly one of `done` and `failed` is called, once. */
 export interface RemoteWrite {
   readonly number: number;
+  /** The transaction that this step belongs to. All its steps run on the same thread. */
+  readonly guest?: Guest;
+  /** The time limit, if it is not `maxStatementMs`. */
+  readonly maxMs?: number;
   /** Called when the write begins. */
-  start(): WriteStart;
-  done(result: WriteResult): void;
+  start(): WriteStart | TransactionStep;
+  done(result: StepResult): void;
   /** The thread has ended. The write has changed nothing. */
   failed(error: SqliteError): void;
 }
@@ -91,6 +191,8 @@ export interface LongWrites {
   nextNumber(): number;
   /** Runs a write as soon as a thread is free. */
   start(write: RemoteWrite): void;
-  /** Interrupts a running write. A queued write is dropped without a callback. */
-  stop(write: RemoteWrite): void;
+  /** Interrupts a running write, and returns true. A queued write is dropped without a callback. */
+  stop(write: RemoteWrite): boolean;
+  /** Must be called when a thread has closed a transaction. */
+  leave(guest: Guest): void;
 }

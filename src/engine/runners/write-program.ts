@@ -5,24 +5,20 @@
  */
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
-import { Reader, type Writer } from '../../lib/bytes.ts';
+import type { Writer } from '../../lib/bytes.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
-import { attachPool, PageStore } from '../../pages/index.ts';
-import { ParameterTuple, type ParameterCursor } from '../../protocol/client/index.ts';
+import type { ParameterCursor } from '../../protocol/client/index.ts';
 import {
-  Connection,
   FACT_DEFINES,
-  FACT_DELETE_DATABASE,
   FACT_JOURNAL_MODE,
-  FACT_SETTING,
-  FACT_STICKY,
   FLAG_DEFER_FOREIGN_KEYS,
   InstanceBroken,
   SharedBudget,
   Sqlite,
   SqliteError,
+  type Connection,
   type Statement,
 } from '../../sqlite/index.ts';
 import { parametersAfter } from '../rows/bind.ts';
@@ -36,7 +32,18 @@ import { statementKind } from '../text/sql-text.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { Broken, Failure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
-import type { FromWriteRunner, ToWriteRunner, WriteJob, WriteResult, WriteStart } from './write-messages.ts';
+import { HostedTransaction } from './hosted-transaction.ts';
+import { requestOf } from './replay.ts';
+import { needsDedicatedConnection, RunnerStore } from './runner-store.ts';
+import type {
+  FromWriteRunner,
+  StepResult,
+  ToWriteRunner,
+  TransactionStep,
+  WriteJob,
+  WriteResult,
+  WriteStart,
+} from './write-messages.ts';
 import { beginStatement } from './write-meter.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
@@ -54,6 +61,8 @@ class WriteProgram {
   readonly #host: ThreadHost;
   /** The memory for changed pages, which the next write uses again. */
   readonly #spare: Uint8Array[] = [];
+  /** The open interactive transactions, by number. */
+  readonly #transactions = new Map<number, HostedTransaction>();
   /** When the running write must end, in CPU time. */
   #endMs = Infinity;
   readonly #settings: ToWriteRunner & { kind: 'begin' };
@@ -72,36 +81,45 @@ class WriteProgram {
 
   receive({ job, maxMs, start }: ToWriteRunner & { kind: 'run' }): void {
     const startMs = this.#clock.begin(job);
-    this.#clock.wallMs = start.wallMs;
-    this.#sqlite.vfs.traffic = start.meter;
     try {
-      const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
-      const result = this.#sqlite.run(() => this.#sqlite.limited(limits, () => this.#run(start, maxMs)));
+      const result = this.#sqlite.run(() => {
+        if ('action' in start) return this.#step(start, maxMs);
+        const done = this.#sqlite.limited({ maxStepMs: maxMs, refusal: 'pages' }, () => this.#run(start, maxMs));
+        return { ...done, computedMs: this.#clock.monotonicMs() - startMs };
+      });
       const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
-      this.#send({ kind: 'done', ...result, computedMs: this.#clock.monotonicMs() - startMs }, transferred);
+      this.#send({ kind: 'done', ...result }, transferred);
     } catch (error) {
       if (!(error instanceof InstanceBroken)) throw error;
       this.#send({ kind: 'broken', message: error.message });
     }
   }
 
+  #step({ transaction: number, action }: TransactionStep, maxMs: number): StepResult {
+    const transactions = this.#transactions;
+    if (action.kind === 'replay' && action.opens !== undefined) {
+      const { pages } = action.opens;
+      const host = { sqlite: this.#sqlite, clock: this.#clock, settings: this.#settings };
+      const store = new RunnerStore(pages, this.#host, this.#spare);
+      transactions.set(number, new HostedTransaction(host, store, pages.meter, transactions.size > 0));
+    }
+    const result = transactions.get(number)!.step(action, maxMs);
+    if (!result.isOpen) transactions.delete(number);
+    return result;
+  }
+
   #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
-    const pool = attachPool(start.version, this.#host.blockingFile, this.#spare, start.claim);
-    pool.databasePages = start.otherPages;
-    pool.limits = start.limits;
-    const store = new PageStore(pool, start.version);
-    store.mayShrink = start.mayShrink;
+    this.#clock.wallMs = start.wallMs;
+    this.#sqlite.vfs.traffic = start.meter;
+    const store = new RunnerStore(start, this.#host, this.#spare);
     const progress = new WriteProgress(start);
     let connection: Connection | undefined;
     let failure: Failure | undefined;
     let isRefused = false;
     this.#endMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
     try {
-      connection = new Connection(this.#sqlite, store, 'session');
-      connection.lookAt('newest');
-      connection.useJournalFiles();
+      connection = store.connect(this.#sqlite);
       connection.flags = start.flags;
-      connection.file.ticket = true;
       do {
         isRefused = !this.#runOne(connection, start, progress);
       } while (!isRefused && !connection.autocommit);
@@ -116,10 +134,7 @@ class WriteProgram {
     const isOpen = connection?.autocommit === false;
     if (isOpen) connection?.rollBack();
     const flags = connection?.flags ?? start.flags;
-    const hasChanged = !isRefused && connection !== undefined && connection.file.published > 0;
-    connection?.close();
-    const changed = hasChanged ? store.exportBatch() : undefined;
-    pool.slabs.clear();
+    const changed = store.close(!isRefused);
     return { counters, flags, failure, isOpen, isRefused, tail, parameterCount, rows: rows?.copy(), changed };
   }
 
@@ -194,17 +209,15 @@ class WriteProgress {
   /** The parameters that are left for the next statements. */
   readonly parameters: ParameterCursor | undefined;
 
-  constructor({ counters, offset, parameters, skippedParameters, mode, form }: WriteJob) {
-    this.counters = counters;
-    this.tail = offset;
-    const tuple = parameters && ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
-    this.request = { parameters: tuple, mode, form };
-    this.parameters = parametersAfter(tuple, skippedParameters);
+  constructor(job: WriteJob) {
+    this.counters = job.counters;
+    this.tail = job.offset;
+    this.request = requestOf(job, job.mode);
+    this.parameters = parametersAfter(this.request.parameters, job.skippedParameters);
   }
 }
 
 /** Whether a statement in a transaction leaves state on its connection, or is answered by the node itself. */
-function needsClient({ facts }: Statement): boolean {
-  const isSetting = (facts & FACT_SETTING) !== 0;
-  return (facts & (FACT_DELETE_DATABASE | FACT_JOURNAL_MODE)) !== 0 || ((facts & FACT_STICKY) !== 0 && !isSetting);
+function needsClient(statement: Statement): boolean {
+  return (statement.facts & FACT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
 }

@@ -7,7 +7,7 @@ import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
 import { isGenerous } from './time-limit.ts';
-import type { FromWriteRunner, RemoteWrite, ToWriteRunner } from './write-messages.ts';
+import type { FromWriteRunner, Guest, RemoteWrite, ToWriteRunner } from './write-messages.ts';
 import { main } from './write-program.ts';
 
 const PROGRAM = {
@@ -37,23 +37,27 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   /** This thread's slot in `tempUsed`. */
   readonly #place: number;
   running: RemoteWrite | undefined = undefined;
+  /** The transactions that are open on this thread. */
+  readonly guests: Set<Guest> = new Set();
 
   constructor(threads: Threads, owner: WriteRunnerOwner, place: number) {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
     this.#place = place;
-    const { maxSpoolBytes, maxSchemaBytes, maxStatementMs } = owner.options;
+    const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs } = owner.options;
     const { limits, spill, tempUsed } = owner;
-    const options = { limits, spill, maxSpoolBytes, maxSchemaBytes, exemptsMaintenance: isGenerous(maxStatementMs) };
-    this.post({ kind: 'begin', ...options, control: this.control, tempUsed, place });
+    const options = { limits, spill, maxSpoolBytes, maxRowBytes, maxSchemaBytes };
+    const exemptsMaintenance = isGenerous(maxStatementMs);
+    this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, place });
   }
 
   run(write: RemoteWrite): void {
     assert(this.running === undefined, 'a thread runs one write at a time');
     this.running = write;
-    const { maxStatementMs } = this.#owner.options;
-    this.post({ kind: 'run', job: write.number, maxMs: maxStatementMs, start: write.start() });
-    this.watch(write.number, maxStatementMs === 0 ? Infinity : maxStatementMs);
+    const { number, guest, maxMs = this.#owner.options.maxStatementMs } = write;
+    if (guest !== undefined) this.guests.add(guest);
+    this.post({ kind: 'run', job: number, maxMs, start: write.start() });
+    this.watch(number, maxMs === 0 ? Infinity : maxMs);
   }
 
   protected received(message: FromWriteRunner): void {
@@ -70,6 +74,7 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const write = this.running;
     this.running = undefined;
     this.#owner.threadEnded(this, error);
-    write?.failed(this.failure(error));
+    if (write?.guest === undefined) write?.failed(this.failure(error));
+    for (const guest of this.guests) guest.lost(this.failure(error));
   }
 }

@@ -8,13 +8,15 @@ import { Queue } from '../../lib/queue.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
 import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
-import type { LongWrites, RemoteWrite } from './write-messages.ts';
+import type { Guest, LongWrites, RemoteWrite } from './write-messages.ts';
 import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
 
 /** Together, these threads may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
 /** The size of `tempUsed`. */
 const THREAD_PLACES = 16;
+
+const isIdle = ({ running, guests }: WriteRunner): boolean => running === undefined && guests.size === 0;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
   readonly limits: SqliteLimits;
@@ -41,9 +43,16 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     this.#dispatch();
   }
 
-  stop(write: RemoteWrite): void {
+  stop(write: RemoteWrite): boolean {
     this.#waiting.remove(write);
-    for (const thread of this.runners) if (thread.running === write) thread.interrupt(write.number);
+    const thread = [...this.runners].find(({ running }) => running === write);
+    thread?.interrupt(write.number);
+    return thread !== undefined;
+  }
+
+  leave(guest: Guest): void {
+    for (const { guests } of this.runners) guests.delete(guest);
+    if (!this.isClosed) this.updateIdle(isIdle);
   }
 
   /** Resolves when no thread can write to the page file any more. Its descriptor must stay open until then. */
@@ -62,7 +71,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
 
   threadFree(thread: WriteRunner, isLarge: boolean): void {
     // Its memory is needed to replicate the write.
-    if (isLarge && thread.running === undefined && this.#waiting.length === 0) {
+    if (isLarge && isIdle(thread) && this.#waiting.length === 0) {
       this.runners.delete(thread);
       thread.stop();
     }
@@ -72,23 +81,56 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
 
   threadEnded(thread: WriteRunner, error: Error | undefined): void {
     this.runners.delete(thread);
+    // The thread reports the loss to its transactions.
+    this.#takeWaiting(({ guest }) => guest !== undefined && thread.guests.has(guest));
     if (this.isClosed) return this.#settleClose();
-    if (!thread.hasAnswered && error !== undefined) this.giveUp(error, 'writes', this.#waiting.drain());
+    if (!thread.hasAnswered && error !== undefined) this.#giveUp(error);
     this.clock.defer(() => this.#dispatch());
   }
 
   #dispatch(): void {
-    while (!this.isClosed && this.#waiting.length > 0) {
-      const thread = this.#freeThread();
-      if (thread === undefined) break;
-      thread.run(this.#waiting.shift()!);
+    // Starting a thread can fail, and the callbacks then change the queue.
+    for (let next = this.#next(); next !== undefined; next = this.#next()) {
+      this.#waiting.remove(next.write);
+      next.thread.run(next.write);
     }
-    this.updateIdle(({ running }) => running === undefined);
+    this.updateIdle(isIdle);
   }
 
+  /** Returns the first waiting write that a thread can take now. */
+  #next(): { write: RemoteWrite; thread: WriteRunner } | undefined {
+    if (this.isClosed) return undefined;
+    for (const write of this.#waiting) {
+      const thread = this.#hostOf(write) ?? this.#freeThread();
+      if (thread !== undefined && thread.running === undefined) return { write, thread };
+    }
+    return undefined;
+  }
+
+  #hostOf({ guest }: RemoteWrite): WriteRunner | undefined {
+    return guest && [...this.runners].find(({ guests }) => guests.has(guest));
+  }
+
+  #takeWaiting(isTaken: (write: RemoteWrite) => boolean): RemoteWrite[] {
+    const taken = [...this.#waiting].filter(isTaken);
+    for (const write of taken) this.#waiting.remove(write);
+    return taken;
+  }
+
+  /** Transactions that are open on another thread continue. */
+  #giveUp(error: unknown): void {
+    this.giveUp(
+      error,
+      'writes',
+      this.#takeWaiting(write => this.#hostOf(write) === undefined),
+    );
+  }
+
+  /** A thread with open transactions is the last choice, because their next statements would have to wait. */
   #freeThread(): WriteRunner | undefined {
-    for (const thread of this.runners) if (thread.running === undefined) return thread;
-    if (this.runners.size >= MAX_THREADS) return undefined;
+    const free = [...this.runners].filter(({ running }) => running === undefined);
+    const [emptiest] = free.sort((one, other) => one.guests.size - other.guests.size);
+    if (emptiest?.guests.size === 0 || this.runners.size >= MAX_THREADS) return emptiest;
     try {
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.
@@ -97,7 +139,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
       this.runners.add(started);
       return started;
     } catch (error) {
-      this.giveUp(error, 'writes', this.#waiting.drain());
+      this.#giveUp(error);
       return undefined;
     }
   }

@@ -25,6 +25,8 @@ import { compile, type CompiledSql } from '../text/compile.ts';
 import { ConcurrentTransaction } from './concurrent-transaction.ts';
 import { EarlyAnswers } from './early-answers.ts';
 import { LockConfirmation } from './lock-confirmation.ts';
+import type { LongTransaction } from './long-transaction.ts';
+import type { TransactionRecord } from './transaction-record.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Tag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
@@ -76,6 +78,10 @@ export class ClientState implements ClientCounters {
   deleteOnCommit = false;
   /** The open optimistic transaction, until it takes the lock. */
   concurrent: ConcurrentTransaction | undefined = undefined;
+  /** The statements of the open transaction, once it has some that a replay would need. */
+  record: TransactionRecord | undefined = undefined;
+  /** Set while the open transaction is on a runner. */
+  long: LongTransaction | undefined = undefined;
   /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
   wantsKeysOff = false;
   /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
@@ -293,6 +299,9 @@ export class ClientState implements ClientCounters {
 
   #transactionEnded(abortCause: string | undefined): void {
     this.endConcurrent();
+    this.long?.close(abortCause);
+    this.record?.drop();
+    this.long = this.record = undefined;
     this.#transactionSinceMs = undefined;
     this.#abortCause = abortCause;
     this.deleteOnCommit = false;

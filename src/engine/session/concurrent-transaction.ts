@@ -10,15 +10,8 @@
  */
 
 import { Writer } from '../../lib/bytes.ts';
-import { fingerprint } from '../../lib/fingerprint.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import {
-  SQLITE_BUSY_SNAPSHOT,
-  SQLITE_CONSTRAINT,
-  SQLITE_ERROR,
-  SQLITE_MISMATCH,
-  SQLITE_RANGE,
-} from '../../lib/sqlite-codes.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
 import {
   FACT_KEY_ACTION,
@@ -44,7 +37,9 @@ import {
 } from '../rows/run-statement.ts';
 import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
+import { answerOf, isRepeatable } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
+import type { TransactionRecord } from './transaction-record.ts';
 
 interface Compiler {
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined;
@@ -88,8 +83,6 @@ type Outcome = StatementOutcome<Writer | undefined>;
 /** Statements with any other flag are not recorded. */
 const PRIVATE_FACTS = FACT_SESSION | FACT_RANDOM | FACT_KEY_ACTION;
 const PRIVATE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
-/** Errors that depend only on the statement and on the database contents. */
-const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const RECORD_BYTES = 300;
@@ -240,6 +233,17 @@ export class ConcurrentTransaction {
     return true;
   }
 
+  /** Copies the record after `takeOver`, so that the locked transaction can still move to a runner. */
+  copyTo(record: TransactionRecord): void {
+    for (const [position, { part, moment, answer, hasFailed, replayedRowid }] of this.#recorded.entries()) {
+      const { request, offset, usedParameters } = part;
+      const counters = position === 0 ? this.#before : undefined;
+      const rowid = hasFailed ? undefined : replayedRowid;
+      const statement = { job: record.jobOf(request), mode: request.mode, offset, usedParameters, moment, counters };
+      record.add({ ...statement, flags: this.#flags, keepsChildren: false, answer, rowid });
+    }
+  }
+
   /**
    * Whether the record can be replayed in a write group. Group members must be fast, and the group's connection has
    * neither the client's settings nor its temporary triggers.
@@ -325,7 +329,7 @@ export class ConcurrentTransaction {
     });
     if (sqlite.wasLate) return undefined;
     const { result, error } = outcome;
-    const isRecordable = error === undefined ? !isRead || result !== undefined : REPEATABLE.has(error.code & 0xff);
+    const isRecordable = error === undefined ? !isRead || result !== undefined : isRepeatable(error);
     return isRecordable ? outcome : undefined;
   }
 
@@ -364,9 +368,3 @@ const outcomeOf = (
   error: SqliteError | undefined,
   isDoubtful: boolean,
 ): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isDoubtful });
-
-/** Returns a digest of what a client learns from an answer, except the rowid. */
-function answerOf({ result: rows, error }: Outcome, { changes }: ClientCounters): string {
-  if (error !== undefined) return `${error.code} ${error.message}`;
-  return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
-}

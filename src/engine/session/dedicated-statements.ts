@@ -22,6 +22,7 @@ import { SLICE_MS } from '../options.ts';
 import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
 import { noRows } from '../rows/cursor.ts';
+import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
 import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
@@ -109,6 +110,10 @@ export class DedicatedStatements implements LockedWork {
       if (kind !== 'rollback') throw transactionAborted(client.abortCause);
       return this.#acknowledgeAbort();
     }
+    if (client.long !== undefined) {
+      this.#moved.interactive.run(kind);
+      return 'stop';
+    }
     if (this.#moved.mayCompileElsewhere) return this.#runUnseen(kind);
     if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
       // After the pause that lets other work run, resume on this connection. Restarting on a shared connection would
@@ -182,7 +187,7 @@ export class DedicatedStatements implements LockedWork {
 
   #prepared(compiled: CompiledSql): Progress {
     const { parameterCount } = compiled.statement;
-    this.#request.form?.compiled?.(compiled.statement);
+    this.#request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);
     refuseTail(this.#request, compiled.tail);
     this.#response.prepared(parameterCount, compiled.tail);

@@ -5,19 +5,16 @@
  */
 
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import { SQLITE_FULL } from '../../lib/sqlite-codes.ts';
-import { freePages, unpackPages, type Claim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
-import { databasesFull, FACT_DEFINES, SqliteError, type Statement } from '../../sqlite/index.ts';
+import { FACT_DEFINES, SqliteError, type Statement } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
-import { cannotShrink, notLeader } from '../failure.ts';
+import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import { lacksRight } from '../rights.ts';
+import { LentPages } from './lent-pages.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
-import { newMeter, readMeter, type WriteReport } from '../runners/write-meter.ts';
-import { DatabaseImage } from '../database/database-image.ts';
+import type { WriteReport } from '../runners/write-meter.ts';
 import { isLongChange, statementName } from '../text/sql-text.ts';
 
 /** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_PAGES` pages. */
@@ -96,13 +93,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   readonly #client: ClientState;
   readonly #job: WriteJob;
   readonly #ended: (outcome: LongWriteOutcome) => void;
-  /** The client's permission level when the write began. */
-  readonly #level: number;
-  /** Pins the version that the write starts from, for as long as a thread reads it. */
-  #image: DatabaseImage | undefined = undefined;
-  /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
-  #claim: Claim | undefined = undefined;
-  #meter: Uint32Array | undefined = undefined;
+  readonly #pages: LentPages;
   #isOver = false;
 
   /** `ended` is called once, unless `cancel` is called before. */
@@ -111,7 +102,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#client = client;
     this.#job = job;
     this.#ended = ended;
-    this.#level = client.level;
+    this.#pages = new LentPages(client);
   }
 
   /** Runs the write when everything before it is committed. The client must have passed its write lock to it. */
@@ -132,9 +123,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
 
   /** Returns undefined until a runner has taken the write. */
   report(): WriteReport | undefined {
-    if (this.#meter === undefined) return undefined;
-    const { store } = this.#client.database;
-    return readMeter(this.#meter, this.#job.sql, store.size - freePages(store.firstPage(store.newest)));
+    return this.#pages.report(this.#job.sql);
   }
 
   /** Ends the write, and does not call `ended`. It has changed nothing. */
@@ -158,43 +147,16 @@ export class LongWrite implements RemoteWrite, LockOwner {
   // --- From the thread ------------------------------------------------------------------------------------------
 
   start(): WriteStart {
-    const { database } = this.#client;
-    const { store } = database;
-    const { pool } = store;
-    this.#image = new DatabaseImage(database);
-    this.#claim = pool.file?.slots.openClaim();
-    this.#meter = newMeter(this.#job.offset);
-    return {
-      ...this.#job,
-      version: this.#image.shared(),
-      claim: this.#claim,
-      meter: this.#meter,
-      mayShrink: store.mayShrink,
-      otherPages: pool.databasePages - store.size,
-      limits: pool.limits,
-    };
+    return { ...this.#job, ...this.#pages.lend(this.#job.offset) };
   }
 
   done(result: WriteResult): void {
     const { changed } = result;
-    const { store, changes } = this.#client.database;
-    if (this.#isOver || changed === undefined) {
-      this.#release();
-      if (!this.#isOver) this.#finish(result, undefined, 0);
-      return;
-    }
-    const refusal = this.#refusal('stored' in changed ? changed.stored.size : changed.size, result.rows);
-    if (refusal === undefined) changes.publish('stored' in changed ? changed : this.#setOf(changed));
-    this.#release();
-    this.#finish(result, refusal, refusal === undefined ? store.newest : 0);
-  }
-
-  #setOf({ pages, size }: WrittenPages): WriteSet {
-    const set = this.#client.database.store.begin();
-    set.keepInMemory();
-    unpackPages(pages, set);
-    set.truncate(size);
-    return set;
+    const isWanted = !this.#isOver && changed !== undefined;
+    const refusal = isWanted ? this.#pages.publish(changed, result.rows) : undefined;
+    this.#pages.release();
+    const version = isWanted && refusal === undefined ? this.#client.database.store.newest : 0;
+    if (!this.#isOver) this.#finish(result, refusal, version);
   }
 
   /** Responds before releasing the lock, so that responses follow the order of their versions. */
@@ -214,33 +176,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   }
 
   failed(error: SqliteError): void {
-    this.#release();
+    this.#pages.release();
     this.abort(error);
-  }
-
-  /** Returns why the changes cannot be published. Conditions may have changed since the write began. */
-  #refusal(size: number, rows: Uint8Array | undefined): SqliteError | undefined {
-    const { database, engine, level } = this.#client;
-    const { store } = database;
-    const refusal = engine.writeRefusal();
-    if (refusal !== undefined) return refusal;
-    if (level < this.#level) return lacksRight(database.key, 'write');
-    if (size < store.size && !store.mayShrink) return cannotShrink();
-    if (!store.mayHave(size)) return new SqliteError(SQLITE_FULL, databasesFull(store));
-    try {
-      if (rows !== undefined) engine.unread.admit(rows.length);
-      return undefined;
-    } catch (error) {
-      if (error instanceof SqliteError) return error;
-      throw error;
-    }
-  }
-
-  /** Releases the slots and the version that the runner no longer uses. */
-  #release(): void {
-    if (this.#claim !== undefined) this.#client.database.store.pool.file!.slots.closeClaim(this.#claim);
-    this.#claim = undefined;
-    this.#image?.release();
-    this.#image = undefined;
   }
 }

@@ -12,6 +12,7 @@ import type { ExecutionRequest } from '../request.ts';
 import { isLongChange } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LongWrite, mayCompileElsewhere, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
+import { MovedTransaction } from './moved-transaction.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
 import { TextTransaction } from './text-transaction.ts';
@@ -27,6 +28,7 @@ export class MovedWrite {
   #long: LongWrite | undefined = undefined;
   /** The open transaction, if this request began it. */
   #transaction: TextTransaction | undefined = undefined;
+  #interactive: MovedTransaction | undefined = undefined;
   /** The request's transaction turned out to need the dedicated connection. It already holds the write lock. */
   staysHere = false;
 
@@ -42,6 +44,12 @@ export class MovedWrite {
     this.#response = response;
     this.#position = position;
     this.#goOn = goOn;
+  }
+
+  /** Handles a transaction that spans several requests. */
+  get interactive(): MovedTransaction {
+    this.#interactive ??= new MovedTransaction(this.#client, this.#request, this.#response, this.#position, this.#goOn);
+    return this.#interactive;
   }
 
   /** Whether the current statement may move to a runner if it is slow. */
@@ -71,6 +79,8 @@ export class MovedWrite {
     const position = this.#position;
     const connection = client.connection();
     const transaction = client.inTransaction ? this.#transaction : undefined;
+    if (client.inTransaction && transaction?.mayMove(kind, position.offset) !== true)
+      return this.interactive.begin(kind);
     transaction?.rollBack(connection);
     const { offset, usedParameters } = transaction ?? position;
     position.goTo(offset, usedParameters);
@@ -93,6 +103,7 @@ export class MovedWrite {
 
   /** Cancels the write, if any. The caller must end the request or fail it. */
   cancel(): void {
+    this.#interactive?.cancel();
     this.#long?.cancel();
     this.#long = undefined;
   }

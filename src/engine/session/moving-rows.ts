@@ -14,33 +14,30 @@ import type { Move } from '../rows/move.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
 import { refuseClosed } from './dedicated-rows.ts';
 
-export class MovingRows {
+type RemoteResult = Omit<RemoteRead, 'version'>;
+
+/** The rows of a read on a runner. */
+export class RemoteRows {
   readonly #engine: StreamEngine;
-  readonly #cursor: Cursor;
-  readonly #move: Move;
-  /** Resets the statement. */
-  readonly #statementEnded: Callback;
-  /** The result on a runner. Undefined while the statement runs on this thread. */
-  #remote: RemoteRead | undefined = undefined;
+  /** Undefined while the statement runs on this thread. */
+  protected remote: RemoteResult | undefined;
   /** The last `fill` wrote rows from the runner. */
   #hadRows = false;
   readonly heapBytes = 0;
 
-  constructor(engine: StreamEngine, cursor: Cursor, move: Move, statementEnded: Callback) {
+  constructor(engine: StreamEngine, remote: RemoteResult | undefined) {
     this.#engine = engine;
-    this.#cursor = cursor;
-    this.#move = move;
-    this.#statementEnded = statementEnded;
+    this.remote = remote;
   }
 
   /** Whether `fill` has rows to write or an error to throw. If not, a runner is still working. */
   get isFilled(): boolean {
-    return this.#remote?.isFilled !== false;
+    return this.remote?.isFilled !== false;
   }
 
   /** Whether the next `fill` will throw the time limit error. */
   get isInterrupted(): boolean {
-    return this.#remote?.failure?.code === SQLITE_INTERRUPT;
+    return this.remote?.failure?.code === SQLITE_INTERRUPT;
   }
 
   /**
@@ -48,20 +45,13 @@ export class MovingRows {
    * InstanceBroken.
    */
   fill(writer: Writer): boolean {
-    if (this.#remote !== undefined) {
-      this.#hadRows = this.#remote.isFilled;
-      return this.#remote.fill(writer);
-    }
-    refuseClosed(this.#cursor.statement.connection);
-    if (readAtOnce(this.#cursor, writer, this.#move)) return true;
-    this.#remote = this.#move.run();
-    this.#statementEnded(new SqliteError(SQLITE_INTERRUPT, TOO_SLOW));
-    return false;
+    this.#hadRows = this.remote!.isFilled;
+    return this.remote!.fill(writer);
   }
 
   whenFilled(callback: () => void): void {
-    if (this.#remote === undefined) callback();
-    else this.#remote.whenFilled(callback);
+    if (this.remote === undefined) callback();
+    else this.remote.whenFilled(callback);
   }
 
   whenMore(callback: () => void): void {
@@ -73,7 +63,30 @@ export class MovingRows {
 
   /** Returns whether the statement is still open on this thread. */
   close(): boolean {
-    this.#remote?.close();
-    return this.#remote === undefined;
+    this.remote?.close();
+    return this.remote === undefined;
+  }
+}
+
+export class MovingRows extends RemoteRows {
+  readonly #cursor: Cursor;
+  readonly #move: Move;
+  /** Resets the statement. */
+  readonly #statementEnded: Callback;
+
+  constructor(engine: StreamEngine, cursor: Cursor, move: Move, statementEnded: Callback) {
+    super(engine, undefined);
+    this.#cursor = cursor;
+    this.#move = move;
+    this.#statementEnded = statementEnded;
+  }
+
+  override fill(writer: Writer): boolean {
+    if (this.remote !== undefined) return super.fill(writer);
+    refuseClosed(this.#cursor.statement.connection);
+    if (readAtOnce(this.#cursor, writer, this.#move)) return true;
+    this.remote = this.#move.run();
+    this.#statementEnded(new SqliteError(SQLITE_INTERRUPT, TOO_SLOW));
+    return false;
   }
 }

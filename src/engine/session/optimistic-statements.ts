@@ -10,6 +10,7 @@ import { hasStatement } from '../text/sql-text.ts';
 import { ConcurrentCommit } from './concurrent-commit.ts';
 import type { ConcurrentTransaction, Part } from './concurrent-transaction.ts';
 import type { Progress, RunningRequest } from './statement-step.ts';
+import { TransactionRecord } from './transaction-record.ts';
 
 export class OptimisticStatements {
   readonly #running: RunningRequest;
@@ -81,6 +82,10 @@ export class OptimisticStatements {
       throw error;
     }
     response.newRowids = concurrent.newRowids;
+    client.record = new TransactionRecord(client, true);
+    // A transaction rarely continues after its COMMIT has failed.
+    if (kind === 'commit') client.record.drop();
+    else concurrent.copyTo(client.record);
     client.endConcurrent();
     return 'next';
   }

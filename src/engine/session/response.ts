@@ -19,6 +19,7 @@ import { leadershipLost, resultUnwanted } from '../failure.ts';
 import type { Callback, StreamResponse } from '../interfaces.ts';
 import type { Answer } from '../request.ts';
 import type { Move } from '../rows/move.ts';
+import type { RemoteRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';
 
 export type RequestState =
@@ -226,7 +227,7 @@ export class Response implements StreamResponse {
    * Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a
    * runner.
    */
-  stream(cursor: Cursor, statementEnded: Callback, move?: Move): void {
+  stream(cursor: Cursor | RemoteRows, statementEnded: Callback, move?: Move): void {
     this.enter('streaming');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
     if (this.#client.isGone) this.#stream.terminate(resultUnwanted());

@@ -10,15 +10,15 @@ import type { Cursor } from '../rows/cursor.ts';
 import type { Callback, OldReader, StreamEngine, StreamResponse } from '../interfaces.ts';
 import type { RowSource } from '../request.ts';
 import type { Move } from '../rows/move.ts';
-import { MovingRows } from './moving-rows.ts';
+import { MovingRows, RemoteRows } from './moving-rows.ts';
 import { DedicatedRows } from './dedicated-rows.ts';
 
 export class RowProducer implements RowSource, OldReader {
   readonly mayStop = true;
   readonly #engine: StreamEngine;
   readonly #response: StreamResponse;
-  readonly #cursor: Cursor;
-  readonly #rows: DedicatedRows | MovingRows;
+  readonly #cursor: Cursor | undefined;
+  readonly #rows: DedicatedRows | RemoteRows;
   /** Resets the statement; not called if its connection is closed. */
   readonly #statementEnded: Callback;
   /**
@@ -38,17 +38,21 @@ export class RowProducer implements RowSource, OldReader {
   /** `move` is undefined if the statement cannot run on a runner. */
   constructor(
     engine: StreamEngine,
-    cursor: Cursor,
+    source: Cursor | RemoteRows,
     response: StreamResponse,
     statementEnded: Callback,
     move: Move | undefined,
   ) {
     this.#engine = engine;
-    this.#cursor = cursor;
     this.#response = response;
     this.#statementEnded = statementEnded;
+    if (source instanceof RemoteRows) {
+      this.#rows = source;
+      return;
+    }
+    this.#cursor = source;
     this.#rows =
-      move === undefined ? new DedicatedRows(engine, cursor) : new MovingRows(engine, cursor, move, statementEnded);
+      move === undefined ? new DedicatedRows(engine, source) : new MovingRows(engine, source, move, statementEnded);
   }
 
   fill(writer: Writer, size: number): boolean {
@@ -138,8 +142,8 @@ export class RowProducer implements RowSource, OldReader {
     if (this.#isFinished) return;
     this.#isFinished = true;
     if (this.#firstFillMs > 0) this.#engine.streams.delete(this);
-    const { connection } = this.#cursor.statement;
-    const isOpen = this.#rows.close() && !connection.closed && connection.sqlite.broken === undefined;
+    const connection = this.#cursor?.statement.connection;
+    const isOpen = this.#rows.close() && connection?.closed === false && connection.sqlite.broken === undefined;
     if (isOpen) this.#statementEnded(error);
   }
 }

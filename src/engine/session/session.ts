@@ -283,7 +283,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   /** Whether the client, or a runner that writes for it, holds the write lock. */
   get keepsLock(): boolean {
-    return this.client.ownsWriteLock || this.#execution?.isInLongWrite === true;
+    return this.client.ownsWriteLock || this.isInLongWrite;
+  }
+
+  get isInLongWrite(): boolean {
+    return this.#execution?.isInLongWrite === true;
   }
 
   get waitsForLock(): boolean {

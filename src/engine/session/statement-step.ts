@@ -4,6 +4,7 @@
  */
 
 import type { Writer } from '../../lib/bytes.ts';
+import { TOO_SLOW } from '../../lib/errors.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import {
   FACT_CHECK,
@@ -28,6 +29,7 @@ import type { ClientState } from './client-state.ts';
 import type { EarlyAnswers } from './early-answers.ts';
 import { isKnownAsLong } from './long-write.ts';
 import type { MovedWrite } from './moved-write.ts';
+import { moveAfterMs, readRecorded, recordRows, runRecorded } from './recorded-step.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
 import { moveOf } from './transaction-read.ts';
@@ -54,12 +56,14 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const isRead = onlyReads(running, statement, kind);
   const early = earlyAnswersFor(running, compiled, kind);
   if (client.inTransaction && !isRead) client.mayHaveWritten = true;
-  if (isRead && request.mode === 'query' && statement.columnCount > 0) {
+  const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
+  if (isQuery) {
     if (early !== undefined) return readEarly(running, compiled, kind, early);
     const mayMoveLater = (statement.facts & FACT_LONG) !== 0 && client.earlyAnswers !== undefined;
-    return mayMoveLater ? readAfterCommit(running, compiled) : stream(running, compiled, kind);
+    if (mayMoveLater) return readAfterCommit(running, compiled);
   }
-  const outcome = runUnlessLong(running, statement, kind);
+  const outcome = isQuery ? readRecorded(running, statement, kind) : runUnlessLong(running, statement, kind);
+  if (outcome === undefined) return stream(running, compiled, kind);
   if (outcome === 'long') {
     client.finish(request.key, compiled);
     moved.begin(kind);
@@ -77,7 +81,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   // A response under the lock raises the lock barrier, and other reads must not wait there for a large transaction.
   const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
   if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
-  else response.deliverRows(outcome.result, atOnce);
+  else response.deliverRows(outcome.result, atOnce, isQuery);
   return 'stop';
 }
 
@@ -106,7 +110,7 @@ function readEarly(running: RunningRequest, compiled: CompiledSql, kind: Stateme
   let rows: Writer | undefined;
   let failure: SqliteError | undefined;
   try {
-    rows = readForComparison(statement, request, client);
+    rows = recordRows(running, statement, () => readForComparison(statement, request, client));
     if (rows === undefined) return readAfterCommit(running, compiled);
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
@@ -155,29 +159,35 @@ function stream(
 
 /** Returns `long` if the statement has changed nothing and must restart on a runner. */
 function runUnlessLong(
-  { client, request, position, moved }: RunningRequest,
+  running: RunningRequest,
   statement: Statement,
   kind: StatementKind,
 ): Outcome<Writer | undefined> | 'long' {
+  const { client, request, position, moved } = running;
   const { engine, database, inTransaction } = client;
   const { sqlite, clock, pause, unread } = engine;
   const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
-  const mayMove = moved.mayMove(statement, kind);
-  if (mayMove && isKnownAsLong(client, statement, request, position.offset)) return 'long';
+  const restarts = moved.mayMove(statement, kind);
+  const fastMs = restarts ? maxFastWriteMs : moveAfterMs(client, statement, kind);
+  if (fastMs === 0 || (restarts && isKnownAsLong(client, statement, request, position.offset))) return 'long';
+  const mayMove = fastMs !== undefined;
   const rules = {
     kind,
     inTransaction,
     keepsChildren: client.wantsKeysOff,
     maxSpoolBytes,
     maxStepMs,
-    grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
+    grantedMs: fastMs ?? maxStepMs,
     refusal: mayMove ? 'pages' : undefined,
   } as const;
   const startMs = clock.monotonicMs();
-  const outcome = runRequest(statement, request, position.parameters, client, rules, unread);
+  const outcome = runRecorded(running, statement, kind, mayMove, () =>
+    runRequest(statement, request, position.parameters, client, rules, unread),
+  );
   pause.stepped(startMs);
   // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
-  const isLate = sqlite.wasLate && (inTransaction || outcome.error !== undefined);
+  const isLate =
+    (sqlite.wasLate && (inTransaction || outcome.error !== undefined)) || outcome.error?.message === TOO_SLOW;
   if (mayMove && isLate && statement.connection.file.published === 0) {
     if (!inTransaction) database.longTexts.add(request.key);
     return 'long';

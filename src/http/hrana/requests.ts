@@ -5,7 +5,6 @@
 
 import type { Clock } from '../../host/types.ts';
 import {
-  columnsOf,
   headOf,
   noDatabase,
   SqliteError,
@@ -305,14 +304,9 @@ export class HranaStream {
 
   async #describe(sql: string, output: Output): Promise<void> {
     let result: object | undefined;
-    const compiled: StatementRequest['compiled'] = statement => {
-      const names = Array.from({ length: statement.parameterCount }, (_, index) => statement.parameterName(index + 1));
-      result = {
-        params: names.map(name => ({ name: name ?? null })),
-        cols: columnsOf(statement),
-        is_explain: statement.isExplain,
-        is_readonly: statement.isReadOnly,
-      };
+    const compiled: StatementRequest['compiled'] = ({ parameterNames, columns, isExplain, isReadOnly }) => {
+      const params = parameterNames.map(name => ({ name: name ?? null }));
+      result = { params, cols: columns, is_explain: isExplain, is_readonly: isReadOnly };
     };
     await this.#run({ mode: 'prepare', sql, style: RESULT_WITHOUT_ROWS, compiled }, output);
     json(output.writer, { type: 'describe', result });
