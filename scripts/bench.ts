@@ -48,14 +48,14 @@ import {
 } from './bench/servers.ts';
 import { measureSync, SYNC_SIDES, SYNC_WORKLOADS } from './bench/sync.ts';
 import type { WorkloadName } from './bench/workloads.ts';
-import { orUsage, scriptArguments } from './options.ts';
+import { orUsage, scriptArguments, secondsOption } from './options.ts';
 
 const LOAD = fileURLToPath(new URL('bench/load.js', import.meta.url));
 const CLIENT_LOAD = fileURLToPath(new URL('bench/client-load.js', import.meta.url));
 const CALLERS = 16;
 const DOCUMENT = path.join(ROOT, 'docs/reference/performance.md');
 
-/** The C node refuses concurrent writers, so its best is what one of them gets. */
+/** The C node rejects concurrent writers, so it gets one writer, or one write at a time in `mix`. */
 const CASES: readonly (readonly [workload: WorkloadName, connections: number, peerConnections: number])[] = [
   ['write', 1, 1],
   ['write', 16, 1],
@@ -161,15 +161,9 @@ const { values } = scriptArguments(
 );
 const givenRounds = orUsage(USAGE, () => numberOption('rounds', values.rounds, [1, 1000]));
 const rounds = givenRounds ?? 5;
-const seconds = orUsage(USAGE, () => secondsOption(2));
+const seconds = orUsage(USAGE, () => secondsOption(values.seconds, 2));
 const only = orUsage(USAGE, () => namesOption('only', WORKLOADS)) ?? WORKLOADS;
 const plans = orUsage(USAGE, planOptions);
-
-function secondsOption(byDefault: number): number {
-  const value = Number(values.seconds ?? byDefault);
-  if (value > 0 && value <= 3600) return value;
-  throw new UsageError(`--seconds must be a number above 0, up to 3600, not "${values.seconds}"`);
-}
 
 const run = promisify(execFile);
 
@@ -198,7 +192,7 @@ function planOptions(): { readonly peers: Plan | undefined; readonly sync: Plan 
   }
   const plan = (sides: readonly string[], workloads: readonly string[], turnSeconds: number): Plan => ({
     rounds: givenRounds ?? 9,
-    seconds: secondsOption(turnSeconds),
+    seconds: secondsOption(values.seconds, turnSeconds),
     warmUpCalls: numberOption('warm-up', values['warm-up'], [0, 1_000_000]) ?? 10_000,
     callers: (values.callers ?? '1,16,64').split(',').map(text => numberOption('callers', text, [1, MAX_CALLERS])!),
     sides: namesOption('sides', sides),
@@ -236,7 +230,11 @@ async function load(
   const { secret } = server;
   if (dqbench === undefined || secret !== undefined || !DQBENCH_KNOWS.includes(workload)) {
     const env = secret === undefined ? process.env : { ...process.env, DQLITE_SECRET: secret };
-    const { stdout } = await run(process.execPath, [LOAD, ...options], { env });
+    const { stdout } = await run(
+      process.execPath,
+      [LOAD, ...options, ...(server.hasOneWriter === true ? ['one-writer'] : [])],
+      { env },
+    );
     return JSON.parse(stdout) as LoadResult;
   }
   const { stdout } = await run(dqbench, options);

@@ -10,15 +10,20 @@ import path from 'node:path';
 import pg from 'pg';
 import { numberOption } from '../src/cli/usage.ts';
 import { connect } from '../src/client/index.ts';
-import { startCluster } from './bench/cluster.ts';
+import { ROOT, startCluster } from './bench/cluster.ts';
+import { median } from './bench/medians.ts';
 import { percentile } from './bench/percentile.ts';
+import { inTurnOrder, type Limit } from './bench/plan.ts';
 import { postgresPrograms, startPostgres } from './bench/postgres.ts';
 import { newFolder, stop } from './bench/servers.ts';
-import { orUsage, scriptArguments } from './options.ts';
+import { orUsage, scriptArguments, secondsOption } from './options.ts';
 
-const USAGE = `Usage: npm run notify -- [--seconds N]
+const USAGE = `Usage: npm run notify -- [options]
 
-  --seconds N   the duration of each measurement (default 3)`;
+  --rounds N       rounds in which the systems take turns, of which the median counts (default 9)
+  --seconds N      the length of each turn, such as 1 or 0.5 (default 0.25)
+  --warm-up N      transactions before the first round (default 10000)
+  --baseline DIR   also measure the nodes of the build in DIR`;
 
 const SENDERS = [1, 32];
 const TABLE = 'CREATE TABLE item (sent DOUBLE PRECISION)';
@@ -26,17 +31,29 @@ const TABLE = 'CREATE TABLE item (sent DOUBLE PRECISION)';
 /** Sends the time at which it was called. */
 type Send = (sender: number, sentMs: number) => Promise<unknown>;
 
+interface Turn {
+  /** Delivered messages per second. */
+  readonly rate: number;
+  /** The time from the start of a transaction to its delivery, in microseconds. */
+  readonly p50: number;
+  readonly p99: number;
+}
+
 interface System {
+  readonly name: string;
   readonly workloads: Readonly<Record<string, Send>>;
   readonly close: () => Promise<void>;
 }
 
-const { values } = scriptArguments({ seconds: { type: 'string' } }, USAGE);
-const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 600]) ?? 3);
+const TEXT = { type: 'string' } as const;
+const { values } = scriptArguments({ rounds: TEXT, seconds: TEXT, 'warm-up': TEXT, baseline: TEXT }, USAGE);
+const rounds = orUsage(USAGE, () => numberOption('rounds', values.rounds, [1, 1000]) ?? 9);
+const seconds = orUsage(USAGE, () => secondsOption(values.seconds, 0.25));
+const warmUpCalls = orUsage(USAGE, () => numberOption('warm-up', values['warm-up'], [0, 1_000_000]) ?? 10_000);
 let received: (sentMs: number) => void = () => {};
 
-async function startOurs(folder: string): Promise<System> {
-  const nodes = await startCluster(folder, 3, []);
+async function startOurs(name: string, folder: string, root: string): Promise<System> {
+  const nodes = await startCluster(folder, 3, [], root);
   const db = await connect({ servers: [nodes[0]!.address], database: 'bench', maxConnections: Math.max(...SENDERS) });
   const listener = await connect({ servers: [nodes[2]!.address], database: 'bench' });
   await db.exec(TABLE);
@@ -57,6 +74,7 @@ async function startOurs(folder: string): Promise<System> {
       { retries: 3 },
     );
   return {
+    name,
     workloads: { 'INSERT and notify': transaction, 'notify alone': (_, sentMs) => db.notify('bench', sentMs) },
     close: async () => {
       await Promise.all([db.close(), listener.close(), listening]);
@@ -84,7 +102,8 @@ async function startTheirs(programs: string, folder: string): Promise<System> {
     await client.query('COMMIT');
   };
   return {
-    workloads: { 'INSERT and notify': transaction, 'notify alone (not durable)': notify },
+    name: 'PostgreSQL',
+    workloads: { 'INSERT and notify': transaction, 'notify alone': notify },
     close: async () => {
       await Promise.all(clients.map(client => client.end()));
       await stop(server);
@@ -92,8 +111,11 @@ async function startTheirs(programs: string, folder: string): Promise<System> {
   };
 }
 
-/** Returns the delivered messages per second, and the time from the start of a transaction to its delivery. */
-async function measure(send: Send, senders: number, durationMs: number): Promise<string> {
+async function measure(
+  send: Send,
+  senders: number,
+  { seconds: duration = Infinity, calls = Infinity }: Limit,
+): Promise<Turn> {
   const latencies: number[] = [];
   let sent = 0;
   let arrived = (): void => {};
@@ -103,38 +125,58 @@ async function measure(send: Send, senders: number, durationMs: number): Promise
   };
   const startMs = performance.now();
   const loop = async (_: unknown, sender: number): Promise<void> => {
-    for (; performance.now() - startMs < durationMs; sent++) await send(sender, performance.now());
+    for (; performance.now() - startMs < 1000 * duration && sent < calls; sent++) await send(sender, performance.now());
   };
   await Promise.all(Array.from({ length: senders }, loop));
   while (latencies.length < sent) await new Promise<void>(resolve => (arrived = resolve));
-  const rate = Math.round((1000 * sent) / (performance.now() - startMs));
+  const rate = (1000 * sent) / (performance.now() - startMs);
   latencies.sort((a, b) => a - b);
-  return [rate, ...[0.5, 0.99].map(part => (percentile(latencies, part) / 1000).toFixed(2))].join(' | ');
+  return { rate, p50: percentile(latencies, 0.5), p99: percentile(latencies, 0.99) };
 }
 
-async function report(name: string, { workloads, close }: System): Promise<void> {
-  try {
-    for (const [workload, send] of Object.entries(workloads)) {
-      await measure(send, Math.max(...SENDERS), 500 * seconds);
-      for (const senders of SENDERS) {
-        console.log(`| ${name} | ${workload} | ${senders} | ${await measure(send, senders, 1000 * seconds)} |`);
-      }
+/** Code that runs once per commit gets warm only with one sender, because concurrent senders share commits. */
+async function warmUp({ workloads }: System): Promise<void> {
+  const sends = Object.values(workloads);
+  await measure(sends[0]!, 1, { calls: warmUpCalls });
+  for (const send of sends) await measure(send, Math.max(...SENDERS), { calls: warmUpCalls });
+}
+
+async function compare(systems: readonly System[], workload: string, senders: number): Promise<void> {
+  const turns = new Map(systems.map(system => [system, [] as Turn[]]));
+  for (let round = 0; round < rounds; round++) {
+    for (const system of inTurnOrder(systems, round)) {
+      const send = system.workloads[workload]!;
+      // The system has been idle, and its first calls would find cold CPU caches.
+      await measure(send, senders, { calls: 10 });
+      turns.get(system)!.push(await measure(send, senders, { seconds }));
     }
-  } finally {
-    await close();
+  }
+  for (const [{ name }, own] of turns) {
+    const of = (field: keyof Turn): number => median(own.map(turn => turn[field]));
+    const latencies = [of('p50'), of('p99')].map(us => (us / 1000).toFixed(2));
+    console.log(`| ${[name, workload, senders, Math.round(of('rate')), ...latencies].join(' | ')} |`);
   }
 }
 
 const base = mkdtempSync(path.join(os.tmpdir(), 'dqlite-notify-'));
 // PostgreSQL may run as another user.
 chmodSync(base, 0o755);
+const systems: System[] = [];
 try {
+  systems.push(await startOurs('dqlite-node', newFolder(base, 'ours'), ROOT));
+  if (values.baseline !== undefined) {
+    systems.push(await startOurs('baseline', newFolder(base, 'baseline'), path.resolve(values.baseline)));
+  }
+  const programs = postgresPrograms();
+  if (programs === undefined) console.error('PostgreSQL is not installed.');
+  else systems.push(await startTheirs(programs, newFolder(base, 'postgres')));
+  for (const system of systems) await warmUp(system);
   console.log('| System | Transaction | Senders | Messages/s | Median ms | 99th percentile ms |');
   console.log('| --- | --- | --- | --- | --- | --- |');
-  await report('dqlite-node', await startOurs(newFolder(base, 'ours')));
-  const programs = postgresPrograms();
-  if (programs === undefined) console.log('PostgreSQL is not installed.');
-  else await report('PostgreSQL', await startTheirs(programs, newFolder(base, 'postgres')));
+  for (const workload of Object.keys(systems[0]!.workloads)) {
+    for (const senders of SENDERS) await compare(systems, workload, senders);
+  }
 } finally {
+  for (const system of systems) await system.close();
   rmSync(base, { recursive: true, force: true });
 }

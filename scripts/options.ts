@@ -33,3 +33,10 @@ export function orUsage<T>(usage: string, read: () => T): T {
     process.exit(2);
   }
 }
+
+/** Parses `--seconds`, which may be a fraction. Throws UsageError. */
+export function secondsOption(text: string | undefined, byDefault: number): number {
+  const value = Number(text ?? byDefault);
+  if (value > 0 && value <= 3600) return value;
+  throw new UsageError(`--seconds must be a number above 0, up to 3600, not "${text}"`);
+}

@@ -25,15 +25,26 @@ export async function freePort(): Promise<number> {
 export class NodeProcess {
   readonly id: bigint;
   readonly address: string;
+  /** Differs from `address` if the other members connect through a relay. */
+  readonly bindAddress: string;
   readonly #args: readonly string[];
   child: ChildProcess | undefined = undefined;
   /** Where it answers HTTP, if an option asks for that. */
   httpAddress = '';
 
-  constructor(id: bigint, address: string, folder: string, args: readonly string[], root: string = ROOT) {
+  constructor(
+    id: bigint,
+    address: string,
+    folder: string,
+    args: readonly string[],
+    root: string = ROOT,
+    bindAddress: string = address,
+  ) {
     this.id = id;
     this.address = address;
+    this.bindAddress = bindAddress;
     const identity = ['--id', String(id), '--address', address, '--dir', folder];
+    if (bindAddress !== address) identity.push('--bind', bindAddress);
     this.#args = [
       HEAP_GROWTH,
       path.join(root, 'dist/src/cli/main.js'),
@@ -74,18 +85,30 @@ export class NodeProcess {
   }
 }
 
-/** Starts up to three nodes, which become voters. `root` selects the build. */
+/** Returns a port of 127.0.0.1 that forwards to `port`. */
+export type Route = (port: number) => Promise<number>;
+
+/** Starts up to three nodes, which become voters. `root` selects the build. Members reach each other through `route`. */
 export async function startCluster(
   folder: string,
   count: number,
   args: readonly string[],
   root: string = ROOT,
+  route?: Route,
 ): Promise<NodeProcess[]> {
   const nodes: NodeProcess[] = [];
   for (let number = 1; number <= count; number++) {
-    const address = `127.0.0.1:${await freePort()}`;
+    const port = await freePort();
+    const address = `127.0.0.1:${(await route?.(port)) ?? port}`;
     const join = number === 1 ? [] : ['--join', nodes[0]!.address];
-    const node = new NodeProcess(BigInt(number), address, path.join(folder, String(number)), [...args, ...join], root);
+    const node = new NodeProcess(
+      BigInt(number),
+      address,
+      path.join(folder, String(number)),
+      [...args, ...join],
+      root,
+      `127.0.0.1:${port}`,
+    );
     await node.start();
     nodes.push(node);
   }

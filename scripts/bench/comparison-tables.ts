@@ -2,7 +2,15 @@
 
 import { APPLICATION_WORKLOADS } from './applications.ts';
 import { median, ratioByRound } from './medians.ts';
-import { COLD_SECONDS, PEER_SIDES, type PeerCase, type PeerSide, type PeerTurn } from './peers.ts';
+import {
+  COLD_SECONDS,
+  PEER_SIDES,
+  ROUND_TRIP_MS,
+  type Delay,
+  type PeerCase,
+  type PeerSide,
+  type PeerTurn,
+} from './peers.ts';
 import { SYNC_SIDES, SYNC_WORKLOADS, type SyncCase, type SyncSide } from './sync.ts';
 import { number, withoutEmptyColumns, type Table } from './tables.ts';
 
@@ -20,6 +28,11 @@ const SYNC_NAMES: Record<SyncSide, string> = {
   ...{ 'better-sqlite3': 'better-sqlite3', 'node:sqlite': 'node:sqlite' },
 };
 
+const DELAY_NAMES: Record<Delay, string> = {
+  'delay-members': `${ROUND_TRIP_MS} ms between members`,
+  'delay-all': `${ROUND_TRIP_MS} ms on every link`,
+};
+
 function ratioCell(ours: readonly number[], other: readonly number[] | undefined, format: Format): string {
   if (other === undefined) return '';
   const { median: middle, low, high } = ratioByRound(ours, other);
@@ -35,8 +48,8 @@ function medianCell<Turn>(turns: readonly Turn[] | undefined, ...fields: readonl
 function peerRows(cases: readonly PeerCase[]): (PeerCase & { readonly label: string })[] {
   const labelOf = ({ workload }: PeerCase): string =>
     workload === 'cold' ? `cold INSERT, first ${COLD_SECONDS} s` : APPLICATION_WORKLOADS[workload];
-  return Object.keys({ ...APPLICATION_WORKLOADS, cold: true }).flatMap(name => {
-    const own = cases.filter(({ workload }) => workload === name);
+  const direct = Object.keys({ ...APPLICATION_WORKLOADS, cold: true }).flatMap(name => {
+    const own = cases.filter(({ workload, delay }) => workload === name && delay === undefined);
     const withLeases = own.flatMap(({ turns: { leases, postgres, c }, ...rest }) => {
       if (leases === undefined) return [];
       const turns = { ours: leases, ...(postgres && { postgres }), ...(c && { c }) };
@@ -44,6 +57,10 @@ function peerRows(cases: readonly PeerCase[]): (PeerCase & { readonly label: str
     });
     return [...own.map(one => ({ ...one, label: labelOf(one) })), ...withLeases];
   });
+  const delayed = cases.flatMap(one =>
+    one.delay ? { ...one, label: `${labelOf(one)}, ${DELAY_NAMES[one.delay]}` } : [],
+  );
+  return [...direct, ...delayed];
 }
 
 export function peerTables(cases: readonly PeerCase[], format: Format): CaptionedTable[] {
@@ -70,7 +87,10 @@ export function peerTables(cases: readonly PeerCase[], format: Format): Captione
       turns => detailed.map(side => medianCell(turns[side], ...fields)),
     );
   const roles = ['leader', 'follower', 'client'] as const;
-  const cpu = details(...roles.map(role => (turn: PeerTurn) => turn.cpuUs[role]));
+  // The reader's row would include the CPU time of the writers.
+  const cpu = details(...roles.map(role => (turn: PeerTurn) => turn.cpuUs[role])).filter(
+    ([label]) => label !== APPLICATION_WORKLOADS.beside,
+  );
   const latency = details(...(['p50', 'p99'] as const).map(part => (turn: PeerTurn) => turn[part]));
   return [
     [`Calls per second. "${NOISE}" compares two identical clusters, and shows the noise.`, throughput],

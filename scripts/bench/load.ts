@@ -1,7 +1,7 @@
 /**
- * A closed-loop load generator, in a process of its own: `load.js ADDRESS WORKLOAD CONNECTIONS SECONDS`. Speaks the
- * protocol as bytes, so that what is measured is the server; over TLS, if DQLITE_SECRET holds a secret. Prints one line of
- * JSON: `LoadResult`.
+ * A closed-loop load generator, in a process of its own: `load.js ADDRESS WORKLOAD CONNECTIONS SECONDS [one-writer]`.
+ * Speaks the protocol as bytes, so that what is measured is the server; over TLS, if DQLITE_SECRET holds a secret. Prints
+ * one line of JSON: `LoadResult`.
  */
 
 import net from 'node:net';
@@ -44,6 +44,20 @@ class Recorder {
   errors = 0;
   firstError = '';
   isOver = false;
+}
+
+/** Sends one write at a time. Otherwise a C node would reject most writes of `mix`, and mainly serve the cheap reads. */
+class WriteQueue {
+  readonly #sends: (() => void)[] = [];
+
+  add(send: () => void): void {
+    if (this.#sends.push(send) === 1) send();
+  }
+
+  answered(): void {
+    this.#sends.shift();
+    this.#sends[0]?.();
+  }
 }
 
 class LoadConnection {
@@ -98,16 +112,19 @@ class LoadConnection {
   }
 
   /** One request after the other until the recorder says that it is over. */
-  async load(source: RequestSource, recorder: Recorder): Promise<void> {
+  async load(source: RequestSource, recorder: Recorder, writes: WriteQueue | undefined): Promise<void> {
     await new Promise<void>(resolve => {
       let begunMs = performance.now();
       let isRollback = false;
       const begin = (): void => {
         begunMs = performance.now();
-        if (recorder.isOver) resolve();
-        else this.socket.write(source.next());
+        if (recorder.isOver) return resolve();
+        const request = source.next();
+        if (writes !== undefined && source.isWrite) writes.add(() => this.socket.write(request));
+        else this.socket.write(request);
       };
       this.#answered = (type, body) => {
+        if (source.isWrite) writes?.answered();
         if (isRollback) {
           isRollback = false;
         } else if (type === responseType.failure) {
@@ -164,9 +181,9 @@ function failureText(body: Buffer): string {
   return body.toString('utf8', 8, body.indexOf(0, 8));
 }
 
-const [address = '', name = '', connections = '1', seconds = '1'] = process.argv.slice(2);
+const [address = '', name = '', connections = '1', seconds = '1', writers] = process.argv.slice(2);
 if (!(name in WORKLOADS))
-  throw new Error(`usage: load.js ADDRESS ${Object.keys(WORKLOADS).join('|')} CONNECTIONS SECONDS`);
+  throw new Error(`usage: load.js ADDRESS ${Object.keys(WORKLOADS).join('|')} CONNECTIONS SECONDS [one-writer]`);
 const workload = name as WorkloadName;
 const first = await LoadConnection.open(address);
 for (const sql of SETUP) await first.exec(sql);
@@ -180,6 +197,7 @@ for (let i = 0; i < Number(connections); i++) {
   open.push(connection);
 }
 const recorder = new Recorder();
+const writes = workload === 'mix' && writers === 'one-writer' ? new WriteQueue() : undefined;
 const startMs = performance.now();
 let elapsedMs = 0;
 let counted = 0;
@@ -193,7 +211,9 @@ setTimeout(
   },
   Number(seconds) * 1000,
 );
-await Promise.all(open.map((connection, index) => connection.load(new RequestSource(workload, index), recorder)));
+await Promise.all(
+  open.map((connection, index) => connection.load(new RequestSource(workload, index), recorder, writes)),
+);
 const sorted = recorder.latencies.slice(0, counted).sort((a, b) => a - b);
 const result: LoadResult = {
   rate: (counted / elapsedMs) * 1000,

@@ -7,17 +7,31 @@
 import { fileURLToPath } from 'node:url';
 import type { ApplicationRequest, Turn } from './application-load.ts';
 import { APPLICATION_WORKLOADS, type ApplicationWorkload } from './applications.ts';
-import { ROOT } from './cluster.ts';
+import { ROOT, type Route } from './cluster.ts';
 import { LoadProcess } from './load-process.ts';
 import { inTurnOrder, selected, type Limit, type Plan } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { startCpuClocks } from './processes.ts';
+import type { RelayRequest } from './relay.ts';
 import { newFolder, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
 
 export type PeerSide = 'ours' | 'twin' | 'leases' | 'baseline' | 'postgres' | 'c';
 
 export const PEER_SIDES: readonly PeerSide[] = ['ours', 'twin', 'leases', 'baseline', 'postgres', 'c'];
-export const PEER_WORKLOADS: readonly string[] = ['cold', ...Object.keys(APPLICATION_WORKLOADS)];
+/** Which links are delayed, and the workloads that run over them. */
+const DELAYS = {
+  'delay-members': ['default', 'lazy'],
+  'delay-all': ['transaction', 'default', 'lazy'],
+} as const;
+export type Delay = keyof typeof DELAYS;
+export const ROUND_TRIP_MS = 1;
+const DELAYED_CALLERS = 16;
+
+export const PEER_WORKLOADS: readonly string[] = [
+  'cold',
+  ...Object.keys(APPLICATION_WORKLOADS),
+  ...Object.keys(DELAYS),
+];
 export const COLD_SECONDS = 3;
 
 export interface PeerTurn extends Turn {
@@ -29,6 +43,7 @@ export interface PeerCase {
   /** `cold` is one caller's INSERTs on new servers, and has a single round. */
   readonly workload: ApplicationWorkload | 'cold';
   readonly callers: number;
+  readonly delay?: Delay | undefined;
   /** By side and round. */
   readonly turns: Partial<Record<PeerSide, PeerTurn[]>>;
 }
@@ -37,55 +52,101 @@ interface Setup {
   readonly name: PeerSide;
   /** The build whose client the application uses; undefined for `pg`. */
   readonly root: string | undefined;
-  readonly start: (directory: string) => Promise<Server>;
+  readonly start: (directory: string, route: Route | undefined) => Promise<Server>;
+}
+
+/** Workloads that share a set of servers. */
+interface Stage {
+  readonly name: string;
+  readonly workloads: readonly ApplicationWorkload[];
+  readonly callers: readonly number[];
+  readonly hasCold?: boolean;
+  readonly delay?: Delay;
 }
 
 const LOAD = fileURLToPath(new URL('application-load.js', import.meta.url));
+const RELAY = fileURLToPath(new URL('relay.js', import.meta.url));
 const WORKLOADS = Object.keys(APPLICATION_WORKLOADS) as ApplicationWorkload[];
 
 function setups({ sides, baseline }: Plan, withC: boolean): Setup[] {
   const ours = (name: PeerSide, root: string, args: readonly string[] = []): Setup => ({
     ...{ name, root },
-    start: directory => startOurCluster(directory, args, root),
+    start: (directory, route) => startOurCluster(directory, args, root, route),
   });
   const all = [ours('twin', ROOT), ours('leases', ROOT, ['--leases'])];
   if (baseline !== undefined) all.push(ours('baseline', baseline));
   const programs = postgresPrograms();
   if (programs !== undefined) {
-    all.push({ name: 'postgres', root: undefined, start: directory => startPostgres(programs, directory) });
+    all.push({
+      name: 'postgres',
+      root: undefined,
+      start: (directory, route) => startPostgres(programs, directory, route),
+    });
   } else console.error('PostgreSQL is not installed (Debian: apt-get install postgresql): left out');
   if (withC) all.push({ name: 'c', root: ROOT, start: startPeerCluster });
   return [ours('ours', ROOT), ...all.filter(({ name }) => sides?.includes(name) ?? true)];
 }
 
-/** Leases change only reads. */
-const runs = (side: PeerSide, workload: PeerCase['workload']): boolean => side !== 'leases' || workload === 'read';
+function runs(side: PeerSide, workload: PeerCase['workload'], { delay }: Stage): boolean {
+  // Leases change only reads.
+  if (side === 'leases') return workload === 'read';
+  if (side === 'c' && (delay !== undefined || workload === 'beside')) return false;
+  // C nodes and older builds have no lazy BEGIN, and Kysely uses the driver of this build.
+  return (side !== 'c' && side !== 'baseline') || !/lazy|kysely/.test(workload);
+}
 
 /** Throws if a call fails, or if a database does not end up with what was acknowledged. */
 export async function measurePeers(directory: string, plan: Plan, withC: boolean): Promise<PeerCase[]> {
+  const { callers } = plan;
   const workloads = selected(WORKLOADS, plan.workloads);
-  const cold: PeerCase[] = selected(['cold'], plan.workloads).map(workload => ({ workload, callers: 1, turns: {} }));
+  const isTpcb = (workload: string): boolean => workload.startsWith('tpcb');
+  const hasCold = plan.workloads?.includes('cold') ?? true;
+  const stages: Stage[] = [
+    { name: 'peers', workloads: workloads.filter(workload => !isTpcb(workload)), callers, hasCold },
+    // Its tables would make the snapshots of the other workloads larger.
+    { name: 'tpcb', workloads: workloads.filter(isTpcb), callers },
+    ...selected(Object.keys(DELAYS) as Delay[], plan.workloads).map(delay => ({
+      ...{ name: delay, delay },
+      ...{ workloads: DELAYS[delay], callers: [DELAYED_CALLERS] },
+    })),
+  ];
+  const cases: PeerCase[] = [];
+  for (const stage of stages) {
+    if (stage.workloads.length === 0 && stage.hasCold !== true) continue;
+    cases.push(...(await measureStage(newFolder(directory, stage.name), stage, plan, withC)));
+  }
+  return cases;
+}
+
+async function measureStage(directory: string, stage: Stage, plan: Plan, withC: boolean): Promise<PeerCase[]> {
+  const { workloads, delay } = stage;
+  const cold: PeerCase[] = stage.hasCold === true ? [{ workload: 'cold', callers: 1, turns: {} }] : [];
   const warm = workloads.flatMap(workload =>
-    plan.callers.map(callers => ({ workload, callers, turns: {} as PeerCase['turns'] })),
+    stage.callers.map(callers => ({ workload, callers, delay, turns: {} as PeerCase['turns'] })),
   );
+  const relay = delay && new LoadProcess<RelayRequest, number>('relay', [RELAY], {});
+  const route = relay && ((target: number) => relay.ask({ target }));
   const sides: Side[] = [];
   try {
     for (const setup of setups(plan, withC)) {
-      const own = workloads.filter(workload => runs(setup.name, workload));
-      const isMeasuredCold = cold.length > 0 && runs(setup.name, 'cold');
+      const own = workloads.filter(workload => runs(setup.name, workload, stage));
+      const isMeasuredCold = cold.length > 0 && runs(setup.name, 'cold', stage);
       if (own.length === 0 && !isMeasuredCold) continue;
-      console.error(`peers: starting and warming up ${setup.name}`);
-      const side = new Side(setup, await setup.start(newFolder(directory, setup.name)));
+      console.error(`${stage.name}: starting and warming up ${setup.name}`);
+      const server = await setup.start(newFolder(directory, setup.name), route);
+      const port = Number(server.address.split(':')[1]);
+      const side = new Side(setup, server, `127.0.0.1:${delay === 'delay-all' ? await route!(port) : port}`);
       sides.push(side);
       await side.run('read', 1, { calls: 0 }); // waits until the tables exist
       const first = isMeasuredCold ? await side.measure('insert', 1, COLD_SECONDS) : undefined;
       if (first !== undefined) cold[0]!.turns[side.name] = [first];
-      await warmUp(side, own, plan, first?.calls ?? 0);
+      await warmUp(side, own, { ...plan, callers: stage.callers }, first?.calls ?? 0);
     }
+    await relay?.ask({ roundTripMs: ROUND_TRIP_MS });
     for (let round = 0; round < plan.rounds; round++) {
-      console.error(`round ${round + 1}/${plan.rounds}: peers`);
+      console.error(`round ${round + 1}/${plan.rounds}: ${stage.name}`);
       for (const { workload, callers, turns } of warm) {
-        for (const side of inTurnOrder(sides, round).filter(({ name }) => runs(name, workload))) {
+        for (const side of inTurnOrder(sides, round).filter(({ name }) => runs(name, workload, stage))) {
           // The side has been idle, and its first calls would find cold CPU caches.
           await side.run(workload, callers, { calls: Math.max(callers, 10) });
           (turns[side.name] ??= []).push(await side.measure(workload, callers, plan.seconds));
@@ -95,6 +156,7 @@ export async function measurePeers(directory: string, plan: Plan, withC: boolean
     for (const side of sides) await side.verify();
   } finally {
     for (const side of sides) await side.stop();
+    await relay?.end();
   }
   return [...warm, ...cold];
 }
@@ -104,15 +166,21 @@ export async function measurePeers(directory: string, plan: Plan, withC: boolean
  * share commits, so a cluster first gets the calls as one caller's INSERTs. Each workload then gets as many calls,
  * from the most callers. That also opens and prepares every connection.
  */
-async function warmUp(side: Side, workloads: ApplicationWorkload[], plan: Plan, inserted: number): Promise<void> {
-  const { warmUpCalls, callers } = plan;
+async function warmUp(
+  side: Side,
+  workloads: ApplicationWorkload[],
+  { warmUpCalls, callers }: Plan,
+  inserted: number,
+): Promise<void> {
   if (workloads.some(workload => workload !== 'read')) await side.run('insert', 1, { calls: warmUpCalls - inserted });
   // The same holds for the round trips that confirm leadership.
-  if (workloads.includes('read')) await side.run('read', 1, { calls: warmUpCalls });
+  if (workloads.includes('read') || workloads.includes('beside')) await side.run('read', 1, { calls: warmUpCalls });
   for (const workload of workloads) {
     // These have just been made.
     if (side.callersOf(workload, Math.max(...callers)) === 1 && ['insert', 'read'].includes(workload)) continue;
-    await side.run(workload, Math.max(...callers), { calls: warmUpCalls });
+    // A single reader among the writers is slow, and runs only code that is already warm.
+    const calls = workload === 'beside' ? warmUpCalls / 10 : warmUpCalls;
+    await side.run(workload, Math.max(...callers), { calls });
   }
 }
 
@@ -122,10 +190,10 @@ class Side {
   readonly #server: Server;
   readonly #application: LoadProcess<ApplicationRequest, Turn>;
 
-  constructor({ name, root }: Setup, server: Server) {
+  constructor({ name, root }: Setup, server: Server, address: string) {
     this.name = name;
     this.#server = server;
-    const args = [LOAD, server.address, ...(root === undefined ? [] : [root])];
+    const args = [LOAD, address, ...(root === undefined ? [] : [root])];
     this.#application = new LoadProcess(name, args, { env: { ...process.env, PGPASSWORD: server.secret ?? '' } });
   }
 

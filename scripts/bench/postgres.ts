@@ -9,7 +9,7 @@ import { chownSync, existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
-import { freePort } from './cluster.ts';
+import { freePort, type Route } from './cluster.ts';
 import { eventually, type Server } from './servers.ts';
 
 const VERSIONS = '/usr/lib/postgresql';
@@ -30,8 +30,11 @@ function unprivileged(): { readonly uid: number; readonly gid: number } | undefi
   return { uid: idOf('-u'), gid: idOf('-g') };
 }
 
-/** Commits wait until one of the two standbys has the commit on its disk too. All else is as Debian ships it. */
-export async function startPostgres(programs: string, folder: string): Promise<Server> {
+/**
+ * Commits wait until one of the two standbys has the commit on its disk too. All else is as Debian ships it. The
+ * standbys reach the primary through `route`.
+ */
+export async function startPostgres(programs: string, folder: string, route?: Route): Promise<Server> {
   const user = unprivileged();
   const secret = randomBytes(16).toString('hex');
   const options: SpawnOptions = { ...user, cwd: folder, env: { PATH: process.env['PATH'], PGPASSWORD: secret } };
@@ -55,7 +58,7 @@ export async function startPostgres(programs: string, folder: string): Promise<S
   await eventually(() => ask(connection, 'SELECT 1'));
   for (const name of STANDBYS) {
     const directory = path.join(folder, name);
-    const source = `host=127.0.0.1 port=${primary.port} user=postgres`;
+    const source = `host=127.0.0.1 port=${(await route?.(primary.port)) ?? primary.port} user=postgres`;
     const copy = ['--pgdata', directory, '--dbname', source, '--write-recovery-conf', '--checkpoint=fast'];
     await run(path.join(programs, 'pg_basebackup'), copy, options);
     children.push((await start(directory, [`cluster_name=${name}`])).child);

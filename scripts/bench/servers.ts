@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { administer } from '../../src/client/index.ts';
 import { createSecret } from '../../src/host/index.ts';
-import { freePort, NodeProcess, startCluster } from './cluster.ts';
+import { freePort, NodeProcess, startCluster, type Route } from './cluster.ts';
 
 const LOAD = fileURLToPath(new URL('load.js', import.meta.url));
 const START_MS = 20_000;
@@ -22,6 +22,8 @@ export interface Server {
   readonly children: readonly ChildProcess[];
   /** Its connections are encrypted; the password of PostgreSQL. */
   readonly secret?: string;
+  /** It rejects a write while another one is running. */
+  readonly hasOneWriter?: boolean;
   /** Asks it to end; SIGTERM by default. */
   readonly stopSignal?: NodeJS.Signals;
 }
@@ -58,9 +60,14 @@ export async function startEncrypted(folder: string): Promise<Server> {
 }
 
 /** Three voters; the first one leads. */
-export async function startOurCluster(folder: string, args: readonly string[], root?: string): Promise<Server> {
-  const nodes = await startCluster(folder, CLUSTER_SIZE, args, root);
-  return { address: nodes[0]!.address, children: nodes.map(({ child }) => child!) };
+export async function startOurCluster(
+  folder: string,
+  args: readonly string[],
+  root?: string,
+  route?: Route,
+): Promise<Server> {
+  const nodes = await startCluster(folder, CLUSTER_SIZE, args, root, route);
+  return { address: nodes[0]!.bindAddress, children: nodes.map(({ child }) => child!) };
 }
 
 async function startPeerNode(folder: string, join: readonly string[]): Promise<Server> {
@@ -68,7 +75,7 @@ async function startPeerNode(folder: string, join: readonly string[]): Promise<S
   const api = ['--api', `127.0.0.1:${await freePort()}`];
   const joins = join.flatMap(member => ['--join', member]);
   const child = spawn('dqlite-demo', [...api, '--db', address, '--dir', folder, ...joins], { stdio: 'ignore' });
-  return { address, children: [child] };
+  return { address, children: [child], hasOneWriter: true };
 }
 
 /** Debian's C node, as soon as it says that it leads: a statement of setup works. */
@@ -93,7 +100,7 @@ export async function startPeerCluster(folder: string): Promise<Server> {
       if (server.role !== 'voter') await admin.assign(server.id, 'voter');
     });
   }
-  return { address: first.address, children };
+  return { ...first, children };
 }
 
 export async function stop({ children, stopSignal = 'SIGTERM' }: Server): Promise<void> {

@@ -23,7 +23,7 @@ export const WORKLOADS: Readonly<Record<WorkloadName, string>> = {
   small: 'INSERT of a 16-byte row, autocommit',
   read: 'SELECT of one row by primary key',
   scan: `SELECT of all ${ROWS} rows`,
-  mix: '90 % point reads, 10 % writes of 1 kB',
+  mix: '90 % point reads, 10 % writes of 1 kB; for a C node, the writes wait their turn in the client',
   transaction: 'BEGIN IMMEDIATE, two writes of 1 kB, COMMIT: four requests',
 };
 
@@ -69,6 +69,8 @@ export class RequestSource {
   readonly #connection: number;
   #sequence: number;
   #step = 0;
+  /** Whether the request that `next` returned last is an INSERT OR REPLACE. */
+  isWrite = false;
 
   constructor(workload: WorkloadName, connection: number) {
     this.#workload = workload;
@@ -110,6 +112,7 @@ export class RequestSource {
   #of(name: StatementName): Buffer {
     const bytes = this.#templates.get(name)!;
     const sequence = this.#sequence++;
+    this.isWrite = name === 'write';
     if (name === 'read') {
       bytes.writeUInt32LE(1 + ((sequence * 7919) % ROWS), 24);
     } else if (name === 'write') {
