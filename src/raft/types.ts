@@ -101,7 +101,7 @@ export type Input =
   /** Whether clients read the copy of this node. Then it asks its leader to announce each commit at once. */
   | { readonly kind: 'wantCommits'; readonly isWanted: boolean }
   /**
-   * Comes about 1 ms after this entry was committed, while `hasUnannounced`. Followers that want to know of commits,
+   * Comes up to about 1 ms after this entry was committed, while `hasUnannounced`. Followers that want to know of commits,
    * and got no entries meanwhile, get an empty AppendEntries.
    */
   | { readonly kind: 'announce'; readonly index: Index }

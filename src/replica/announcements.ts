@@ -7,12 +7,17 @@ import type { CoreLoop } from './core-loop.ts';
 
 /** A busy leader sends further entries within this time, and the commit index with them. */
 const ANNOUNCE_MS = 1;
+/** After a shorter pause between a commit and the next entry, the leader expects another entry just as soon. */
+const SHORT_PAUSE_MS = 0.5;
 
 export class Announcements {
   readonly #loop: CoreLoop;
   /** Clients that read the copy of this node. */
   #readers = 0;
   #isWaiting = false;
+  /** Since when all entries have been committed, or undefined if some are not. */
+  #idleSinceMs: number | undefined = undefined;
+  #lastPauseMs = Infinity;
 
   constructor(loop: CoreLoop) {
     this.#loop = loop;
@@ -34,12 +39,21 @@ export class Announcements {
   /** Must be called after each step of the core. */
   stepped(): void {
     const { raft, clock } = this.#loop;
+    const isIdle = raft.commitIndex === raft.log.lastIndex;
+    if (isIdle) this.#idleSinceMs ??= clock.monotonicMs();
+    else if (this.#idleSinceMs !== undefined) {
+      this.#lastPauseMs = clock.monotonicMs() - this.#idleSinceMs;
+      this.#idleSinceMs = undefined;
+    }
     if (this.#isWaiting || !raft.hasUnannounced) return;
     this.#isWaiting = true;
     const index = raft.commitIndex;
-    clock.setTimer(ANNOUNCE_MS, () => {
+    const announce = (): void => {
       this.#isWaiting = false;
       if (!this.#loop.isStopped) this.#loop.guardedStep({ kind: 'announce', index });
-    });
+    };
+    // Deferred, so that the writer gets its response first.
+    if (isIdle && this.#lastPauseMs >= SHORT_PAUSE_MS) clock.defer(announce);
+    else clock.setTimer(ANNOUNCE_MS, announce);
   }
 }

@@ -1,0 +1,39 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Announcements } from './announcements.ts';
+import type { CoreLoop } from './core-loop.ts';
+
+/** Commits one entry after each pause, and returns how long the leader waits before it announces each commit. */
+function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[] {
+  const raft = { commitIndex: 0, log: { lastIndex: 0 }, hasUnannounced: false };
+  const waitsMs: number[] = [];
+  const due: (() => void)[] = [];
+  let nowMs = 0;
+  const setTimer = (ms: number, callback: () => void): void => {
+    waitsMs.push(ms);
+    due.push(callback);
+  };
+  const clock = { monotonicMs: () => nowMs, setTimer, defer: (callback: () => void) => setTimer(0, callback) };
+  const guardedStep = (): boolean => (raft.hasUnannounced = false);
+  const announcements = new Announcements({ raft, clock, guardedStep, isStopped: false } as unknown as CoreLoop);
+  announcements.stepped();
+  for (const pauseMs of pausesMs) {
+    nowMs += pauseMs;
+    raft.log.lastIndex = raft.commitIndex + (hasNextEntry ? 2 : 1);
+    announcements.stepped();
+    nowMs += 1;
+    raft.commitIndex++;
+    raft.hasUnannounced = true;
+    announcements.stepped();
+    due.shift()!();
+  }
+  return waitsMs;
+}
+
+test('announces a commit immediately, unless the writes follow each other closely', () => {
+  assert.deepEqual(waitsAfter([100, 0.8, 0.2, 0.2, 5]), [0, 0, 1, 1, 0]);
+});
+
+test('delays the announcement while further entries are uncommitted', () => {
+  assert.deepEqual(waitsAfter([100, 100], true), [1, 1]);
+});
