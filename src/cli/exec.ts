@@ -4,8 +4,9 @@ import { spawn } from 'node:child_process';
 import fs from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import path from 'node:path';
+import type { Logger } from '../host/index.ts';
 import { decisive, optional } from '../lib/environment.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
 import { pathWithShim, withHook } from '../register/index.ts';
 import { parseEndpoint, probe, spawnFailure } from '../supervisor/index.ts';
 import { asUsage, readArguments, UsageError } from './usage.ts';
@@ -28,19 +29,25 @@ interface Settings {
 }
 
 /** The application's environment may have secrets in other variables, so the file has only these. */
-const SHARED =
-  /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE|ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;
+const FIXED = /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE)$/;
+/** The caller's environment overrides these. */
+const DEFAULTS = /^DQLITE_(?:ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;
 
 const settingsFile = (directory: string): string => path.join(directory, 'exec.json');
 
 /** Lets `exec` use a supervisor's data directory. Without `env`, ends that. */
-export function shareSettings(directory: string, env?: NodeJS.ProcessEnv): void {
+export function shareSettings(directory: string, env: NodeJS.ProcessEnv | undefined, logger: Logger): void {
   const file = settingsFile(directory);
-  if (env === undefined) return fs.rmSync(file, { force: true });
-  const shared = Object.fromEntries(Object.entries(env).filter(([name]) => SHARED.test(name)));
-  const text = JSON.stringify({ env: shared, needsSecret: env['DQLITE_SECRET'] !== undefined });
-  fs.writeFileSync(`${file}.new`, text, { mode: 0o600 });
-  fs.renameSync(`${file}.new`, file);
+  try {
+    if (env === undefined) return fs.rmSync(file, { force: true });
+    const shared = Object.entries(env).filter(([name]) => FIXED.test(name) || DEFAULTS.test(name));
+    const settings = { env: Object.fromEntries(shared), needsSecret: env['DQLITE_SECRET'] !== undefined };
+    fs.writeFileSync(`${file}.new`, JSON.stringify(settings), { mode: 0o600 });
+    fs.renameSync(`${file}.new`, file);
+  } catch (error) {
+    // A full disk must not cost the cluster a voter.
+    logger.warn({ reason: messageOf(error) }, '"dqlite-node exec" will not work until this supervisor restarts');
+  }
 }
 
 /** Rejects with DqliteError unless a supervisor is ready. */
@@ -62,8 +69,8 @@ async function environmentIn(directory: string): Promise<NodeJS.ProcessEnv> {
   const secret = settings.needsSecret ? optional(process.env, 'DQLITE_SECRET') : undefined;
   if (settings.needsSecret && secret === undefined)
     throw fail('DQLITE_SECRET is not set', 'set it to the value that "dqlite-node run" has');
-  const own = Object.entries(process.env).filter(([name]) => !SHARED.test(name));
-  return withHook({ ...Object.fromEntries(own), ...settings.env, DQLITE_DIRECTORY: directory, DQLITE_SECRET: secret });
+  const own = Object.entries(process.env).filter(([name]) => !FIXED.test(name));
+  return withHook({ ...settings.env, ...Object.fromEntries(own), DQLITE_DIRECTORY: directory, DQLITE_SECRET: secret });
 }
 
 export async function run(args: string[]): Promise<number> {

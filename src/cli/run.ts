@@ -87,8 +87,8 @@ export async function run(args: string[]): Promise<number> {
     void started.failed.then(fail);
     const { node } = started;
     // A tool that opens a database before the first import would create it empty.
-    const onReady = (): void => shareSettings(options.directory, env);
-    shareSettings(options.directory);
+    const onReady = (): void => shareSettings(options.directory, env, logger);
+    shareSettings(options.directory, undefined, logger);
     await joinCluster(node, options, host, logger, machine.stopping);
     if (machine.stopping.aborted && failure === undefined) return 0;
     if (files === undefined) onReady();

@@ -193,7 +193,7 @@ export class Catalog {
     });
   }
 
-  /** Returns the databases that any machine has deleted since the previous call, or may be deleting. They may exist again. */
+  /** Returns the databases that any machine has deleted since the previous call. They may exist again. */
   async newDeletions(): Promise<string[]> {
     const sql = 'SELECT * FROM deletion WHERE sequence > ? UNION ALL SELECT * FROM deletion WHERE sequence IS NULL';
     const rows = await this.#client.query<{ database: string; sequence: number | null }>(sql, [this.#sequence]);
@@ -201,7 +201,11 @@ export class Catalog {
       this.#existing.delete(database);
       this.#sequence = Math.max(this.#sequence, sequence ?? 0);
     }
-    return rows.map(({ database }) => database);
+    const deleted: string[] = [];
+    // A deletion without a sequence number is in progress, has failed, or has lost its process.
+    for (const { database, sequence } of rows)
+      if (sequence !== null || !(await this.exists(database))) deleted.push(database);
+    return deleted;
   }
 
   /** Returns the files whose database the application has deleted, and has not created again. */

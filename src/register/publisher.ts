@@ -197,12 +197,11 @@ export class FilePublisher {
   /** Looks for changes from outside at once, and calls `onChanged`. The application must not be running on this machine. */
   async check(): Promise<void> {
     try {
-      await this.#followDeletions();
       for (const one of this.#options.files.existing()) {
         // Only files that are not our copies cost a request.
         const isOurs = new CopyRecord(this.#options.node.directory, one).state === 'ours';
-        if (!isOurs && (await this.#catalog.exists(one.database))) await this.#entryOf(one).file.verify(this.#catalog);
-        else if (!isOurs) this.#checkStray(one, this.#counters.get(one.file));
+        if (!isOurs && (await this.exists(one))) await this.#entryOf(one).file.verify(this.#catalog);
+        else if (!isOurs && hasContent(one.file)) this.#checkStray(one, this.#counters.get(one.file));
       }
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;
@@ -327,8 +326,8 @@ export class FilePublisher {
     const done = entry.queue.then(async () => {
       const isCurrent = (): boolean => this.#entries.get(one.database) === entry;
       if (isCurrent()) await this.#unlessDeleted(one.database, () => this.#update(entry, allowedMs, isWanted));
-      // A copy that began before a deletion can arrive after it.
-      if (!isCurrent()) await this.#discardDeleted([one]);
+      // A copy that began before a deletion can arrive after it, and must be removed or replaced.
+      if (!isCurrent() && !this.#isStopped && (await this.exists(one))) await this.#refresh(one, 0, isWanted);
     });
     entry.queue = done.catch(() => {});
     return done;

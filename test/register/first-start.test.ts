@@ -181,6 +181,19 @@ test('notices writes without a supported driver within seconds, whatever the max
   assert.match(changed.toSorted().join(), /created\.db .*differs.*unopened\.db is being written without replication/s);
 });
 
+test('notices a changed file after a deletion of its database has failed', async t => {
+  await using cluster = await start(t);
+  await cluster.run('app.db', 'CREATE TABLE t (a)');
+  const publisher = await publishFiles({ ...cluster.machine(), maxAgeMs: WEEK_MS, onChanged: () => {} });
+  try {
+    await cluster.run('dqlite-node-register', "INSERT INTO deletion VALUES ('app.db', NULL)");
+    fs.writeFileSync(cluster.at('0/app.db'), fileWith('lost'));
+    await assert.rejects(publisher.refresh(), { name: 'FileChanged' });
+  } finally {
+    await publisher.close();
+  }
+});
+
 test('no copy on another machine brings a deleted database back', async t => {
   await using cluster = await start(t);
   const names = ['running', 'stopped', 'unrecorded'];
