@@ -11,6 +11,7 @@ import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/cluster/index.ts';
 import { createSecret, hostOfClient, nodeHost } from '../../src/host/index.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
+import type { Accounts } from '../support/supervision/accounts.ts';
 import { checkCounts, isAlive, SupervisedMachine } from '../support/supervision/machine.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
@@ -20,6 +21,7 @@ import { Lan } from './lan.ts';
 const NAMES = ['m1', 'm2', 'm3'];
 const PORT = 9001;
 const RECOVERY_MS = 120_000;
+const ACCOUNTS = ['--replicate', 'accounts/*.db', '--allow-delete', '--file-age-seconds', '4'];
 const FILES = ['--replicate-files', 'files/**'];
 
 export interface SupervisedOptions {
@@ -65,6 +67,7 @@ export class SupervisedChaos {
   readonly #documents = new Documents();
   /** The files that other programs have written on the active machine. Each contains its name. */
   readonly #foreignFiles = new Set<string>();
+  readonly #accounts: Accounts = {};
   #machines: readonly SupervisedMachine[] = [];
   #lan: Lan | undefined = undefined;
   #isOver = false;
@@ -85,7 +88,7 @@ export class SupervisedChaos {
         new SupervisedMachine(this.#scope, {
           ...{ name, directory: path.join(folder, name), host: lan.address(name), port: PORT },
           ...{
-            args: ['--secret-file', this.#secretFile, ...FILES],
+            args: ['--secret-file', this.#secretFile, ...ACCOUNTS, ...FILES],
             env: { WRITE_MS: '50' },
             prefix: ['ip', ...lan.place(name)],
           },
@@ -111,12 +114,40 @@ export class SupervisedChaos {
     const endMs = performance.now() + this.#options.seconds * 1000;
     for (let round = this.#random.below(names.length); performance.now() < endMs; round++) {
       await sleep(this.#random.below(1000));
+      await this.#changeAccounts(active, round);
       await this.#inject(names[round % names.length]!, active);
       active = await this.#settled();
       await this.#verify(active);
     }
     this.counts['acknowledged writes'] = this.#acknowledged.length;
     this.counts['acknowledged changes of documents'] = this.#documents.acknowledged;
+  }
+
+  /** Deletes and creates databases just before a fault, so that the other machines have outdated copies, or none. */
+  async #changeAccounts(active: Active, owner: number): Promise<void> {
+    for (const name of ['a.db', 'b.db', 'c.db']) {
+      if (name in this.#accounts && this.#random.below(3) > 0) {
+        delete this.#accounts[name];
+        await this.#checkAccounts(active, `/${name}/delete`);
+        this.counts['deleted databases'] = (this.counts['deleted databases'] ?? 0) + 1;
+      }
+      if (name in this.#accounts || this.#random.below(3) === 0) continue;
+      this.#accounts[name] = [owner];
+      await this.#checkAccounts(active, `/${name}/${owner}`);
+    }
+  }
+
+  /** Repeats a request until it succeeds, and compares the accounts that the application then finds in its directory. */
+  async #checkAccounts({ machine }: Active, request = ''): Promise<void> {
+    let found: Accounts | undefined;
+    const isAnswered = async (): Promise<boolean> =>
+      (found = (await machine.ask(`/accounts${request}`).catch(() => undefined))?.accounts) !== undefined;
+    await until(isAnswered, `the application answers /accounts${request}`, RECOVERY_MS);
+    assert.deepEqual(
+      found,
+      this.#accounts,
+      'an account is missing, has come back, or has the data of an earlier owner',
+    );
   }
 
   async #inject(name: string, active: Active): Promise<void> {
@@ -201,7 +232,7 @@ export class SupervisedChaos {
     const restart = async (files: readonly string[]): Promise<void> => {
       standby.supervisor.signal('SIGKILL');
       await standby.supervisor.end();
-      standby.start(this.#machines, ['--secret-file', this.#secretFile, ...files]);
+      standby.start(this.#machines, ['--secret-file', this.#secretFile, ...ACCOUNTS, ...files]);
     };
     await restart(options);
     await this.#shows('different --replicate-files');
@@ -280,7 +311,9 @@ export class SupervisedChaos {
     return this.#machines.map(({ address }) => address);
   }
 
-  async #verify({ machine }: Active): Promise<void> {
+  async #verify(active: Active): Promise<void> {
+    const { machine } = active;
+    await this.#checkAccounts(active);
     const acknowledged = [...this.#acknowledged];
     await using db = await connect({ servers: this.#servers, database: 'app.db', secretFile: this.#secretFile });
     checkCounts(await db.query('SELECT n, epoch FROM counts ORDER BY rowid'), acknowledged);

@@ -7,6 +7,7 @@ import http from 'node:http';
 import { createRequire } from 'node:module';
 import { WebSocketServer } from 'ws';
 import type Driver from '../../../src/sync/index.ts';
+import { serveAccounts, type Accounts } from './accounts.ts';
 import { saveDocument } from './documents.ts';
 
 const require = createRequire(import.meta.url);
@@ -33,11 +34,22 @@ function add(): number | undefined {
   }
 }
 
+function accountsFor(url: string): Accounts | undefined {
+  try {
+    return url.startsWith('/accounts') ? serveAccounts(Database, url) : undefined;
+  } catch (error) {
+    console.error(error);
+    return undefined;
+  }
+}
+
 const server = http.createServer(({ url }, response) => {
   const answer = { machine: MACHINE, pid: process.pid, epoch, n: url === '/add' ? add() : undefined };
   if (url === '/lock') db.exec(`BEGIN IMMEDIATE; INSERT INTO counts VALUES (-1, ${epoch})`);
   const respond = (isSaved?: boolean): void =>
-    void response.setHeader('connection', 'close').end(JSON.stringify({ ...answer, isSaved }));
+    void response
+      .setHeader('connection', 'close')
+      .end(JSON.stringify({ ...answer, isSaved, accounts: accountsFor(url!) }));
   const [, id, version] = /^\/documents\/(\d+)\/(\d+)$/.exec(url!) ?? [];
   if (id === undefined) respond();
   else

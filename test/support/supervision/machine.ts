@@ -8,6 +8,7 @@ import { json } from 'node:stream/consumers';
 import { Child } from '../child.ts';
 import { MAIN, ROOT } from '../paths.ts';
 import type { Scope } from '../temporary.ts';
+import type { Accounts } from './accounts.ts';
 
 const COUNTER: readonly string[] = [process.execPath, path.join(ROOT, 'dist/test/support/supervision/counter.js')];
 
@@ -17,6 +18,7 @@ export interface CounterAnswer {
   readonly epoch: number;
   /** The stored number, if the request has written one. */
   readonly n?: number;
+  readonly accounts?: Accounts;
   /** Whether the request has saved its document. */
   readonly isSaved?: boolean;
 }
