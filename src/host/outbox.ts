@@ -66,7 +66,7 @@ export class Outbox {
     const start = this.#used;
     this.#memory.set(bytes, start);
     this.#used += bytes.length;
-    const last = this.#ranges[this.#ranges.length - 1];
+    const last = this.#ranges.at(-1);
     if (last?.member === member) last.end = this.#used;
     else this.#ranges.push({ member, start, end: this.#used });
   }

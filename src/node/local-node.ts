@@ -205,7 +205,7 @@ export class LocalNode implements RunningNode {
 
   hold(database: string): ReturnType<RunningNode['hold']> {
     const held = this.#parts.engine.hold(bytesKey(encodeUtf8(database)));
-    return held && { ...held, index: this.#services.replica.appliedIndex };
+    return held && { index: this.#services.replica.appliedIndex, ...held };
   }
 
   close(): Promise<void> {

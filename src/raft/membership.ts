@@ -37,11 +37,11 @@ export class Configurations {
   }
 
   get current(): Configuration {
-    return (this.#uncommitted[this.#uncommitted.length - 1] ?? this.#committed).configuration;
+    return (this.#uncommitted.at(-1) ?? this.#committed).configuration;
   }
 
   get currentIndex(): Index {
-    return (this.#uncommitted[this.#uncommitted.length - 1] ?? this.#committed).index;
+    return (this.#uncommitted.at(-1) ?? this.#committed).index;
   }
 
   get committed(): Configuration {

@@ -74,7 +74,7 @@ export class LogWriter {
   }
 
   append(entries: readonly Entry[], last: Index): void {
-    const newest = this.#queue[this.#queue.length - 1];
+    const newest = this.#queue.at(-1);
     if (newest?.kind === 'append') {
       for (const entry of entries) newest.entries.push(entry);
       newest.last = last;

@@ -176,7 +176,7 @@ export class TempFile {
     }
     if (size === 0) this.#zerosFrom = 0;
     this.#chunks.length = Math.min(this.#chunks.length, chunks);
-    const last = this.#chunks[chunks - 1];
+    const last = chunks > 0 ? this.#chunks[chunks - 1] : undefined;
     if (size < this.size && last instanceof Uint8Array) last.fill(0, size - (chunks - 1) * CHUNK_SIZE);
     this.size = size;
   }

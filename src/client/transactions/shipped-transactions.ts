@@ -121,7 +121,7 @@ export async function leaveOwn(connection: Reserved, counters: Omit<ShippedPages
  */
 export async function commitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
   const { session } = connection;
-  const { pages, totalChanges, ...rest } = brought;
+  const { size, pages, lastInsertId, changes, totalChanges } = brought;
   const base = session.checksBase ? baseIndex : undefined;
   const step = PAGES_AT_ONCE * (8 + PAGE_SIZE);
   const send = (from: number, counted: number): Promise<unknown> => {
@@ -129,7 +129,9 @@ export async function commitOwn(connection: Reserved, brought: ShippedPages, bas
     return session.connection.call({
       kind: 'changes',
       database: 0,
-      ...rest,
+      size,
+      lastInsertId,
+      changes,
       totalChanges: counted,
       base,
       pages: piece,

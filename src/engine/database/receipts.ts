@@ -47,7 +47,8 @@ export class PendingReceipt {
   }
 
   get receipt(): Receipt {
-    return { ...this.#tag, tail: this.#tail, response: this.#response.written() };
+    const { writer, sequence } = this.#tag;
+    return { writer, sequence, tail: this.#tail, response: this.#response.written() };
   }
 }
 
@@ -85,11 +86,11 @@ export class CommittedReceipts {
   }
 
   add(database: string, index: number, receipts: readonly Receipt[]): void {
-    for (const receipt of receipts) {
-      this.#remove(receipt.writer);
+    for (const { writer, sequence, tail, response } of receipts) {
+      this.#remove(writer);
       // A view would keep the whole entry in memory.
-      this.#kept.set(receipt.writer, { ...receipt, response: new Uint8Array(receipt.response), database, index });
-      this.#bytes += OVERHEAD_BYTES + receipt.response.length;
+      this.#kept.set(writer, { writer, sequence, tail, response: new Uint8Array(response), database, index });
+      this.#bytes += OVERHEAD_BYTES + response.length;
     }
     while (this.#bytes > this.#maxBytes) {
       const [oldest] = this.#kept.values();

@@ -150,7 +150,7 @@ export class LocalTransaction {
     if (this.#isAutocommit) return;
     const { written, counters } = this.#close();
     if (written === undefined) this.#handle.call('rollBack', counters, isFailedCommit);
-    else this.#handle.call('commit', { ...written, ...counters });
+    else this.#handle.call('commit', { size: written.size, pages: written.pages, ...counters });
   }
 
   #close(): ReturnType<LocalConnection['end']> {

@@ -10,8 +10,23 @@ export interface Piece {
 
 export const pieceOf = (text: string): Piece => ({ text, statements: scanSql(text).statements });
 
+/** Applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
+const shortScripts = new Map<string, readonly Piece[]>();
+const MAX_SHORT_SCRIPTS = 32;
+const MAX_SHORT_LENGTH = 64;
+
 /** Returns each statement with the comments before it. */
-export function statementsOf(sql: string): Piece[] {
+export function statementsOf(sql: string): readonly Piece[] {
+  if (sql.length > MAX_SHORT_LENGTH) return split(sql);
+  let pieces = shortScripts.get(sql);
+  if (pieces === undefined) {
+    if (shortScripts.size === MAX_SHORT_SCRIPTS) shortScripts.clear();
+    shortScripts.set(sql, (pieces = split(sql)));
+  }
+  return pieces;
+}
+
+function split(sql: string): Piece[] {
   return Array.from(splitStatements(sql), ({ text }) => pieceOf(text.trim())).filter(
     ({ statements }) => statements.length > 0,
   );
@@ -24,7 +39,8 @@ const isPlain = ({ statements }: Piece): boolean =>
   );
 
 /** Joins consecutive statements that can be sent as one batch. */
-export function joined(pieces: readonly Piece[]): Piece[] {
+export function joined(pieces: readonly Piece[]): readonly Piece[] {
+  if (pieces.length === 1) return pieces;
   const groups: Piece[][] = [];
   for (const piece of pieces) {
     const last = groups.at(-1);
