@@ -1,5 +1,5 @@
 /**
- * Makes data shorter without changing its CRC-32 (`crc32.ts`). For a page this is three times as fast as tables alone, and
+ * Makes data shorter without changing its CRC-32 (`crc32.ts`). For a page this is four times as fast as tables alone, and
  * from 100 KB on five times.
  *
  * The data is a polynomial over GF(2), and its CRC is the remainder of a division by P = 0x104C11DB7. P divides
@@ -8,32 +8,34 @@
  *
  * which was found by search. So P also divides Q^32, which is Q with all exponents multiplied by 32. Therefore a word
  * of 4 bytes can be removed if it is added (xor) to the words 53, 57, 67, 108, 129 and 137 after it. In this way all
- * but the last 640 bytes are removed. Each block of 16 bytes needs only six SIMD loads and xors, and no table. The idea
- * comes from "Chorba" (Russell, 2024).
+ * but the last 640 bytes are removed. A second pass, with Q^8 and single bytes, leaves 144. Each block of 16 bytes
+ * needs only six SIMD loads and xors, and no table. The idea comes from "Chorba" (Russell, 2024).
  */
 
 const BLOCK_SIZE = 16;
 const DEGREE = 137;
-/** The bytes for each degree of Q. With more, too much of a page is left to the tables. With fewer, loads wait for stores. */
+/** Bytes per degree of Q in the first pass. More would leave much of a page, and with fewer, loads wait for stores. */
 const SCALE = 4;
 /** The exponents of the other terms of Q. */
 const TERMS = [84, 80, 70, 29, 8, 0];
 /** Blocks per turn of the loop. At most 13, so that a turn does not read what it writes. */
 const UNROLLED = 8;
 const STEP_SIZE = UNROLLED * BLOCK_SIZE;
-/** The size of a piece after folding. */
+/** The size of a piece after the first pass, and after the second. */
 const REST_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
+const FOLDED_SIZE = Math.ceil(DEGREE / BLOCK_SIZE) * BLOCK_SIZE;
 /** The largest piece. A usual batch of the log fits into one. */
 const MAX_SIZE = 120 * 1024;
 
-// Offsets in the module's memory. Zeros precede the data, because nothing is added to its first blocks.
+// Offsets in the module's memory. Zeros precede the input of each pass, because nothing is added to its first blocks.
 const DATA_AT = REST_SIZE;
-const FOLDED_AT = DATA_AT + MAX_SIZE;
-const PAGES = Math.ceil((FOLDED_AT + REST_SIZE) / 65536);
+const REST_AT = DATA_AT + MAX_SIZE + FOLDED_SIZE;
+const FOLDED_AT = REST_AT + REST_SIZE;
+const PAGES = Math.ceil((FOLDED_AT + FOLDED_SIZE) / 65536);
 
 interface FoldModule {
   readonly memory: { readonly buffer: ArrayBuffer };
-  /** Removes the first `size` bytes of the data, and writes the rest to `FOLDED_AT`. */
+  /** Folds `size + REST_SIZE` bytes from `DATA_AT` to `FOLDED_AT`. */
   fold(size: number): void;
 }
 
@@ -45,7 +47,7 @@ interface WebAssemblyObject {
 
 export class Fold {
   /** For fewer bytes, tables are faster. */
-  static readonly MIN_SIZE: number = 2 * REST_SIZE;
+  static readonly MIN_SIZE: number = REST_SIZE + STEP_SIZE;
 
   /** Has the same CRC as the last piece. */
   readonly folded: DataView;
@@ -57,7 +59,7 @@ export class Fold {
     this.#module = module;
     this.#memory = new Uint8Array(module.memory.buffer);
     this.#view = new DataView(module.memory.buffer);
-    this.folded = new DataView(module.memory.buffer, FOLDED_AT, REST_SIZE);
+    this.folded = new DataView(module.memory.buffer, FOLDED_AT, FOLDED_SIZE);
   }
 
   /** Returns undefined without WebAssembly, without SIMD, or without address space for the memory. */
@@ -104,29 +106,48 @@ const XOR = [0xfd, 0x51];
 /** Loads and stores promise no alignment but that of a byte. */
 const ALIGNMENT = 0;
 
-/** The numbers of the function's parameter and its locals, which start as zeros. */
-const [SIZE, OFFSET, FOLDED, ZEROS] = [0, 1, 2, 3];
+/** The numbers of the function's parameter and its locals, which start as zeros. Only `OFFSET` changes. */
+const [SIZE, OFFSET, ZERO, ZEROS] = [0, 1, 2, 3];
+
+const at = (offset: number): number[] => [ALIGNMENT, ...unsigned(offset)];
+const blocksIn = (size: number): number[] => Array.from({ length: size / BLOCK_SIZE }, (_, i) => i * BLOCK_SIZE);
+
+/** Adds to a block the removed data before it. Its address is `from` plus the local `base`. */
+function sum(base: number, from: number, scale: number): number[] {
+  const load = (offset: number): number[] => [LOCAL_GET, base, ...LOAD, ...at(offset)];
+  return [...load(from), ...TERMS.flatMap(term => [...load(from - scale * (DEGREE - term)), ...XOR])];
+}
+
+function remove(base: number, from: number, size: number, scale: number): number[] {
+  return blocksIn(size).flatMap(block => [
+    LOCAL_GET,
+    base,
+    ...sum(base, from + block, scale),
+    ...STORE,
+    ...at(from + block),
+  ]);
+}
+
+/** Moves the blocks that remain to `to`. Leaves zeros, so that they are not added to later ones. */
+function keep(base: number, from: number, size: number, scale: number, to: number): number[] {
+  return blocksIn(size).flatMap(block => [
+    ...[LOCAL_GET, ZERO, ...sum(base, from + block, scale), ...STORE, ...at(to + block)],
+    ...[LOCAL_GET, base, LOCAL_GET, ZEROS, ...STORE, ...at(from + block)],
+  ]);
+}
 
 function assemble(): Uint8Array {
-  const at = (offset: number): number[] => [ALIGNMENT, ...unsigned(offset)];
-  // The two constants have the same encoding as signed and as unsigned numbers.
-  const advance = (local: number): number[] => [LOCAL_GET, local, CONST, ...unsigned(STEP_SIZE), ADD, LOCAL_SET, local];
-  /** Adds to a block the removed data before it. */
-  const sum = (block: number): number[] => [
-    ...[LOCAL_GET, OFFSET, ...LOAD, ...at(DATA_AT + block)],
-    ...TERMS.flatMap(term => [LOCAL_GET, OFFSET, ...LOAD, ...at(DATA_AT + block - SCALE * (DEGREE - term)), ...XOR]),
+  const body = [
+    ...[2, 2, I32, 1, V128],
+    ...[LOOP, EMPTY, ...remove(OFFSET, DATA_AT, STEP_SIZE, SCALE)],
+    // 128 has the same encoding as a signed and as an unsigned number.
+    ...[LOCAL_GET, OFFSET, CONST, ...unsigned(STEP_SIZE), ADD, LOCAL_SET, OFFSET],
+    ...[LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END],
+    ...keep(OFFSET, DATA_AT, REST_SIZE, SCALE, REST_AT),
+    ...remove(ZERO, REST_AT, REST_SIZE - FOLDED_SIZE, 1),
+    ...keep(ZERO, FOLDED_AT - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_AT),
+    END,
   ];
-  const blocks = Array.from({ length: UNROLLED }, (_, i) => i * BLOCK_SIZE);
-  const body = [2, 2, I32, 1, V128, LOOP, EMPTY];
-  for (const block of blocks) body.push(LOCAL_GET, OFFSET, ...sum(block), ...STORE, ...at(DATA_AT + block));
-  body.push(...advance(OFFSET), LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END, LOOP, EMPTY);
-  for (const block of blocks) {
-    body.push(LOCAL_GET, FOLDED, ...sum(block), ...STORE, ...at(FOLDED_AT + block));
-    // This block is not removed, so it must not be added to later ones.
-    body.push(LOCAL_GET, OFFSET, LOCAL_GET, ZEROS, ...STORE, ...at(DATA_AT + block));
-  }
-  body.push(...advance(OFFSET), ...advance(FOLDED));
-  body.push(LOCAL_GET, FOLDED, CONST, ...unsigned(REST_SIZE), LESS, BRANCH_IF, 0, END, END);
   return Uint8Array.from([
     ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
     ...section(1, [1, 0x60, 1, I32, 0]),

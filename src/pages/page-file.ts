@@ -117,11 +117,12 @@ export class PageFile {
     if (this.#readCached(slot, checksum, target, at)) return false;
     const isScan = this.#ahead.isScanning(page);
     let content = isScan ? this.#ahead.read(version, page, slot, checksum) : undefined;
+    const hasWaited = content === undefined || this.#ahead.hasWaited;
     if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);
     // The cache never shrinks, so data that is scanned only once stays out of it.
     if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fill(slot, checksum, content);
-    return true;
+    return hasWaited;
   }
 
   /** Returns the slot and checksum of a page, in an array that the next call overwrites. */

@@ -28,6 +28,8 @@ export class ReadAhead {
   #firstSlot = 0;
   #slotCount = 0;
   #buffer: Uint8Array | undefined = undefined;
+  /** Whether the last `read` has started a window, and so may have read the disk. */
+  hasWaited = false;
 
   constructor(file: BlockingFile, slotOf: (version: StoredVersion, page: number) => number) {
     this.#file = file;
@@ -46,7 +48,8 @@ export class ReadAhead {
 
   /** Returns a view of a verified page, valid until the next call, or undefined if the caller must read the slot. */
   read(version: StoredVersion, page: number, slot: number, checksum: number): Uint8Array | undefined {
-    if (version !== this.#version || page < this.#firstPage || page >= this.#endPage) this.#open(version, page, slot);
+    this.hasWaited = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
+    if (this.hasWaited) this.#open(version, page, slot);
     const index = slot - this.#firstSlot;
     if (index < 0 || index >= this.#slotCount) return undefined;
     const content = this.#buffer!.subarray(index * PAGE_SIZE, (index + 1) * PAGE_SIZE);
