@@ -370,7 +370,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     const newest = database?.sharedReaders.newest;
     if (database === undefined || newest === undefined) return undefined;
     const image = new DatabaseImage(database);
-    return { ...newest, release: () => image.release() };
+    return { release: () => image.release(), ...newest };
   }
 
   /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */

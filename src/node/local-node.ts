@@ -205,6 +205,7 @@ export class LocalNode implements RunningNode {
 
   hold(database: string): ReturnType<RunningNode['hold']> {
     const held = this.#parts.engine.hold(bytesKey(encodeUtf8(database)));
+    // On Node.js 20, adding a key after a leading spread is thirty times as slow, and this runs for each transaction.
     return held && { index: this.#services.replica.appliedIndex, ...held };
   }
 
