@@ -110,19 +110,21 @@ export class RunFiles {
   /** Imports existing files, and then keeps a copy of each database at its path. Rejects if the first import fails. */
   run({ node, nodeOptions, machine, application, to, logger, onReady }: RunContext): Promise<void> {
     const changed = (): void => machine.report('files', supervised.concerns);
+    const isMember = (address: string): boolean =>
+      node.configuration.servers.some(server => server.address === address);
     const supervised: SupervisedFiles = new SupervisedFiles({
       ...{ files: this.#files, node: nodeOptions, application, maxAgeMs: this.#maxAgeMs, changed, onReady },
       hasCopies: this.#maxAgeMs !== undefined,
       connect: database => node.connect(database),
       report: text => logger.warn({}, text),
-      isMember: address => node.configuration.servers.some(server => server.address === address),
+      isMember,
       findApplication: async () =>
         to && (await probe(to)) ? `another process listens on ${addressText(to)}` : undefined,
     });
     this.#running = { supervised, machine };
     changed();
     void this.#service?.run({
-      ...{ application, node: nodeOptions },
+      ...{ application, node: nodeOptions, isMember },
       connect: (database, epoch) => node.connect(database, { epoch }),
       report: text => logger.warn({}, text),
       changed: concerns => machine.report('replicated files', concerns),

@@ -8,7 +8,7 @@ import { leaseTimes } from '../lease/index.ts';
 import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
-import { timingOf } from '../node/options.ts';
+import { archiveOf, timingOf } from '../node/options.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { shareSettings } from './exec.ts';
@@ -62,7 +62,11 @@ export async function run(args: string[]): Promise<number> {
     thread: true,
   };
   const protection = protectionOf(values);
-  const files = await RunFiles.open(values, [options.directory, protection.secretFile ?? []].flat());
+  const nodeFiles = [options.directory, protection.secretFile, archiveOf(options)?.to];
+  const files = await RunFiles.open(
+    values,
+    nodeFiles.filter(file => file !== undefined),
+  );
   const host = hostOfClient(nodeHost(), protection);
   const times = leaseTimes(timingOf(options).electionTimeoutMs);
   const env = { ...environmentOf(options, protection), ...files?.env };

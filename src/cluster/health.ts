@@ -152,9 +152,9 @@ function unarchived({ members, answers, leading }: Evidence): string[] {
 }
 
 function mixedFiles({ name, machines }: ApplicationStatus): string[] {
-  const groups = [...new Set(machines.map(({ files }) => files))].map(files => {
+  const groups = [...new Set(machines.map(({ files }) => files))].map((files, i) => {
     const addresses = machines.flatMap(machine => (machine.files === files ? machine.address : []));
-    return `${files === undefined ? 'none' : 'one list'} on ${addresses.join(', ')}`;
+    return `${files === undefined ? 'none' : `variant ${i + 1}`} on ${addresses.join(', ')}`;
   });
   if (groups.length < 2) return [];
   return [

@@ -74,7 +74,7 @@ async function withDescriptor(file: string): Promise<void> {
       ['writeFile', someData()],
       ['futimes', 5, 5],
     ]);
-    await call(name as string, descriptor, ...values);
+    await call(name, descriptor, ...values);
     await check();
   }
   await call('write', descriptor, someData());
@@ -95,11 +95,12 @@ async function withHandle(file: string): Promise<void> {
       ['appendFile', someData()],
     ]);
     trace.push(`handle.${name}`);
-    await (Reflect.get(handle, name as string) as Call).apply(handle, values);
+    await (Reflect.get(handle, name) as Call).apply(handle, values);
     await check();
   }
-  if (random.below(3) === 0) await pipeline(Readable.from([someData(), 'end']), handle.createWriteStream());
-  else if (random.below(3) === 0) await fs.promises.writeFile(handle, someData()).then(check);
+  const ending = random.below(3);
+  if (ending === 0) await pipeline(Readable.from([someData(), 'end']), handle.createWriteStream());
+  else if (ending === 1) await fs.promises.writeFile(handle, someData()).then(check);
   else await handle.writev([Buffer.from(someData())]);
 }
 

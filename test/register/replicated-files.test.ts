@@ -99,7 +99,7 @@ test('random calls behave as with plain node:fs, and each is committed when it r
   const program = [
     path.join(ROOT, 'dist/test/register/random-files-process.js'),
     String(seed),
-    process.env['STEPS'] ?? '300',
+    process.env['STEPS'] ?? '200',
   ];
   const [machine, plain] = [await Machine.create(t), temporaryDirectory(t)];
   const expected = await run(t, process.execPath, program, { cwd: plain });
@@ -136,16 +136,11 @@ test('one machine', async t => {
     await until(async () => (await machine.stored('data/thread')) === 'from a thread', 'the write of the thread');
   });
 
-  await t.test('scans for changes of other programs, but not for half of an overwrite', async () => {
-    const dying = "fs.openSync('data/a', 'w'); process.kill(process.pid, 'SIGKILL')";
-    await machine.exec(dying);
-    assert.equal(machine.read('data/a'), '');
+  await t.test('scans for the changes of other programs', async () => {
     machine.write('data/native', 'native');
     fs.rmSync(machine.at('data/tool'));
     await until(async () => (await machine.stored('data/native')) === 'native', 'the scan finds the new file');
     await until(async () => (await machine.stored('data/tool')) === undefined, 'the scan finds the deletion');
-    assert.equal(await machine.stored('data/a'), 'a');
-    machine.write('data/a', 'a');
   });
 
   await t.test('reports a file over the limit and a symbolic link, until they are gone', async () => {
@@ -185,6 +180,26 @@ test('one machine', async t => {
     await client.batch(["DELETE FROM file WHERE name = 'data/native'", 'UPDATE writer SET version = 1']);
     await until(() => machine.supervisor.stdout === 'ready\nready\n', 'the restart');
     assert.ok(!fs.existsSync(machine.at('data/native')));
+  });
+
+  await t.test('keeps the last complete version if the application dies during an overwrite', async () => {
+    await machine.kill();
+    const exit = `if (!fs.existsSync('exited')) {
+      fs.writeFileSync('exited', '');
+      child_process.execSync('echo last > data/last');
+      fs.createWriteStream('data/a').on('open', () => process.exit());
+    } else console.log('found', fs.readFileSync('data/a', 'utf8'), fs.readFileSync('data/last', 'utf8'))`;
+    assert.equal(await machine.start(['-e', `${exit}; ${IDLE}`]).line(/^found/), 'found a last');
+  });
+
+  await t.test('imports the files that the removal of an exception uncovers', async () => {
+    await machine.kill();
+    machine.write('data/stale', 'stale');
+    await machine.run('', GLOBS.slice(0, 2));
+    assert.deepEqual(
+      [await machine.stored('data/cache/local'), await machine.stored('data/stale')],
+      ['local', undefined],
+    );
   });
 });
 

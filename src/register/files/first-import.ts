@@ -16,53 +16,62 @@ interface Offer {
   readonly isImported: number;
 }
 
-/** Returns the entries whose first import is not over. */
-export async function newEntries(client: Client, globs: FileGlobs): Promise<string[]> {
+export interface ImportOptions {
+  readonly node: { readonly address: string; readonly join?: readonly string[] | undefined };
+  isMember(address: string): boolean;
+}
+
+/** Returns the globs whose files have been imported, each with the exceptions that it had then. */
+async function startedEntries(client: Client): Promise<{ entry: string; exceptions: string[] }[]> {
   await createTables(client);
-  const started = await client.query<{ entry: string }>('SELECT entry FROM started');
-  return globs.entries.filter(entry => !started.some(row => row.entry === entry));
+  const rows = await client.query<{ entry: string; exceptions: string }>('SELECT entry, exceptions FROM started');
+  return rows.map(({ entry, exceptions }) => ({ entry, exceptions: JSON.parse(exceptions) as string[] }));
+}
+
+/** A new glob needs an import, and so does the removal of an exception. */
+export async function isImported(client: Client, { entries, exceptions }: FileGlobs): Promise<boolean> {
+  const started = (await startedEntries(client)).filter(row => row.exceptions.every(one => exceptions.includes(one)));
+  return entries.every(entry => started.some(row => row.entry === entry));
 }
 
 /** Takes the import as far as possible. Returns what it is waiting for, or undefined if it is over. */
 export async function importStep(
   client: Client,
   globs: FileGlobs,
-  { address, join = [address] }: { readonly address: string; readonly join?: readonly string[] | undefined },
+  options: ImportOptions,
 ): Promise<string | undefined> {
-  const [newEntry] = await newEntries(client, globs);
-  if (newEntry === undefined) return undefined;
-  const key = JSON.stringify(globs.entries);
+  if (await isImported(client, globs)) return undefined;
+  const { address, join = [address] } = options.node;
+  const [entries, exceptions] = [JSON.stringify(globs.entries), JSON.stringify(globs.exceptions)];
+  const key = entries + exceptions;
   const own = await unimported(client, globs);
   const hashes = JSON.stringify(own.map(({ entry }) => [entry.name, entry.hash]));
   await client.exec(
-    `INSERT INTO offer VALUES (?, ?, ?, 0)
-      ON CONFLICT DO UPDATE SET hashes = excluded.hashes, is_imported = 0 WHERE hashes <> excluded.hashes`,
-    [key, address, hashes],
+    `INSERT INTO offer VALUES (?, ?, ?, 0) ON CONFLICT DO UPDATE SET globs = excluded.globs, hashes = excluded.hashes, is_imported = 0
+      WHERE globs <> excluded.globs OR hashes <> excluded.hashes`,
+    [address, key, hashes],
   );
-  const offered = (): Promise<Offer[]> =>
-    client.query<Offer>('SELECT address, hashes, is_imported AS isImported FROM offer WHERE entries = ?', [key]);
-  const offers = await offered();
+  const sql = 'SELECT address, hashes, is_imported AS isImported FROM offer WHERE globs = ? ORDER BY address';
+  const offers = (await client.query<Offer>(sql, [key])).filter(offer => options.isMember(offer.address));
   const machines = await machinesIn(join);
   const difference = differenceIn(offers);
   if (difference !== undefined) return difference;
   // Counting also works if the join list spells the addresses differently.
   if (offers.length < machines.length) {
     const silent = machines.filter(other => !offers.some(offer => offer.address === other));
-    return `${silent.join(', ')} to start with --replicate-files ${globs.entries.join()}. If the directory differs between the machines, name the glob, as in state=/srv/a/*.json`;
+    return `${silent.join(', ')} to start with --replicate-files ${globs.entries.join()} and the same --local. If the directory differs between the machines, name the glob, as in state=/srv/a/*.json`;
   }
   if (offers.some(offer => offer.address === address && offer.isImported === 0)) {
-    for (const batch of batchesOf(own))
-      await importEntries(
-        client,
-        batch.flatMap(({ found }) => read(found) ?? []),
-        newEntry,
-      );
-    await client.exec('UPDATE offer SET is_imported = 1 WHERE entries = ? AND address = ?', [key, address]);
+    for (const batch of batchesOf(own)) {
+      const files = batch.flatMap(({ found }) => read(found) ?? []);
+      await importEntries(client, files, address);
+    }
+    await client.exec('UPDATE offer SET is_imported = 1 WHERE address = ?', [address]);
   }
-  const late = (await offered()).find(offer => offer.isImported === 0);
+  const late = offers.find(offer => offer.isImported === 0 && offer.address !== address);
   if (late !== undefined) return `${late.address} to import its files`;
   await client.batch([
-    { sql: 'INSERT OR IGNORE INTO started SELECT value FROM json_each(?)', parameters: [key] },
+    { sql: 'INSERT OR IGNORE INTO started SELECT value, ? FROM json_each(?)', parameters: [exceptions, entries] },
     'DELETE FROM offer',
   ]);
   return undefined;
@@ -70,13 +79,17 @@ export async function importStep(
 
 /** Returns the local files that no earlier glob has covered. This machine's copies of the others may be stale. */
 async function unimported(client: Client, globs: FileGlobs): Promise<{ found: Found; entry: Entry }[]> {
-  const started = await client.query<{ entry: string }>('SELECT entry FROM started');
-  const isCovered = coverageOf(started.map(({ entry }) => entry));
+  const earlier = (await startedEntries(client)).map(
+    row => [coverageOf([row.entry]), coverageOf(row.exceptions)] as const,
+  );
   const files = [];
   for (const found of (await list(globs)).values()) {
     await yieldIfDue();
-    if (flawOf(found.stats) !== undefined || isCovered(found.name, found.stats.isDirectory())) continue;
-    const entry = read(found)?.entry;
+    const { name, stats } = found;
+    const isCovered = earlier.some(
+      ([matches, excepts]) => matches(name, stats.isDirectory()) && !excepts(name, stats.isDirectory()),
+    );
+    const entry = isCovered || flawOf(stats) !== undefined ? undefined : read(found)?.entry;
     if (entry !== undefined) files.push({ found, entry });
   }
   return files;

@@ -23,7 +23,7 @@ export interface GlobSettings {
   readonly globs: readonly Glob[];
   /** From `--local`. */
   readonly local: readonly Glob[];
-  /** The node's data directory and secret file. */
+  /** The node's data directory, secret file and archive. */
   readonly reserved: readonly string[];
 }
 
@@ -124,7 +124,7 @@ export class FileGlobs {
       if (this.#globs.some(other => other.name === name && other.root !== root))
         throw new TypeError(`--replicate-files uses the name ${name} for two directories`);
       if (settings.reserved.some(reserved => isWithin(root, reserved)))
-        throw new TypeError(`cannot use --replicate-files in ${root}: it is in the node's data directory`);
+        throw new TypeError(`cannot use --replicate-files in ${root}: it is in the node's data directory or archive`);
     }
   }
 
@@ -136,10 +136,9 @@ export class FileGlobs {
   /** The entries of `--local` that can override a glob, in the same form. */
   get exceptions(): string[] {
     const exceptions = this.settings.local.flatMap(({ root, rest }) =>
-      this.#globs.flatMap(glob => {
-        if (isWithin(root, glob.root)) return path.join(glob.name, relativeTo(glob.root, root), ...rest);
-        return isWithin(glob.root, root) && rest.length > 1 ? rest.join('/') : [];
-      }),
+      this.#globs
+        .filter(glob => isWithin(root, glob.root) || (isWithin(glob.root, root) && rest.length > 1))
+        .map(glob => path.join(glob.name, path.relative(glob.root, root), ...rest)),
     );
     return [...new Set(exceptions)].toSorted();
   }

@@ -14,7 +14,7 @@ import type { Concern } from '../../lease/index.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import { hashOf } from './disk.ts';
-import { importStep } from './first-import.ts';
+import { importStep, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { FileSession } from './session.ts';
 import { databaseOf } from './store.ts';
@@ -44,13 +44,9 @@ export interface Reply {
   readonly error?: { readonly code: string; readonly message: string };
 }
 
-export interface ServiceOptions {
+export interface ServiceOptions extends ImportOptions {
   readonly application: string;
-  readonly node: {
-    readonly address: string;
-    readonly directory: string;
-    readonly join?: readonly string[] | undefined;
-  };
+  readonly node: ImportOptions['node'] & { readonly directory: string };
   connect(database: string, epoch?: string): Promise<Client>;
   /** Prints progress. */
   report(text: string): void;
@@ -102,7 +98,7 @@ export class FileService {
       const { active } = performance.eventLoopUtilization();
       try {
         client ??= await options.connect(databaseOf(options.application));
-        this.#waitsFor = await importStep(client, this.#globs, options.node);
+        this.#waitsFor = await importStep(client, this.#globs, options);
       } catch (error) {
         // The session reports its own errors.
         if (this.#waitsFor !== undefined && !isTransient(error))
@@ -151,7 +147,8 @@ export class FileService {
       const token = socket.read(this.#token.length) as Buffer | null;
       if (token === null) return;
       socket.off('readable', readToken).setTimeout(0);
-      if (token.toString() === this.#token) this.#serve(socket);
+      // The time of the comparison must not reveal the token.
+      if (hashOf(token) === hashOf(this.#token)) this.#serve(socket);
       else socket.destroy();
     };
     socket.on('readable', readToken);

@@ -9,7 +9,7 @@ import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import { named } from '../instance-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type Flaw } from './disk.ts';
-import { newEntries } from './first-import.ts';
+import { isImported } from './first-import.ts';
 import type { FileGlobs } from './globs.ts';
 import { placeFiles } from './placement.ts';
 import { FileStore, StoreChanged } from './store.ts';
@@ -86,7 +86,7 @@ export class FileSession {
     let wasHere: boolean | undefined;
     await this.#withStore(async store => {
       // An empty database would move every file aside.
-      if ((await newEntries(this.#client!, globs)).length > 0) throw new StoreChanged();
+      if (!(await isImported(this.#client!, globs))) throw new StoreChanged();
       wasHere ??= store.previous === address;
       this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#aside });
     });

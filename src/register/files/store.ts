@@ -10,8 +10,8 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS content (hash TEXT PRIMARY KEY, data BLOB NOT NULL)',
   'CREATE TABLE IF NOT EXISTS writer (id INTEGER PRIMARY KEY, version INTEGER NOT NULL, address TEXT)',
   'INSERT OR IGNORE INTO writer VALUES (1, 0, NULL)',
-  'CREATE TABLE IF NOT EXISTS offer (entries TEXT, address TEXT, hashes TEXT, is_imported INTEGER, PRIMARY KEY (entries, address))',
-  'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
+  'CREATE TABLE IF NOT EXISTS offer (address TEXT PRIMARY KEY, globs TEXT, hashes TEXT, is_imported INTEGER)',
+  'CREATE TABLE IF NOT EXISTS started (entry TEXT, exceptions TEXT, PRIMARY KEY (entry, exceptions))',
 ];
 const ROWS = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
 /** How much content one request carries. */
@@ -56,13 +56,13 @@ export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<
 export async function importEntries(
   client: Client,
   files: readonly { readonly entry: Entry; readonly content?: Uint8Array }[],
-  newEntry: string,
+  address: string,
 ): Promise<void> {
-  const sql = `INSERT INTO file ${ROWS} WHERE NOT EXISTS (SELECT 1 FROM started WHERE entry = ?)
+  const sql = `INSERT INTO file ${ROWS} WHERE EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)
     ON CONFLICT DO UPDATE SET mode = mode & excluded.mode WHERE hash IS excluded.hash`;
   await client.batch([
     ...files.flatMap(({ entry, content }) => (content === undefined ? [] : insertContent(entry.hash!, content))),
-    { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), newEntry] },
+    { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), address] },
   ]);
 }
 

@@ -21,7 +21,7 @@ import {
 import { isWithin, type FileGlobs } from './globs.ts';
 import type { FileStore } from './store.ts';
 
-/** For how long the scan ignores a file that the application is writing. It may never close the file. */
+/** For how long the scan ignores a file that the application has truncated. It may never close the file. */
 const HOLD_MS = 10_000;
 /** For how long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_MS = 250;
@@ -31,16 +31,20 @@ const MAX_SCANS = 3;
 /** What a call of the application does to its paths. */
 export interface Change {
   readonly paths: readonly string[];
-  /** `content`: one call writes the file. `stream`: it is open for writing. `tree`: anything below may change too. */
-  readonly kind: 'entry' | 'content' | 'stream' | 'tree';
+  /**
+   * - `entry`: a call changes it in one step.
+   * - `tree`: everything below it may change too.
+   * - `content`: a call writes it in several steps.
+   * - `stream`: it was truncated, and is open for writing.
+   * - `open`: it is open for writing, and was not truncated.
+   */
+  readonly kind: 'entry' | 'tree' | 'content' | 'stream' | 'open';
 }
 
 /** A change that has begun. */
 export interface Hold extends Change {
   readonly startMs: number;
 }
-
-const isRecent = ({ startMs }: Hold): boolean => performance.now() - startMs < HOLD_MS;
 
 interface Request extends Hold {
   readonly isScan: boolean;
@@ -67,8 +71,6 @@ export class Uploader {
   readonly #holds = new Set<Hold>();
   /** By path: the signature of what the cluster has. */
   readonly #signatures = new Map<string, string>();
-  /** By path: the signature of a file whose writer has died in the middle of a call. */
-  readonly #torn = new Map<string, string>();
   /** By path: what the last scan found changed, and how many scans in a row have. */
   #changed = new Map<string, { readonly signature: string; readonly scans: number }>();
   readonly #paths = new WeakMap<Entry, string | undefined>();
@@ -83,7 +85,7 @@ export class Uploader {
   /** Must be called before a change, so that the scan does not commit half of it. */
   hold(change: Change): Hold {
     const hold = { ...change, startMs: performance.now() };
-    this.#holds.add(hold);
+    if (change.kind !== 'open') this.#holds.add(hold);
     return hold;
   }
 
@@ -91,11 +93,11 @@ export class Uploader {
     this.#holds.delete(hold);
   }
 
-  /** Must be called if the process of a change has died. The cluster keeps the last complete version. */
+  /** Must be called if the process of a change has died. If that ends the instance, the last complete version remains. */
   abandon(hold: Hold): void {
+    if (hold.kind === 'stream') return;
     this.release(hold);
-    if ((hold.kind !== 'content' && hold.kind !== 'stream') || !isRecent(hold)) return;
-    for (const file of hold.paths) this.#torn.set(file, signatureOf(statsOf(file)));
+    if (hold.kind === 'content') this.hold({ ...hold, kind: 'stream' });
   }
 
   /** Resolves when the cluster has what is at the paths now, or something newer. */
@@ -113,6 +115,8 @@ export class Uploader {
   /** Commits the changes that the hook has not reported. Unless `isLast`, it waits for the next scan to confirm them. */
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
+    for (const hold of isLast ? [] : this.#holds)
+      if (hold.kind === 'stream' && performance.now() - hold.startMs > HOLD_MS) this.release(hold);
     const local = await list(globs);
     const signatures = new Map([...local].map(([file, { stats }]) => [file, signatureOf(stats)]));
     const stored = await this.#withStore(store => this.#storedPaths(store, '/'));
@@ -176,7 +180,6 @@ export class Uploader {
     }
     await store.commit(changes);
     for (const [file, { signature, flaw }] of outcomes) {
-      this.#torn.delete(file);
       if (flaw === undefined) this.flaws.delete(file);
       else this.flaws.set(file, flaw);
       if (signature === undefined) this.#signatures.delete(file);
@@ -242,9 +245,9 @@ export class Uploader {
 
   /** The scan leaves a file to the call that is changing it, so that both sides of a rename are in one transaction. */
   #mayScan(file: string): boolean {
-    const changes = [...[...this.#holds].filter(isRecent), ...this.#queue];
+    const changes = [...this.#holds, ...this.#queue.filter(({ isScan }) => !isScan)];
     const covers = ({ paths, kind }: Change): boolean =>
       paths.some(one => (kind === 'tree' ? isWithin(file, one) : one === file));
-    return !changes.some(covers) && this.#torn.get(file) !== signatureOf(statsOf(file));
+    return !changes.some(covers);
   }
 }

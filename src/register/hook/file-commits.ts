@@ -10,7 +10,7 @@ import type { Reply, ServiceSettings } from '../files/service.ts';
 import type { Change } from '../files/uploader.ts';
 import { canonical } from '../patterns.ts';
 import { CommitLink } from './commit-link.ts';
-import { pathOf } from './file-guard.ts';
+import { pathOf, truncates } from './file-guard.ts';
 import type { Keeper } from './keeper.ts';
 
 /** How an argument names a file. `target` follows a symbolic link at the end, and may also be a descriptor. */
@@ -47,13 +47,14 @@ interface Plan {
   /** The id of the message that has announced the change. */
   readonly begun?: number | undefined;
   /** Called with the result of a successful call. Returns false if there is nothing to commit yet. */
-  succeeded?(result: unknown): boolean;
+  succeeded?(result: unknown, isSync: boolean): boolean;
 }
 
 interface Descriptor {
   /** The path that was opened. */
   readonly file: string;
   readonly begun: number | undefined;
+  readonly isSync?: boolean;
   /** Whether its stream has committed everything, and is about to close it. */
   readonly isFinished?: boolean;
 }
@@ -71,7 +72,7 @@ const isWriting = (flags: unknown): boolean =>
     : typeof flags === 'string' && /[wa+]/.test(flags);
 
 function descriptorOf(value: unknown): number | undefined {
-  const descriptor = typeof value === 'object' ? (value as { fd?: unknown } | null)?.fd : value;
+  const descriptor = typeof value === 'object' && value !== null && 'fd' in value ? value.fd : value;
   return typeof descriptor === 'number' ? descriptor : undefined;
 }
 
@@ -113,17 +114,17 @@ class Commits {
       );
     patch('mkdir', ([value]) => this.#mkdir(this.#resolve(value, 'link')));
     patch('open', ([file, flags]) => this.#open(file, flags));
-    patch('mkstemp', () => ({ succeeded: result => this.#madeTemporary(result) }));
+    patch('mkstemp', () => ({ succeeded: (result, isSync) => this.#madeTemporary(result, isSync) }));
     patch('close', ([descriptor]) => this.#close(descriptor));
     // Applications take the "finish" event as the end of a write, and it comes before the file is closed.
     const stream = Object.assign(fs.WriteStream.prototype, {
       _final: fs.WriteStream.prototype._final ?? ((done: () => void): void => done()),
     });
     this.#patch(stream, '_final', 'callback', (_, self) => this.#finish(self as Finishing));
-    // The system closes these files.
+    // The system closes these files. Asynchronous code was cut off, and may have written only a part.
     process.once('exit', () => {
-      for (const descriptor of this.#descriptors.keys()) {
-        const { change, begun } = this.#close(descriptor) ?? {};
+      for (const [descriptor, { isSync }] of this.#descriptors) {
+        const { change, begun } = (isSync === true && this.#close(descriptor)) || {};
         if (change !== undefined) this.#linked.call({ ...change, step: 'commit', begun });
       }
     });
@@ -179,20 +180,20 @@ class Commits {
 
   #open(value: unknown, flags: unknown): Plan | undefined {
     const file = isWriting(flags) ? this.#resolve(value) : undefined;
-    const plan = this.#change('open', 'stream', [file]);
-    return { ...plan, succeeded: opened => this.#opened(opened, file, plan?.begun) };
+    const plan = this.#change('open', truncates(flags) ? 'stream' : 'open', [file]);
+    return { ...plan, succeeded: (opened, isSync) => this.#opened(opened, file, plan?.begun, isSync) };
   }
 
-  #madeTemporary(result: unknown): boolean {
+  #madeTemporary(result: unknown, isSync: boolean): boolean {
     const { path: file, fd, handle } = result as { path: unknown; fd?: number; handle?: object };
-    return this.#opened(handle ?? fd, this.#resolve(file), undefined);
+    return this.#opened(handle ?? fd, this.#resolve(file), undefined, isSync);
   }
 
   /** `file` is undefined if it is open only for reading. */
-  #opened(opened: unknown, file: string | undefined, begun: number | undefined): boolean {
+  #opened(opened: unknown, file: string | undefined, begun: number | undefined, isSync: boolean): boolean {
     const descriptor = descriptorOf(opened)!;
     if (file === undefined) this.#descriptors.delete(descriptor);
-    else this.#descriptors.set(descriptor, { file, begun });
+    else this.#descriptors.set(descriptor, { file, begun, isSync });
     if (typeof opened !== 'object' || opened === null) return false;
     // Each FileHandle has its own `close`, and the class is not exported.
     if (file !== undefined) this.#patch(opened, 'close', 'promise', () => this.#close(opened));
@@ -259,7 +260,7 @@ class Commits {
 
   #completeSync(name: string, plan: Plan, result: unknown): unknown {
     const { change, begun } = plan;
-    if (plan.succeeded?.(result) === false || change === undefined) return result;
+    if (plan.succeeded?.(result, true) === false || change === undefined) return result;
     const error = errorOf(this.#linked.call({ ...change, step: 'commit', begun }), name, change);
     if (error !== undefined) throw error;
     return result;
@@ -275,7 +276,7 @@ class Commits {
       await this.#commit(name, plan);
       throw error;
     });
-    const error = plan.succeeded?.(result) === false ? undefined : await this.#commit(name, plan);
+    const error = plan.succeeded?.(result, false) === false ? undefined : await this.#commit(name, plan);
     if (error !== undefined) throw error;
     return result;
   }
@@ -288,7 +289,7 @@ class Commits {
     const callback = given[position] as FileFunction;
     return given.with(position, (...results: unknown[]): void => {
       const [failure, result] = results;
-      if ((!failure && plan.succeeded?.(result) === false) || plan.change === undefined)
+      if ((!failure && plan.succeeded?.(result, false) === false) || plan.change === undefined)
         return void callback(...results);
       // An exception in the callback must not become a rejection.
       void this.#commit(name, plan).then(error =>

@@ -45,7 +45,7 @@ export function pathOf(value: unknown): string | undefined {
 }
 
 /** Opening for writing is allowed, because applications use it to make sure that a file exists and is writable. */
-const truncates = (flags: unknown): boolean =>
+export const truncates = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & fs.constants.O_TRUNC) !== 0 : typeof flags === 'string' && flags.includes('w');
 
 const appends = (flags: unknown): boolean => typeof flags === 'string' && flags.includes('a');
