@@ -60,6 +60,12 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     replace: 'false ? nestedBegin()',
     client: PROBING_CLIENT,
   },
+  'a lazy transaction takes no lock for a read': {
+    route: 'lazy',
+    file: 'server/dispatcher',
+    find: "encodeUtf8('BEGIN IMMEDIATE')",
+    replace: "encodeUtf8('BEGIN')",
+  },
   'a local read misses the temporary tables of its client': {
     route: 'local-reads',
     file: 'client/pool/retries',
@@ -85,7 +91,8 @@ for (const [what, { route, client, ...patch }] of Object.entries(MUTANTS)) {
     });
     assert.ok('difference' in outcome, `${SEEDS} seeds have not found it`);
     // Anything else is a mutant that does not even run.
-    const [found] = /^SEED=\d+: (?:Expected values|took the lock|inTransaction)/m.exec(outcome.difference) ?? [];
+    const [found] =
+      /^SEED=\d+: (?:Expected values|took the lock|no lock|inTransaction)/m.exec(outcome.difference) ?? [];
     assert.ok(found !== undefined, outcome.difference);
     t.diagnostic(`${what}: ${route}, ${found}`);
   });

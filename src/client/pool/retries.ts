@@ -108,13 +108,11 @@ export class Retries {
     let firstTryMs: number | undefined;
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
-      // A call that can be canceled must not share a connection, because an interrupt could stop another call's
-      // statement.
+      // A call that can be canceled must not share a connection: an interrupt could stop another call's statement.
       const shares = plan.isQuick && cancellation === undefined;
       const session =
         (attempt === 1 ? held : undefined) ??
-        (shares ? this.#pool.takeShared() : undefined) ??
-        this.#pool.takeIdle() ??
+        this.#take(shares) ??
         (await this.#acquire(plan, cancellation, patience, shares, after));
       if (session === undefined) return this.run(plan, cancellation, work, patience, after);
       patience.found();
@@ -143,6 +141,11 @@ export class Retries {
         if (cancellation?.error !== undefined) throw notRun(cancellation.error, plan);
       }
     }
+  }
+
+  /** Returns a connection if one is available now. */
+  #take(shares: boolean): LeaderSession | undefined {
+    return (shares ? this.#pool.takeShared() : undefined) ?? this.#pool.takeIdle();
   }
 
   /** Waits for a connection. Returns undefined if the read should use the local replica instead. */

@@ -10,6 +10,7 @@ import {
   real,
   sql,
   type Client,
+  type Transaction,
   type ConnectOptions,
   type ErrorCode,
   type Fragment,
@@ -665,6 +666,19 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await stale(1);
     assert.equal(runs, 2);
     assert.deepEqual(await values(client), [132]);
+  });
+
+  suiteTest('lazy transactions lose no update, and roll back', async () => {
+    await using client = await fresh({ busyTimeoutMs: 60_000 });
+    await client.exec('INSERT INTO t (v) VALUES (0)');
+    const increment = async (transaction: Transaction, fails: boolean): Promise<void> => {
+      const [row] = await transaction.query<{ v: number }>('SELECT v FROM t');
+      await transaction.exec('UPDATE t SET v = ?', [row!.v + 1]);
+      if (fails) throw new Error('sold out');
+    };
+    const run = (fails: boolean): Promise<void> => client.transaction(tx => increment(tx, fails), { mode: 'lazy' });
+    await Promise.all([run(false), assert.rejects(run(true), /sold out/), run(false), run(false)]);
+    assert.deepEqual(await values(client), [3]);
   });
 
   suiteTest('a locked database is an error in the end', async () => {
