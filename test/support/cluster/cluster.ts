@@ -324,8 +324,14 @@ export class ServedCluster extends AnyCluster {
     this.#args = args;
   }
 
-  static async start(scope: Scope, voters: number, args: readonly string[] = []): Promise<ServedCluster> {
-    const cluster = new ServedCluster(scope, args);
+  /** With an empty `timing`, the nodes have the default timeouts. */
+  static async start(
+    scope: Scope,
+    voters: number,
+    args: readonly string[] = [],
+    timing: readonly string[] = ['--latency-ms', String(LATENCY_MS)],
+  ): Promise<ServedCluster> {
+    const cluster = new ServedCluster(scope, [...timing, ...args]);
     for (let number = 1; number <= voters; number++) await cluster.join(`127.0.0.1:${await freePort()}`);
     return cluster;
   }
@@ -350,8 +356,7 @@ export class ServedCluster extends AnyCluster {
   }
 
   #serve(id: bigint, address: string, directory: string): Promise<ServedNode> {
-    const args = ['--latency-ms', String(LATENCY_MS), ...this.#args];
-    return serve(this.scope, { id, address, directory, args });
+    return serve(this.scope, { id, address, directory, args: this.#args });
   }
 }
 
