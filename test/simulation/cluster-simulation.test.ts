@@ -6,6 +6,7 @@ import { ReplicatedDatabase, type Obstacle } from '../../src/engine/index.ts';
 import type { OpenOptions } from '../../src/host/types.ts';
 import type { FramesCommand } from '../../src/protocol/disk/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
+import { COMMITTED, DEPOSED, REPLAYED } from './moved-transactions.ts';
 import { DELTA_MISMATCH } from './page-deltas.ts';
 
 const SEEDS = [3];
@@ -36,6 +37,16 @@ test('reads on runners, some of which hang and are ended, see what they must', a
   const { failure, counts } = await simulateCluster({ seed: 10, steps: 10 });
   assert.equal(failure, undefined, `npm run sim -- --kind cluster --seed 10 --steps 10: ${failure?.stack}`);
   assert.ok(counts['reads']! > 20 && counts['hanging runner']! > 0, JSON.stringify(counts));
+});
+
+test('transactions that move to a runner are atomic across leader changes', async () => {
+  const missing = new Set([REPLAYED, COMMITTED, DEPOSED]);
+  for (let seed = 15; seed <= 15 * MAX_RUNS && missing.size > 0; seed += 15) {
+    const { failure, counts } = await simulateCluster({ seed, steps: 10 });
+    assert.equal(failure, undefined, `npm run sim -- --kind cluster --seed ${seed} --steps 10: ${failure?.stack}`);
+    for (const what of Object.keys(counts)) missing.delete(what);
+  }
+  assert.deepEqual([...missing], []);
 });
 
 test('reads on the copy of a node are not older than the node says', async () => {

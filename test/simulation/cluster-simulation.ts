@@ -16,6 +16,7 @@ import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Forker } from './forker.ts';
 import { History, Violation } from './history.ts';
 import { LeaderFaults } from './leader-faults.ts';
+import { watchMovedTransactions } from './moved-transactions.ts';
 import { LocalReader } from './local-reader.ts';
 import { DELTA_MISMATCH, watchPageDeltas } from './page-deltas.ts';
 import { countPageEvents } from './page-events.ts';
@@ -190,11 +191,17 @@ class ClusterSimulation {
     const stopCounting = countPageEvents(what => this.#count(what));
     const { seed, damagesBases = seed % 7 === 2 } = this.#options;
     const stopWatching = watchPageDeltas(what => this.#count(what), damagesBases ? streamOf(seed, 'bases') : undefined);
+    const movesLate = this.#hasRunners && seed % 3 === 0;
+    const stopMoving = watchMovedTransactions(
+      what => this.#count(what),
+      movesLate ? streamOf(seed, 'moves') : undefined,
+    );
     try {
       await scheduler.run(Promise.race([this.#live(), violation]));
     } finally {
       stopCounting();
       stopWatching();
+      stopMoving();
       this.#applications?.close();
       for (const { acknowledged, refused, found, reads } of this.#histories) {
         for (const [what, count] of Object.entries({ acknowledged, refused, found, reads })) this.#count(what, count);

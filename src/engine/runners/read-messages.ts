@@ -17,6 +17,8 @@ export interface ReadJob {
   readonly storedValues: boolean;
   /** The time that SQL sees, for example in `datetime('now')`. */
   readonly wallMs: number;
+  /** The settings of the client's connection (`Connection.flags`), if it has one. */
+  readonly flags?: number;
   /** The last chunk must have `dependencies`. */
   readonly recordsReads?: boolean;
   /** The statement checks an uploaded file. If it does not compile, it fails with SQLITE_NOTADB or SQLITE_CORRUPT. */

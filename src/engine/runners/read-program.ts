@@ -119,6 +119,7 @@ class ReadProgram {
     // Record from the start, because a virtual table reads its configuration when the statement is compiled.
     const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
     const connection = new Connection(this.#sqlite, store, 'session');
+    if (job.flags !== undefined) connection.flags = job.flags;
     try {
       const { statement } =
         job.checksFile === true ? compileFileCheck(connection, job.sql) : compile(connection, job, 0, false);

@@ -61,6 +61,7 @@ export class MovedTransaction {
     const flags = connection.autocommit ? record.flags : connection.flags;
     this.#restart(connection, kind, true);
     connection.flags = flags;
+    client.mayHaveWritten = true;
     const long = (client.long = new LongTransaction(client, record));
     this.run(kind);
     long.begin();

@@ -13,9 +13,13 @@ import { isLongChange } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LongWrite, mayCompileElsewhere, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
 import { MovedTransaction } from './moved-transaction.ts';
+import { mayMoveTransaction } from './recorded-step.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
 import { TextTransaction } from './text-transaction.ts';
+
+/** A longer INSERT, REPLACE, UPDATE or DELETE can take a second to compile, which justifies moving its transaction. */
+const MOVING_CHANGE_SIZE = 4 * 1024 * 1024;
 
 export class MovedWrite {
   readonly #client: ClientState;
@@ -62,7 +66,10 @@ export class MovedWrite {
   get mayCompileElsewhere(): boolean {
     const { offset } = this.#position;
     if (!this.#client.inTransaction) return mayCompileElsewhere(this.#client, this.#request, offset);
-    return this.#transaction?.mayMove('change', offset) === true && isLongChange(this.#request.sql, offset);
+    const { sql, mode } = this.#request;
+    if (this.#transaction?.mayMove('change', offset) === true) return isLongChange(sql, offset);
+    if (sql.length - offset <= MOVING_CHANGE_SIZE || mode === 'prepare') return false;
+    return mayMoveTransaction(this.#client) && isLongChange(sql, offset, MOVING_CHANGE_SIZE);
   }
 
   /** Must be called after each autocommit statement, and each BEGIN. */

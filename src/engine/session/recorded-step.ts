@@ -24,19 +24,21 @@ interface Running {
  * Returns how long a statement may run on the main thread before its transaction moves to a runner. Returns undefined
  * if the transaction cannot move.
  */
-export function moveAfterMs(client: ClientState, { connection }: Statement, kind: StatementKind): number | undefined {
-  const { engine, database, record } = client;
+export function moveAfterMs(client: ClientState, kind: StatementKind): number | undefined {
   // Until its first write, a transaction may still get shipped pages, which only the main thread can take.
-  if (!client.mayHaveWritten || !client.ownsWriteLock || !isRecorded(client)) return undefined;
+  if (!client.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
-  if (client.hasPages || client.deleteOnCommit || client.isLeaving) return undefined;
-  if ((record !== undefined && record.statements === undefined) || engine.writeRunners?.isAvailable !== true) {
-    return undefined;
-  }
-  // A transaction that has read an old version must fail, instead of starting again on the newest one.
-  if (connection.file.version !== database.store.newest) return undefined;
-  const { maxFastWriteMs, maxStepMs } = engine.options;
+  const { maxFastWriteMs, maxStepMs } = client.engine.options;
   return Math.min(TRANSACTION_PATIENCE * maxFastWriteMs, maxStepMs || Infinity);
+}
+
+export function mayMoveTransaction(client: ClientState): boolean {
+  const { engine, database, record } = client;
+  if (!client.ownsWriteLock || !isRecorded(client) || engine.writeRunners?.isAvailable !== true) return false;
+  if (client.hasPages || client.deleteOnCommit || client.isLeaving) return false;
+  // A transaction that has read an old version must fail, instead of starting again on the newest one.
+  const isCurrent = client.connection().file.version === database.store.newest;
+  return isCurrent && (record === undefined || record.statements !== undefined);
 }
 
 /** An optimistic transaction keeps its own record until it takes the lock. */
@@ -83,7 +85,7 @@ export function readRecorded(
   kind: StatementKind,
 ): RowsOutcome | 'long' | undefined {
   const { client, request, position } = running;
-  const maxMs = moveAfterMs(client, statement, kind);
+  const maxMs = moveAfterMs(client, kind);
   if (maxMs === undefined) return undefined;
   const { sqlite, clock, pause, options } = client.engine;
   const { maxRowBytes, maxStepMs } = options;

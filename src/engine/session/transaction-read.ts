@@ -13,12 +13,13 @@ import { DatabaseImage } from '../database/database-image.ts';
 
 /** Returns how a read goes on if it takes long; undefined if it can only run here. Throws SqliteError. */
 export function moveOf(statement: Statement, request: ExecutionRequest, client: ClientState): Move | undefined {
-  const { engine, database, inTransaction, mayHaveWritten, isSticky, storedValues } = client;
+  const { engine, database, inTransaction, isBound, storedValues } = client;
   const { connection, facts } = statement;
   const { readRunners, options, clock } = engine;
-  // Temporary tables and settings are on this connection only.
-  if (!inTransaction || isSticky || readRunners?.isAvailable !== true) return undefined;
-  if ((facts & ~HARMLESS_FACTS) !== 0 || mayHaveWritten) return undefined;
+  // Temporary tables and some settings are on this connection only.
+  if (!inTransaction || isBound || readRunners?.isAvailable !== true) return undefined;
+  const hasOwnPages = client.mayHaveWritten && (client.ownsWriteLock || client.concurrent !== undefined);
+  if ((facts & ~HARMLESS_FACTS) !== 0 || hasOwnPages) return undefined;
   const { file } = connection;
   const { store } = database;
   const { maxFastMs } = options;
@@ -35,7 +36,10 @@ export function moveOf(statement: Statement, request: ExecutionRequest, client: 
     keepsTransaction: true,
     run: () => {
       const version = new DatabaseImage(database, undefined, file.pin?.version ?? store.committed);
-      return readRunners.start(readJobOf(request, storedValues, clock.wallMs()), version);
+      return readRunners.start(
+        { ...readJobOf(request, storedValues, clock.wallMs()), flags: connection.flags },
+        version,
+      );
     },
   };
 }

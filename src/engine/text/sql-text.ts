@@ -115,12 +115,12 @@ const LONG_CHANGE_SIZE = 128 * 1024;
  * Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE that takes long to compile. Only such a
  * statement is read here, up to that size.
  */
-export function isLongChange(sql: Uint8Array, offset: number): boolean {
-  if (sql.length - offset <= LONG_CHANGE_SIZE) return false;
+export function isLongChange(sql: Uint8Array, offset: number, size: number = LONG_CHANGE_SIZE): boolean {
+  if (sql.length - offset <= size) return false;
   const start = skipBlank(sql, offset, true);
   const { text } = word(sql, start);
   if (text === 'WITH' || kindOfVerb(text) !== 'change') return false;
-  const limit = start + LONG_CHANGE_SIZE;
+  const limit = start + size;
   for (let position = start; position < sql.length;) {
     if (position >= limit) return true;
     const byte = sql[position]!;

@@ -10,7 +10,7 @@ const driver = require(
 
 class Client extends require(`knex/lib/dialects/${dialect}`) {
   _driver() {
-    return dialect === 'sqlite3' ? driver : driver.default;
+    return driver;
   }
 }
 const db = require('knex')({ client: Client, connection: { filename: 'rebuild.db' }, useNullAsDefault: true });
