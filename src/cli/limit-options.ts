@@ -21,12 +21,11 @@ export const LIMIT_USAGE = `Limits:
   --busy-timeout-ms DURATION
                            how long a write waits for another client's transaction (default: 5s)
   --max-statement-ms DURATION
-                           time limit for work that does not block other clients: a read, a write outside a
-                           transaction, or a transaction sent as one SQL string (default: 60s, or --max-step-ms if
-                           that is longer; 0: no limit). VACUUM and schema changes have no limit, unless you set one
-                           below 60s
-  --max-step-ms DURATION   time limit for one step of any other statement, which blocks all clients (default: 2s;
-                           0: no limit)
+                           time limit for a statement on a worker thread, where slow reads, writes and transactions
+                           run without blocking other clients (default: 60s, or --max-step-ms if that is longer; 0: no
+                           limit). VACUUM and schema changes have no limit, unless you set one below 60s
+  --max-step-ms DURATION   time limit for one step of a statement that cannot move to such a thread, and blocks all
+                           clients (default: 2s; 0: no limit)
   --max-database-bytes SIZE
                            total size of all databases. Above it, writes that need more space fail, but DELETE and
                            VACUUM still work (default: limited by the disk only)

@@ -14,7 +14,10 @@ export interface EngineOptions {
   readonly maxStepMs: number;
   /** A read that runs longer than this restarts on another thread; 0: all reads run there. */
   readonly maxFastMs: number;
-  /** A write that runs longer than this restarts on another thread; 0: all writes run there. */
+  /**
+   * A write that runs longer than this restarts on another thread; 0: all writes run there. A statement in an interactive
+   * transaction gets five times as long, and takes its transaction along.
+   */
   readonly maxFastWriteMs: number;
   /**
    * How long a statement or single-request transaction may run on another thread; 0: no limit. If this option is not
