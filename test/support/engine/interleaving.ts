@@ -576,11 +576,13 @@ export class Interleaving {
   }
 }
 
-/** A planted error: runners read the newest version, which may not be committed. */
+/** A planted error: autocommit reads on runners read the newest version, which may not be committed. */
 function readNewest(world: EngineWorld): void {
   const runners = world.engine.readRunners!;
   const start = runners.start.bind(runners);
   runners.start = (job, version) => {
+    // Reads in transactions have flags.
+    if (job.flags !== undefined) return start(job, version);
     version.release();
     const database = world.database(NAME);
     return start(job, new DatabaseImage(database, undefined, database.store.newest));
