@@ -246,7 +246,7 @@ export class SupervisedChaos {
     const file = path.join(machine.directory, name);
     mkdirSync(path.dirname(file), { recursive: true });
     create(file);
-    await this.#shows(`${name} is not replicated`);
+    await this.#shows(name);
     writeFileSync(path.join(machine.directory, 'replacement'), name);
     renameSync(path.join(machine.directory, 'replacement'), file);
     this.#foreignFiles.add(name);

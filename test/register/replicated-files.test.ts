@@ -147,9 +147,9 @@ test('one machine', async t => {
     const script = `fs.writeFileSync('data/fits', Buffer.alloc(${LIMIT}, 'x')); fs.writeFileSync('data/big', Buffer.alloc(${LIMIT + 1}))`;
     assert.equal((await machine.exec(script)).code, 0);
     assert.equal((await machine.stored('data/fits'))?.length, LIMIT);
-    await machine.shows(/data\/big is not replicated, because it exceeds the limit of 16 MiB/);
+    await machine.shows(/files over 16 MiB are not replicated.*data\/big/);
     fs.symlinkSync('a', machine.at('data/link'));
-    await machine.shows(/data\/link is not replicated, because it is a symbolic link/);
+    await machine.shows(/symbolic links are not replicated.*data\/link/);
     await machine.exec("for (const name of ['fits', 'big', 'link']) fs.unlinkSync('data/' + name)");
     await machine.shows(/^$/);
   });
@@ -191,6 +191,19 @@ test('one machine', async t => {
     } else console.log('found', fs.readFileSync('data/a', 'utf8'), fs.readFileSync('data/last', 'utf8'))`;
     assert.equal(await machine.start(['-e', `${exit}; ${IDLE}`]).line(/^found/), 'found a last');
   });
+
+  await t.test(
+    'replaces an outdated file without keeping it, even if it was committed just before a crash',
+    async () => {
+      await machine.kill();
+      const script = "fs.writeFileSync('data/a', 'outdated'); process.kill(process.ppid, 'SIGKILL')";
+      await machine.start(['-e', script]).end();
+      machine.write('data/b', 'outdated');
+      await machine.run();
+      assert.deepEqual([machine.read('data/a'), machine.read('data/b')], ['outdated', 'b']);
+      assert.ok(!machine.aside.includes('outdated'));
+    },
+  );
 
   await t.test('imports the files that the removal of an exception uncovers', async () => {
     await machine.kill();

@@ -44,38 +44,45 @@ export class FileSession {
   #isInDoubt = true;
   #turn: Promise<unknown> = Promise.resolve();
   #moved: readonly string[] = [];
-  #recorded = '';
+  #isRecordCompact = false;
   #failure: unknown = undefined;
 
   constructor(options: SessionOptions) {
     this.#options = options;
     this.#ledger = path.join(options.directory, 'committed');
     this.#aside = path.join(options.directory, 'aside');
-    this.uploader = new Uploader(options.globs, work => this.#withStore(work));
+    this.uploader = new Uploader(
+      options.globs,
+      work => this.#withStore(work),
+      hashes => this.#record(hashes, 'a'),
+    );
     options.signal.addEventListener('abort', () => void this.#client?.close({ timeoutMs: 0 }));
   }
 
   get concerns(): Concern[] {
     const { flaws, unmatched } = this.uploader;
     const flawed = (flaw: Flaw): string[] => [...flaws].flatMap(([file, one]) => (one === flaw ? file : [])).toSorted();
-    const concern = (severity: Concern['severity'], files: readonly string[], text: string): Concern[] =>
-      files.length === 0 ? [] : [{ severity, message: `${named(files)} ${text}` }];
+    const concern = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
+      items.length === 0 ? [] : [{ severity, message: `${text}: ${named(items)}` }];
     const limit = `${MAX_FILE_BYTES / 2 ** 20} MiB`;
-    const failures = this.#failure === undefined ? [] : [messageOf(this.#failure)];
     return [
-      ...failures.map(text => ({ severity: 'problem' as const, message: `files cannot be replicated: ${text}` })),
+      ...concern(
+        'problem',
+        this.#failure === undefined ? [] : [messageOf(this.#failure)],
+        'files cannot be replicated',
+      ),
       ...concern(
         'problem',
         flawed('size'),
-        `is not replicated, because it exceeds the limit of ${limit}. Store it elsewhere, or declare it with --local`,
+        `files over ${limit} are not replicated. Store these elsewhere, or declare them with --local`,
       ),
       ...concern(
         'problem',
         flawed('link'),
-        'is not replicated, because it is a symbolic link. Add its target to --replicate-files, and declare the link with --local',
+        'symbolic links are not replicated. Add their targets to --replicate-files, and declare these with --local',
       ),
-      ...concern('warning', unmatched, 'of --replicate-files matches no file'),
-      ...concern('warning', this.#moved, `differed from the cluster's version, and was moved to ${this.#aside}`),
+      ...concern('warning', unmatched, 'no file matches these entries of --replicate-files'),
+      ...concern('warning', this.#moved, `local files that differed from the cluster's were moved to ${this.#aside}`),
     ];
   }
 
@@ -105,7 +112,8 @@ export class FileSession {
     try {
       await this.uploader.scan(isLast);
       this.#failure = undefined;
-      this.#record();
+      const hashes = (): string[] => [...this.#store!.entries.values()].flatMap(({ hash }) => hash ?? []);
+      if (!this.#isRecordCompact) this.#record(hashes(), 'w');
     } catch (error) {
       this.#failure = error;
     }
@@ -122,13 +130,16 @@ export class FileSession {
     }
   }
 
-  /** Stores which contents the cluster has. If the record is outdated, a stale file is moved aside instead of deleted. */
-  #record(): void {
-    const text = [...this.#store!.entries.values()].flatMap(({ hash }) => hash ?? []).join('\n');
-    if (text === this.#recorded) return;
-    fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
-    fs.writeFileSync(this.#ledger, text, { mode: 0o600 });
-    this.#recorded = text;
+  /** Records contents that the cluster has, so that a later start can tell outdated files from different ones. */
+  #record(hashes: readonly string[], flag: 'a' | 'w'): void {
+    if (flag === 'a' && hashes.length === 0) return;
+    try {
+      fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
+      fs.writeFileSync(this.#ledger, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
+      this.#isRecordCompact = flag === 'w';
+    } catch {
+      // Without the record, an outdated file is moved aside instead of deleted.
+    }
   }
 
   #withStore<T>(work: (store: FileStore) => Promise<T>): Promise<T> {

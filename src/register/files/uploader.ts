@@ -68,6 +68,7 @@ export class Uploader {
   unmatched: readonly string[] = [];
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
+  readonly #committed: (hashes: readonly string[]) => void;
   readonly #holds = new Set<Hold>();
   /** By path: the signature of what the cluster has. */
   readonly #signatures = new Map<string, string>();
@@ -77,7 +78,9 @@ export class Uploader {
   #queue: Request[] = [];
   #isBusy = false;
 
-  constructor(globs: FileGlobs, withStore: WithStore) {
+  /** `committed` is called with the contents of each commit, before its calls complete. */
+  constructor(globs: FileGlobs, withStore: WithStore, committed: (hashes: readonly string[]) => void) {
+    this.#committed = committed;
     this.#globs = globs;
     this.#withStore = withStore;
   }
@@ -133,7 +136,8 @@ export class Uploader {
       this.#changed.set(file, { signature, scans: isDue ? 1 : scans + 1 });
     }
     const matched = new Set([...local.values()].flatMap(one => (one.stats.isFile() ? globs.entriesOf(one.file) : [])));
-    this.unmatched = globs.entries.filter(entry => !matched.has(entry));
+    // At its first start, the application has not created its files yet.
+    if (!isLast) this.unmatched = globs.entries.filter(entry => !matched.has(entry));
     await this.#request({ paths, kind: 'entry' }, Infinity, true);
   }
 
@@ -179,6 +183,7 @@ export class Uploader {
       if (reported.has(file) || this.#mayScan(file)) outcomes.set(file, await this.#compare(store, file, changes));
     }
     await store.commit(changes);
+    this.#committed([...changes.values()].flatMap(entry => entry?.hash ?? []));
     for (const [file, { signature, flaw }] of outcomes) {
       if (flaw === undefined) this.flaws.delete(file);
       else this.flaws.set(file, flaw);
