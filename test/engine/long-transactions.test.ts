@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EngineOptions, Session } from '../../src/engine/index.ts';
-import { MAX_RECORD_BYTES } from '../../src/engine/options.ts';
+import { defaultEngineOptions, MAX_RECORD_BYTES } from '../../src/engine/options.ts';
 import { SqliteError } from '../../src/sqlite/index.ts';
 import { requests, type Bound, type Plain } from '../support/client/connection.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../support/engine/engine-world.ts';
@@ -229,7 +229,10 @@ test('a transaction returns to the main thread for a temporary table', async () 
   db.move();
   db.run('INSERT INTO t VALUES (2, random())');
   const before = db.rows('SELECT * FROM t');
+  // The replay yields to other clients.
+  db.world.clock.tickMs = 1;
   db.run('CREATE TEMP TABLE copy AS SELECT * FROM t');
+  db.world.clock.tickMs = 0;
   assert.ok(!db.isMoved);
   db.run('COMMIT');
   assert.deepEqual([db.rows('SELECT * FROM copy'), db.rows('SELECT * FROM t')], [before, before]);
@@ -316,6 +319,34 @@ test('an interrupted read leaves a moved transaction open', async () => {
   assert.equal(db.answer().kind, 'other');
   db.run('COMMIT');
   assert.deepEqual(db.rows('SELECT n FROM log'), [[20_000]]);
+  db.close();
+});
+
+test('ROLLBACK succeeds right after a write was interrupted', async () => {
+  const db = await Caller.create();
+  db.run('BEGIN');
+  db.move();
+  db.client.exec(SLOW_WRITE);
+  db.client.send(requests.interrupt);
+  assert.equal(db.client.take().kind, 'other');
+  db.run('ROLLBACK');
+  assert.deepEqual(db.rows('SELECT n FROM log'), []);
+  db.close();
+});
+
+test('a transaction returns to the main thread if the runner has too little memory', async () => {
+  const db = await Caller.create({ sqlite: { ...defaultEngineOptions.sqlite, heapBytes: 32_000_000 } });
+  const LARGE = 'INSERT INTO log VALUES (length(randomblob(12000000)))';
+  for (const isReplayed of [false, true]) {
+    db.run('BEGIN');
+    if (isReplayed) db.run(LARGE);
+    db.sendSlowly(SLOW_WRITE);
+    assert.equal(db.answer().kind, 'result');
+    if (!isReplayed) db.run(LARGE);
+    assert.ok(!db.isMoved);
+    db.run('COMMIT');
+  }
+  assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[24_040_000]]);
   db.close();
 });
 

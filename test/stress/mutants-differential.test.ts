@@ -60,6 +60,18 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     replace: 'false ? nestedBegin()',
     client: PROBING_CLIENT,
   },
+  'a moved transaction loses its savepoints': {
+    route: 'moved-transactions',
+    file: 'engine/session/transaction-record',
+    find: 'return isSavepoint || ',
+    replace: 'return ',
+  },
+  'a returned transaction loses what it wrote on the runner': {
+    route: 'moved-transactions',
+    file: 'engine/session/moved-transaction',
+    find: 'isOpen && hasEffect(',
+    replace: 'false && hasEffect(',
+  },
   'a lazy transaction takes no lock for a read': {
     route: 'lazy',
     file: 'server/dispatcher',

@@ -4,6 +4,7 @@
  */
 
 import { Queue } from '../../lib/queue.ts';
+import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
 import { SqliteError } from '../../sqlite/index.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
@@ -121,10 +122,13 @@ export class LongTransaction implements Guest {
     this.#current = undefined;
     if (step !== undefined) this.#steps.unshift(step);
     if (this.#isClosed) return this.#sendNext();
-    const last = this.#steps.peekLast();
-    // Without threads, the transaction can still finish on the main thread, under its limits.
-    if (last?.action.kind === 'run' && !this.#runners.isAvailable && this.mayReturn) this.#reply(last, 'return');
+    if (!this.#runners.isAvailable) this.#tryReturn();
     this.#abort(error);
+  }
+
+  /** Lets the waiting statement run on the main thread, if the transaction can return there. That closes this object. */
+  #tryReturn(step: Step | undefined = this.#steps.peekLast()): void {
+    if (step?.action.kind === 'run' && this.mayReturn) this.#reply(step, 'return');
   }
 
   #abort(error: SqliteError): void {
@@ -198,6 +202,8 @@ export class LongTransaction implements Guest {
     this.#isHosted = isOpen;
     this.#current = undefined;
     if (this.#isClosed) return this.#sendNext();
+    // The main thread has a larger heap.
+    if (failure?.code === SQLITE_NOMEM) this.#tryReturn(kind === 'replay' ? undefined : step);
     const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
     if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);
     // A reply that ends the transaction has closed it by now.

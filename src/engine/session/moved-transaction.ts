@@ -108,8 +108,10 @@ export class MovedTransaction {
     const step = long.send({ kind: 'run', ...statement, ...rights, mayHaveTail, mayReturn: long.mayReturn }, reply => {
       this.#proceed(() => {
         if (reply === 'return') this.#return(long, kind);
-        else if (reply instanceof SqliteError) this.#fail(reply);
-        else this.#ran(long, statement, kind, reply);
+        else if (!(reply instanceof SqliteError)) this.#ran(long, statement, kind, reply);
+        // The transaction was aborted while the ROLLBACK waited, which must still succeed.
+        else if (kind === 'rollback') this.#resume();
+        else this.#fail(reply);
       });
     });
     this.#cancel = () => long.cancel(step);
