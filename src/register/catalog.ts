@@ -16,11 +16,14 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
-  // The tombstones. `sequence` is NULL until the database is deleted.
-  'CREATE TABLE IF NOT EXISTS deletion (database TEXT PRIMARY KEY, sequence INTEGER UNIQUE)',
+  // The tombstones. AUTOINCREMENT gives a replaced row a new number, even if it was the last one.
+  'CREATE TABLE IF NOT EXISTS deletion (sequence INTEGER PRIMARY KEY AUTOINCREMENT, database TEXT UNIQUE, is_done INTEGER)',
+  'CREATE INDEX IF NOT EXISTS unfinished_deletion ON deletion (sequence) WHERE is_done = 0',
 ];
 const LAST_DELETION = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deletion';
-const END_DELETION = `UPDATE deletion SET sequence = (${LAST_DELETION}) + 1 WHERE database = ? AND sequence IS NULL`;
+const END_DELETION =
+  'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
+const NEW_DELETIONS = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
 /** SQLite's internal tables do not count, because a failed import cannot drop them. */
 const STATE = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
@@ -182,7 +185,7 @@ export class Catalog {
 
   /** Deletes a database, and leaves a tombstone so that no machine imports its copy (design rules, "Deleted files"). */
   async delete(database: string): Promise<void> {
-    await this.#client.exec('INSERT OR REPLACE INTO deletion VALUES (?, NULL)', [database]);
+    await this.#client.exec('INSERT OR REPLACE INTO deletion VALUES (NULL, ?, 0)', [database]);
     this.#existing.delete(database);
     await this.#using(database, client =>
       client.transaction(transaction => transaction.exec('PRAGMA delete_database')),
@@ -195,16 +198,16 @@ export class Catalog {
 
   /** Returns the databases that any machine has deleted since the previous call. They may exist again. */
   async newDeletions(): Promise<string[]> {
-    const sql = 'SELECT * FROM deletion WHERE sequence > ? UNION ALL SELECT * FROM deletion WHERE sequence IS NULL';
-    const rows = await this.#client.query<{ database: string; sequence: number | null }>(sql, [this.#sequence]);
+    type Row = { database: string; sequence: number; is_done: number };
+    const rows = await this.#client.query<Row>(NEW_DELETIONS, [this.#sequence]);
     for (const { database, sequence } of rows) {
       this.#existing.delete(database);
-      this.#sequence = Math.max(this.#sequence, sequence ?? 0);
+      this.#sequence = Math.max(this.#sequence, sequence);
     }
     const deleted: string[] = [];
-    // A deletion without a sequence number is in progress, has failed, or has lost its process.
-    for (const { database, sequence } of rows)
-      if (sequence !== null || !(await this.exists(database))) deleted.push(database);
+    // An unfinished deletion is in progress, has failed, or has lost its process.
+    for (const { database, is_done: isDone } of rows)
+      if (isDone === 1 || !(await this.exists(database))) deleted.push(database);
     return deleted;
   }
 

@@ -169,8 +169,11 @@ export class PublishedFile {
     return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);
   }
 
-  /** Replaces the file with a new copy. `token` must have been read before this call. Rejects like `verify`. */
-  async publish(token: string, atMs: number): Promise<void> {
+  /**
+   * Replaces the file with a new copy, unless `isDeleted` resolves with true once that is ready. `token` must have been
+   * read before this call. Rejects like `verify`.
+   */
+  async publish(token: string, atMs: number, isDeleted: () => Promise<boolean>): Promise<void> {
     const { record } = this;
     const directory = path.dirname(this.#file);
     fs.mkdirSync(directory, { recursive: true });
@@ -190,11 +193,13 @@ export class PublishedFile {
       record.write({ token, atMs, copies: [copy] });
     };
     try {
-      await this.#withExport((temporary, copy) => record.locked(() => replace(temporary, copy)));
+      await this.#withExport(async (temporary, copy) => {
+        if (!(await isDeleted())) await record.locked(() => replace(temporary, copy));
+      });
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EXDEV' || this.#temporaries === directory) throw error;
       this.#temporaries = directory;
-      await this.publish(token, atMs);
+      await this.publish(token, atMs, isDeleted);
     }
   }
 

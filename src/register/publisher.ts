@@ -32,6 +32,7 @@ export interface PublishOptions extends FilesOptions {
 }
 
 interface Entry {
+  readonly database: string;
   readonly file: PublishedFile;
   readonly watch: CommitWatch | undefined;
   /** The watch's version before the latest copy. */
@@ -177,8 +178,11 @@ export class FilePublisher {
 
   /** Deletes a database, and this machine's copy. */
   async delete(one: ReplicatedFile): Promise<void> {
+    const entry = this.#entries.get(one.database);
     await this.#catalog.delete(one.database);
     await this.#followDeletions();
+    // A copy in progress must not arrive after the application has put another file at the path.
+    await entry?.queue;
   }
 
   /** Imports the files that have taken the place of deleted databases. */
@@ -312,6 +316,7 @@ export class FilePublisher {
     const { database } = replicated;
     const options = this.#options;
     const entry = this.#entries.get(database) ?? {
+      database,
       file: new PublishedFile(options, replicated),
       watch: this.#entries.size < MAX_WATCHES ? new CommitWatch(() => options.connect(database)) : undefined,
       queue: Promise.resolve(),
@@ -346,7 +351,11 @@ export class FilePublisher {
     const version = await watch?.version();
     if (isPresent && version !== undefined && version === entry.version) return;
     const token = await this.#catalog.token();
-    if (!file.includes(token)) await file.publish(token, atMs);
+    const isDeleted = async (): Promise<boolean> => {
+      await this.#followDeletions();
+      return this.#entries.get(entry.database) !== entry;
+    };
+    if (!file.includes(token)) await file.publish(token, atMs, isDeleted);
     entry.version = version;
   }
 

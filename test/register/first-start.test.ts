@@ -181,12 +181,28 @@ test('notices writes without a supported driver within seconds, whatever the max
   assert.match(changed.toSorted().join(), /created\.db .*differs.*unopened\.db is being written without replication/s);
 });
 
+test('reports each deletion of the same database to the other machines', async t => {
+  await using cluster = await start(t);
+  const [active, standby] = [await Catalog.open(cluster.machine()), await Catalog.open(cluster.machine())];
+  try {
+    for (let round = 0; round < 3; round++) {
+      await active.create('app.db');
+      assert.ok(await standby.exists('app.db'));
+      await active.delete('app.db');
+      assert.deepEqual([await standby.newDeletions(), await standby.exists('app.db')], [['app.db'], false]);
+      assert.deepEqual(await standby.newDeletions(), []);
+    }
+  } finally {
+    await Promise.all([active.close(), standby.close()]);
+  }
+});
+
 test('notices a changed file after a deletion of its database has failed', async t => {
   await using cluster = await start(t);
   await cluster.run('app.db', 'CREATE TABLE t (a)');
   const publisher = await publishFiles({ ...cluster.machine(), maxAgeMs: WEEK_MS, onChanged: () => {} });
   try {
-    await cluster.run('dqlite-node-register', "INSERT INTO deletion VALUES ('app.db', NULL)");
+    await cluster.run('dqlite-node-register', "INSERT INTO deletion VALUES (NULL, 'app.db', 0)");
     fs.writeFileSync(cluster.at('0/app.db'), fileWith('lost'));
     await assert.rejects(publisher.refresh(), { name: 'FileChanged' });
   } finally {
