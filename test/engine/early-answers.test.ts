@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../src/lib/sqlite-codes.ts';
+import { requests } from '../support/client/connection.ts';
 import { EngineWorld, HOLD_MS, type EngineClient } from '../support/engine/engine-world.ts';
 
 const NAME = 'x';
@@ -86,6 +87,11 @@ const CASES: Record<string, { write: string; early: string[]; waits: string; set
   },
   'a reused rowid': { write: 'DELETE FROM t WHERE id = 3', early: [], waits: INSERT },
   'a rowid from a table': { write: UPDATE, early: [], waits: `INSERT INTO other (id) VALUES ((${READ}))` },
+  'a rowid that a conflict selects': {
+    write: 'UPDATE t SET id = 0 WHERE id = 3',
+    early: [],
+    waits: 'INSERT OR IGNORE INTO t (id) VALUES (0), (3)',
+  },
   'a returned rowid': { write: INSERT, early: [], waits: 'INSERT INTO t (n) VALUES (50) RETURNING id' },
   'a script': { write: UPDATE, early: [], waits: 'DELETE FROM t WHERE n = 11; DELETE FROM source' },
   'a COMMIT without changes': { write: UPDATE, early: ['SELECT * FROM other'], waits: 'COMMIT' },
@@ -129,6 +135,17 @@ test('the first write of a deferred transaction is answered early, and raises th
   }
   reader.query(READ);
   assert.deepEqual(reader.answers, []);
+});
+
+test('PREPARE is answered early unless the schema has changed', async t => {
+  for (const [write, answers] of [
+    [UPDATE, 1],
+    ['CREATE TABLE u (n)', 0],
+  ] as const) {
+    const holder = holderAfter(await start(t), write);
+    holder.send(requests.prepare(READ));
+    assert.equal(holder.answers.length, answers);
+  }
 });
 
 test('an early answer waits for the confirmation of leadership', async t => {

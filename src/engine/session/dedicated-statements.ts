@@ -144,7 +144,7 @@ export class DedicatedStatements implements LockedWork {
       response.succeed(offset === 0);
       return 'stop';
     }
-    return mode === 'prepare' ? this.#prepared(compiled) : this.#runCompiled(compiled, kind, onNewest);
+    return mode === 'prepare' ? this.#prepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
   }
 
   /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqliteError. */
@@ -185,8 +185,10 @@ export class DedicatedStatements implements LockedWork {
     throw error;
   }
 
-  #prepared(compiled: CompiledSql): Progress {
+  #prepared(compiled: CompiledSql, kind: StatementKind): Progress {
     const { parameterCount } = compiled.statement;
+    // The response depends only on the schema.
+    if (this.#client.earlyAnswers?.admits(compiled.statement, kind) === true) this.#response.seesOnlyCommitted();
     this.#request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);
     refuseTail(this.#request, compiled.tail);

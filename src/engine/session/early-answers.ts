@@ -4,8 +4,10 @@
  * whether its response waits.
  */
 
-import type { Writer } from '../../lib/bytes.ts';
+import { decodeUtf8, type Writer } from '../../lib/bytes.ts';
+import { fold } from '../../lib/sql/quote.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
+import { tokensOf } from '../../lib/sql/tokens.ts';
 import { FACT_KEY_ACTION, FACT_RANDOM, type ClientCounters, type Statement } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shadow.ts';
@@ -17,11 +19,8 @@ const PLAIN_FACTS = FACT_RANDOM | FACT_KEY_ACTION;
 /** Limits the writes that the row test repeats, and the size of each one. */
 const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
-/**
- * A write without these keywords is an INSERT whose values cannot come from a table. A match inside a string or a
- * comment only makes the response wait.
- */
-const MAY_READ_TABLES = /(?<![a-z_])(?:select|in|update|delete)\b/i;
+/** A write without these keywords is an INSERT whose values cannot come from a table. */
+const READING_KEYWORDS: ReadonlySet<string> = new Set(['select', 'in', 'update', 'delete']);
 
 /** The lock holder. */
 interface Client extends ShadowClient {
@@ -78,7 +77,7 @@ export class EarlyAnswers {
     if (other.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
     // SQLite has skipped rowids that are unused in the committed version too, as a sequence would.
     this.#hasDiverged = true;
-    return rows === undefined && other.lastInsertId <= client.lastInsertId && !MAY_READ_TABLES.test(request.key);
+    return rows === undefined && other.lastInsertId <= client.lastInsertId && insertsOneRow(request);
   }
 
   #passesPageTest({ connection }: Statement): boolean {
@@ -113,4 +112,20 @@ export class EarlyAnswers {
     const { engine, database } = this.#client;
     if (this.#repeated !== undefined) engine.guard(() => database.committedShadow.rollBack());
   }
+}
+
+/**
+ * Whether a write inserts at most one row, with values that do not depend on the data. If its rowid differs between two
+ * versions, SQLite has chosen it. Among several rows, a conflict could decide which one is the last.
+ */
+function insertsOneRow({ sql }: ExecutionRequest): boolean {
+  const text = decodeUtf8(sql);
+  let depth = 0;
+  for (const { kind, start, end } of tokensOf(text)) {
+    const token = text.slice(start, end);
+    if (token === '(') depth++;
+    else if (token === ')') depth--;
+    else if (kind === 'word' ? READING_KEYWORDS.has(fold(token)) : token === ',' && depth === 0) return false;
+  }
+  return true;
 }
