@@ -48,6 +48,14 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 
   'locked transaction': path('inline', 'engine/rows/run-statement', 'inSavepoint'),
   'lazy transaction': path('lazy', 'server/dispatcher', '#beginAndExecute'),
+  'early answer': path('early-answers', 'engine/session/response', 'answerEarly'),
+  'read of a lock holder on an uncommitted version': path(
+    'early-answers',
+    'engine/session/statement-step',
+    'readEarly',
+  ),
+  'write on a shadow connection': path('early-answers', 'engine/database/shadow', 'write'),
+  'read at the lock barrier': path('early-answers', 'engine/session/shared-read', 'readBeforeBarrier'),
   'transaction in one text': path('one-text', 'engine/session/text-transaction', 'mayMove'),
   'transaction in one text, on a runner': path('one-text-runners', 'engine/runners/write-program', 'needsClient'),
   'transaction in one text that is stopped and moves': path(
@@ -114,7 +122,6 @@ export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new
 /** Files with such calls that only serve the paths above. */
 export const SHARED: readonly string[] = [
   'engine/database/database',
-  'engine/database/shadow',
   'engine/database/write-group',
   'engine/rows/bind',
   'engine/session/lent-pages',

@@ -2,9 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
+import type { CommitGate } from './commit-gate.ts';
 import { Reference, type Answer } from './reference.ts';
 import { withObjects, type Subject } from './subjects.ts';
-import { plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
+import { EDIT, plain, SCHEMA, Workload, type Step, type TransactionUnit, type Unit } from './workload.ts';
 
 const UNITS = 120;
 
@@ -17,6 +18,8 @@ export interface Stage {
   readonly hasFunctions: boolean;
   /** Nothing counts as long here, so an optimistic transaction of plain statements must not take the lock. */
   readonly hasTime: boolean;
+  /** If set, each transaction gets the lock while another client's write is not committed. `reader` is a third client. */
+  readonly uncommitted?: { readonly gate: CommitGate; readonly reader: Subject };
   download(): Promise<Uint8Array>;
   upload(content: Uint8Array): Promise<void>;
 }
@@ -27,6 +30,8 @@ export interface Counts {
   /** Optimistic transactions that were replayed after another client's commit, and those that conflicted. */
   replays: number;
   conflicts: number;
+  /** Answers that arrived while an earlier write was not committed. */
+  early: number;
 }
 
 /** Rejects with the first difference. */
@@ -89,6 +94,7 @@ class Player {
     else if (unit.kind === 'other')
       this.#compare(await this.#ask(stage.other.run, unit.step, 'other'), this.#other.run(unit.step));
     else if (unit.kind === 'upload') await this.#upload();
+    else if (stage.uncommitted !== undefined) await this.#afterUncommitted(unit, stage.uncommitted);
     else if (stage.transactions === 'locked') await this.#locked(unit);
     else if (stage.transactions === 'lazy') await this.#lazy(unit);
     else if (stage.transactions === 'one text') await this.#oneText(unit);
@@ -172,6 +178,63 @@ class Player {
     this.history.push(commits ? 'COMMIT;' : 'ROLLBACK;');
     this.#compare(end, mine.inTransaction && commits ? mine.run(plain('COMMIT')) : {});
     if (mine.inTransaction) mine.exec('ROLLBACK');
+  }
+
+  /**
+   * All answers must be those that SQLite gives after the rival's write. Those that arrive while its commit is held back
+   * must also be the ones that SQLite gives without it. A third client's read must see the write.
+   */
+  async #afterUncommitted(unit: TransactionUnit, { gate, reader }: NonNullable<Stage['uncommitted']>): Promise<void> {
+    const { steps, commits } = unit;
+    // A rival that does the same as the transaction often changes its answers.
+    const twin = steps.find(({ sql, isPlain }) => isPlain && /^(?:INSERT|UPDATE|DELETE)/.test(sql));
+    const rival = (unit.readsIds ? twin : undefined) ?? unit.rival;
+    const { subject, other } = this.#stage;
+    const mine = this.#mine;
+    const without = this.#tryOut(steps);
+    const { written } = await gate.holdBack(() => this.#ask(other.run, rival, 'other, uncommitted'));
+    const rivalAnswer = this.#other.run(rival);
+    // A client that prepares this statement waits for the commit.
+    await gate.openUnlessAnswered(this.#step(plain('BEGIN IMMEDIATE')));
+    const read = plain(`SELECT * FROM ${/(?:INTO|UPDATE|DELETE FROM) (\w+)/.exec(rival.sql)![1]} ORDER BY 1`);
+    const [seen, expected] = [this.#ask(reader.run, read, 'reader'), this.#other.run(read)];
+    for (const [i, step] of steps.entries()) {
+      if (!mine.inTransaction) break;
+      const { answer, isEarly } = await gate.openUnlessAnswered(this.#ask(subject.run, step));
+      this.#compare(answer, mine.run(step));
+      if (isEarly) this.#compareEarly(step, answer, without[i]);
+    }
+    gate.open();
+    this.#compare(await written, rivalAnswer);
+    this.#compare(await seen, expected);
+    if (mine.inTransaction && commits) await this.#step(plain('COMMIT'));
+    if (mine.inTransaction) await this.#step(plain('ROLLBACK'));
+  }
+
+  /** Returns SQLite's answers to the steps before the first one that a rollback would not undo. */
+  #tryOut(steps: readonly Step[]): Answer[] {
+    const mine = this.#mine;
+    const { lastInsertId } = mine;
+    const answers: Answer[] = [];
+    mine.exec('BEGIN IMMEDIATE');
+    for (const step of steps) {
+      if (!mine.inTransaction || step.sql.startsWith('PRAGMA') || step.sql.startsWith(EDIT)) break;
+      answers.push(mine.run(step));
+    }
+    if (mine.inTransaction) mine.exec('ROLLBACK');
+    mine.lastInsertId = lastInsertId;
+    return answers;
+  }
+
+  #compareEarly({ sql }: Step, ours: Answer, committed: Answer | undefined): void {
+    this.history.push('-- answered early');
+    this.#counts.early++;
+    const rowidOf = (answer: Answer = {}): bigint => ('lastInsertId' in answer ? answer.lastInsertId! : 0n);
+    const hasSkipped = rowidOf(ours) > rowidOf(committed) && !/SELECT|UPDATE/.test(sql);
+    assert.deepEqual(
+      hasSkipped ? { ...ours, lastInsertId: rowidOf(committed) } : { ...ours },
+      committed && { ...committed },
+    );
   }
 
   /** A text has no rows, and ends at its first error. The client then rolls back. */

@@ -10,12 +10,12 @@ const cleanups: (() => unknown)[] = [];
 const scope = { after: (work: () => unknown) => void cleanups.unshift(work) };
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
 const open = await ROUTES[route]!.start(scope, directory);
-const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0 };
+const counts: Counts = { statements: 0, errors: 0, replays: 0, conflicts: 0, early: 0 };
 try {
   for (let seed = Number(first); seed < Number(first) + Number(seeds); seed++) {
     const stage = await open(`random-${seed}.db`);
     await play(seed, stage, counts);
-    await Promise.all([stage.subject.close(), stage.other.close()]);
+    await Promise.all([stage.subject.close(), stage.other.close(), stage.uncommitted?.reader.close()]);
   }
   console.log(JSON.stringify(counts));
 } catch (error) {

@@ -17,6 +17,7 @@ import { serve } from '../support/cluster/serve.ts';
 import type { Scope } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 import { until } from '../support/wait.ts';
+import { CommitGate } from './commit-gate.ts';
 import type { Stage } from './play.ts';
 import { startSibling } from './sibling.ts';
 import { clientSubject, httpSubject, liveSubject, sqlite3Subject, syncSubject, type Subject } from './subjects.ts';
@@ -115,6 +116,24 @@ function serverRoute(
     return async database => stageOf(address, database, await open(database), options);
   };
   return { start, patches: engine.maxFastMs === 1 ? [NO_TIME] : [] };
+}
+
+/** Transactions get the lock while the previous holder's write is not committed. */
+function earlyRoute(engine: Engine): Route {
+  const start: Route['start'] = async (scope, directory) => {
+    const address = await freeAddress();
+    const gate = new CommitGate();
+    const node = await Node.start({ address, directory, engine, ...snapshotsOf(engine), thread: false });
+    scope.after(() => node.close());
+    return async database => {
+      const open = async (): Promise<Subject> =>
+        clientSubject(await connect({ servers: [address], database, ...ONE_CONNECTION }));
+      const options = { transactions: 'locked', hasFunctions: false, hasTime: true } as const;
+      const stage = await stageOf(address, database, await open(), options);
+      return { ...stage, uncommitted: { gate, reader: await open() } };
+    };
+  };
+  return { start };
 }
 
 /** Three nodes, and clients that use channels. The final contents come from a follower, which has received page deltas. */
@@ -230,6 +249,8 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'one-text': serverRoute(INLINE, 'one text'),
   'one-text-runners': serverRoute(RUNNERS, 'one text'),
   'one-text-handover': serverRoute({ ...HANDOVER, ...PAGED }, 'one text'),
+  'early-answers': earlyRoute(INLINE),
+  'paged-early-answers': earlyRoute({ ...INLINE, ...PAGED }),
   optimistic: serverRoute(INLINE, 'optimistic'),
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
   'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),

@@ -7,6 +7,7 @@ import type { OpenOptions } from '../../src/host/types.ts';
 import type { FramesCommand } from '../../src/protocol/disk/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { COMMITTED, DEPOSED, REPLAYED } from './moved-transactions.ts';
+import { UNDONE_HOLDERS } from './lock-events.ts';
 import { DELTA_MISMATCH } from './page-deltas.ts';
 
 const SEEDS = [3];
@@ -22,6 +23,15 @@ test('whatever happens to nodes, network and disks, what was acknowledged is the
     );
     assert.ok(counts['bases of page deltas']! > 100, JSON.stringify(counts));
   }
+});
+
+test('leaders change while several lock holders in a row are not committed', async () => {
+  for (let seed = 1; seed <= MAX_RUNS; seed++) {
+    const { failure, counts } = await simulateCluster({ seed, steps: 3, cutsOffHolders: true });
+    assert.equal(failure, undefined, `seed ${seed}: ${failure?.stack}`);
+    if (UNDONE_HOLDERS in counts && 'early answers to writes' in counts) return;
+  }
+  assert.fail('no run has undone several lock holders');
 });
 
 test('detects damaged bases of page deltas, and loses no entry', async () => {

@@ -19,6 +19,7 @@ import { LeaderFaults } from './leader-faults.ts';
 import { watchMovedTransactions } from './moved-transactions.ts';
 import { LocalReader } from './local-reader.ts';
 import { DELTA_MISMATCH, watchPageDeltas } from './page-deltas.ts';
+import { countLockEvents } from './lock-events.ts';
 import { countPageEvents } from './page-events.ts';
 import { Paging } from './paging.ts';
 import { OnceCounter } from '../support/client/once-counter.ts';
@@ -167,17 +168,20 @@ class ClusterSimulation {
         what === 'failover' || (what === 'hanging' && this.#hasRunners) || (this.#hasFaults && what !== 'closing'),
       trace: line => this.#note(line),
       movesWrites: this.#hasRunners,
+      hasLockBarrier: true,
     };
     return new Worker(name, history, surroundings, streamOf(this.#options.seed, name));
   }
 
   /** Sends new clients to one node, until the returned function is called. */
-  #crowd({ address }: Member): () => void {
+  #crowd({ address }: Member, onlyQueues = false): () => void {
     const crowd = this.#histories.flatMap(history =>
       Array.from({ length: CROWD }, () => this.#worker(`visitor ${++this.#visitors}`, history, () => [address])),
     );
     this.#visits.push(
-      Promise.all(crowd.map(worker => worker.run())).catch((error: unknown) => this.#world.violated(error as Error)),
+      Promise.all(crowd.map(worker => worker.run(onlyQueues))).catch((error: unknown) =>
+        this.#world.violated(error as Error),
+      ),
     );
     return () => crowd.forEach(worker => worker.stop());
   }
@@ -189,6 +193,7 @@ class ClusterSimulation {
   async run(): Promise<void> {
     const { scheduler, violation } = this.#world;
     const stopCounting = countPageEvents(what => this.#count(what));
+    const stopCountingHolders = countLockEvents(what => this.#count(what));
     const { seed, damagesBases = seed % 7 === 2 } = this.#options;
     const stopWatching = watchPageDeltas(what => this.#count(what), damagesBases ? streamOf(seed, 'bases') : undefined);
     const movesLate = this.#hasRunners && seed % 3 === 0;
@@ -200,6 +205,7 @@ class ClusterSimulation {
       await scheduler.run(Promise.race([this.#live(), violation]));
     } finally {
       stopCounting();
+      stopCountingHolders();
       stopWatching();
       stopMoving();
       this.#applications?.close();
@@ -227,7 +233,7 @@ class ClusterSimulation {
       world,
       this.#random,
       what => this.#count(what),
-      leader => this.#crowd(leader),
+      (leader, onlyQueues) => this.#crowd(leader, onlyQueues),
     );
     const applications = (this.#applications = this.#startApplications(faults));
     const broken = working.then(() => new Promise<never>(() => {}));
@@ -238,10 +244,12 @@ class ClusterSimulation {
     happenings.push(this.#stop, this.#stop, this.#blackOut, this.#blackOut, ...losses);
     if (this.#managesRoles) happenings.push(this.#beAway);
     happenings.push(this.#fault, this.#assign, this.#heal, this.#heal, this.#restart, this.#restart, this.#replace);
-    const { returnLeadership, deposeLeader, loseMajority, interruptRequest } = faults;
+    const { returnLeadership, deposeLeader, loseMajority, cutOffHolders, interruptRequest } = faults;
     const aroundLeader = [returnLeadership, returnLeadership, deposeLeader, loseMajority, loseMajority];
-    aroundLeader.push(interruptRequest, interruptRequest, interruptRequest);
-    const bias = this.#random.pick(LEADER_BIASES);
+    aroundLeader.push(interruptRequest, interruptRequest, interruptRequest, cutOffHolders, cutOffHolders);
+    const { cutsOffHolders = false } = this.#options;
+    if (cutsOffHolders) aroundLeader.fill(cutOffHolders);
+    const bias = cutsOffHolders ? 1 : this.#random.pick(LEADER_BIASES);
     this.#runnersHang = true;
     for (let step = 0; step < steps; step++) {
       if (this.#paging?.isRotDue(this.#options.rots) === true) await Promise.race([this.#rot(this.#paging), broken]);

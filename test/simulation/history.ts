@@ -7,7 +7,10 @@
  *    sent, also across crashes;
  * 2. a place that was seen keeps its transaction for ever;
  * 3. what was refused is never seen, and what was acknowledged always is;
- * 4. whatever is seen of a transaction, all of it is: its rows, the money it moved, what its trigger counted.
+ * 4. whatever is seen of a transaction, all of it is: its rows, the money it moved, what its trigger counted;
+ * 5. a read that starts while a transaction knows that it holds the lock sees every place before that transaction's.
+ *
+ * What a lock holder reads counts as seen at once, so an early answer with a row that is later undone violates 2 or 3.
  */
 
 import type { Net } from '../../src/host/types.ts';
@@ -69,6 +72,9 @@ export const INSERT_NEXT =
 /** One row; what it says of the whole database must fit together. */
 export const SUMMARY = `SELECT (SELECT max(seq) FROM txn), (SELECT txns FROM tally), (SELECT parts FROM tally),
   (SELECT count(*) FROM entry), (SELECT sum(balance) FROM account)`;
+
+/** A short read, whose rows are often the same on the committed version and on the newest one. */
+export const AT_PLACE = 'SELECT id FROM txn WHERE seq = ?';
 
 export class History {
   readonly name: string;
@@ -154,6 +160,22 @@ export class History {
     this.#check(rows.length === 1 && txns === place && entries === parts && balance === 0, `in part: ${text}`);
     this.#sawAll(place, floor);
     return place;
+  }
+
+  /** The rows of `AT_PLACE`, sent when `floor` was the newest. Returns whether the place is taken. */
+  sawPlace(place: number, rows: readonly Value[][], floor: number): boolean {
+    this.reads++;
+    const [row] = rows;
+    this.#check(row !== undefined || place > floor, `a read misses place ${place}, and ${floor} was seen before it`);
+    if (row === undefined) return false;
+    this.#see(Number(row[0]), place);
+    this.#newest = Math.max(this.#newest, place);
+    return true;
+  }
+
+  /** A transaction has committed at `place`. While it held the lock, another connection found `missed` not taken. */
+  checkBesideHolder(place: number, missed: number): void {
+    this.#check(missed >= place, `a read missed place ${missed}, while the holder of the lock wrote ${place}`);
   }
 
   /** The rows of `SELECT seq, id, payload FROM txn ORDER BY seq`. */

@@ -10,7 +10,7 @@ const TRANSFER_MS = 500;
 const IDLE_MS = 50;
 const POLL_MS = 5;
 
-type Crowd = (member: Member) => () => void;
+type Crowd = (member: Member, onlyQueues?: boolean) => () => void;
 
 export class LeaderFaults {
   readonly #world: ClusterWorld;
@@ -73,6 +73,21 @@ export class LeaderFaults {
     const leave = this.#crowd(leader);
     await this.#until(() => leader.node?.isLeader !== true, 2000);
     leave();
+    network.heal();
+  }
+
+  /** The leader loses its majority while transactions queue for the lock, so that several of them are undone. */
+  async cutOffHolders(): Promise<void> {
+    const { network, members } = this.#world;
+    const [leader] = await this.#leaderAndSuccessor();
+    if (leader === undefined) return;
+    const leave = this.#crowd(leader, true);
+    await this.#world.sleep(10 + this.#random.below(40));
+    this.#world.trace(`${leader.machine} loses its majority while transactions queue`);
+    const others = members.filter(member => member !== leader).map(({ machine }) => machine);
+    network.partition([leader.machine], others);
+    leave();
+    await this.#until(() => leader.node?.isLeader !== true, 2000);
     network.heal();
   }
 

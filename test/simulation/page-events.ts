@@ -13,7 +13,7 @@ type Count = (what: string) => void;
 type Method = (...values: never[]) => unknown;
 
 /** Calls `seen` after each call of a method that does not throw. Returns a function that restores the method. */
-function watch<Name extends string, Target extends Record<Name, Method>>(
+export function watch<Name extends string, Target extends Record<Name, Method>>(
   { prototype }: { readonly prototype: Target },
   name: Name,
   seen: (result: ReturnType<Target[Name]>, target: Target) => unknown,

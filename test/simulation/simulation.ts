@@ -34,6 +34,8 @@ export interface SimulationOptions {
   readonly rots?: boolean;
   /** In clusters: bits flip in the bases of page deltas (default: in every seventh seed). */
   readonly damagesBases?: boolean;
+  /** Cluster only: every fault cuts the leader off while transactions queue for the lock. */
+  readonly cutsOffHolders?: boolean | undefined;
   /** Gets every line of the trace. */
   readonly onTrace?: (line: string) => void;
 }

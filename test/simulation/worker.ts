@@ -15,7 +15,7 @@ import {
   SQLITE_IOERR_READ,
   SQLITE_NOTFOUND,
 } from '../../src/lib/sqlite-codes.ts';
-import { INSERT, INSERT_NEXT, SUMMARY, Violation, type History, type Transaction } from './history.ts';
+import { AT_PLACE, INSERT, INSERT_NEXT, SUMMARY, Violation, type History, type Transaction } from './history.ts';
 import type { SharedSockets } from './shared-sockets.ts';
 import { SimulatedClient } from './simulated-client.ts';
 
@@ -30,6 +30,13 @@ const CONNECTION_CODES: readonly string[] = ['CONNECTION', 'CLOSED'];
 /** Whether nothing more can be asked on the connection. A node that stops refuses the next request with this message. */
 const isOver = ({ code, message }: DqliteError): boolean =>
   CONNECTION_CODES.includes(code) || message === 'this node is shutting down';
+
+/** Waits for all calls, and then throws the first error. A violation takes precedence. */
+async function allEnded(calls: readonly Promise<unknown>[]): Promise<void> {
+  const failed = (await Promise.allSettled(calls)).filter(call => call.status === 'rejected');
+  for (const { reason } of failed) if (!(reason instanceof DqliteError)) throw reason;
+  if (failed.length > 0) throw failed[0]!.reason;
+}
 
 /** What a worker asks of the simulation around it. */
 export interface Surroundings {
@@ -46,6 +53,8 @@ export interface Surroundings {
   trace(line: string): void;
   /** Writes move to other threads. A transaction does so only if it is one script, so the worker sends more of those. */
   readonly movesWrites?: boolean;
+  /** No server is an earlier version, so reads see what a lock holder sees. */
+  readonly hasLockBarrier?: boolean;
 }
 
 export class Worker {
@@ -55,6 +64,8 @@ export class Worker {
   readonly #random: SeededRandom;
   readonly #maxPayload: number;
   #client: SimulatedClient | undefined = undefined;
+  /** The server of `#client`. */
+  #address = '';
   #stopping = false;
   /** Failed requests by code. */
   readonly codes: Map<number, number> = new Map();
@@ -67,8 +78,8 @@ export class Worker {
     this.#maxPayload = random.pick([30, 300, 3000]);
   }
 
-  /** Resolves when it was stopped; rejects with what must not be. */
-  async run(): Promise<void> {
+  /** Resolves when it was stopped; rejects with what must not be. With `onlyQueues`, it sends only locked transactions. */
+  async run(onlyQueues = false): Promise<void> {
     const random = this.#random;
     const operations: ((client: SimulatedClient) => Promise<unknown>)[] = [
       this.#write,
@@ -81,10 +92,11 @@ export class Worker {
     ];
     operations.push(this.#pipeline, this.#read, this.#read, this.#readAll, this.#readTwice);
     if (this.#surroundings.movesWrites === true) operations.push(...Array.from({ length: 6 }, () => this.#script));
+    if (this.#surroundings.hasLockBarrier === true) operations.push(this.#queueUp);
     while (!this.#stopping) {
       try {
         this.#client ??= await this.#connect();
-        await random.pick(operations).call(this, this.#client);
+        await (onlyQueues ? this.#queueUp : random.pick(operations)).call(this, this.#client);
       } catch (error) {
         await this.#failed(error);
       }
@@ -103,8 +115,13 @@ export class Worker {
   }
 
   #connect(): Promise<SimulatedClient> {
-    const { net, sockets, addresses } = this.#surroundings;
-    const address = addresses.length === 1 ? addresses[0]! : this.#random.pick(addresses);
+    const { addresses } = this.#surroundings;
+    this.#address = addresses.length === 1 ? addresses[0]! : this.#random.pick(addresses);
+    return this.#open(this.#address);
+  }
+
+  #open(address: string): Promise<SimulatedClient> {
+    const { net, sockets } = this.#surroundings;
     const { name } = this.#history;
     const opened = sockets?.connect(address).then(channel => SimulatedClient.over(channel, name));
     return this.#answer(opened ?? SimulatedClient.open(net, address, name), 'OPEN');
@@ -212,6 +229,41 @@ export class Worker {
     await this.#complete(client);
   }
 
+  /** Several short transactions ask for the lock at once, so that each gets it before the previous ones are committed. */
+  async #queueUp(reader: SimulatedClient): Promise<void> {
+    const turns = Array.from({ length: 2 + this.#random.below(6) }, async () => {
+      const client = await this.#open(this.#address);
+      await this.#takeTurn(client, reader).finally(() => client.close());
+    });
+    await allEnded(turns);
+  }
+
+  async #takeTurn(client: SimulatedClient, reader: SimulatedClient): Promise<void> {
+    const random = this.#random;
+    const history = this.#history;
+    const floor = history.newest;
+    await this.#answer(client.exec('BEGIN IMMEDIATE'), 'BEGIN');
+    if (random.chance(0.7)) await this.#readPlace(client, floor);
+    const missed = random.chance(0.2) ? await this.#readPlace(reader, history.newest) : Infinity;
+    const transaction = this.#begin();
+    transaction.state = 'absent';
+    const place = await this.#answer(client.exec(INSERT, ...history.values(transaction)), 'INSERT');
+    transaction.state = 'sent';
+    await this.#settle(
+      transaction,
+      client.exec('COMMIT').then(() => place),
+      'COMMIT',
+    );
+    history.checkBesideHolder(place, missed);
+  }
+
+  /** Reads a place that may be uncommitted. Returns it if it is not taken, and otherwise Infinity. */
+  async #readPlace(client: SimulatedClient, floor: number): Promise<number> {
+    const place = Math.max(1, this.#history.newest + this.#random.pick([0, 1, 1, 1, 2, 3]));
+    const rows = await this.#answer(client.query(AT_PLACE, place), 'read a place');
+    return this.#history.sawPlace(place, rows, floor) ? Infinity : place;
+  }
+
   /** A read transaction that becomes a write transaction. */
   async #upgrade(client: SimulatedClient): Promise<void> {
     await this.#answer(client.exec('BEGIN'), 'BEGIN');
@@ -282,9 +334,7 @@ export class Worker {
       const transaction = this.#begin();
       return this.#settle(transaction, client.exec(INSERT, ...this.#history.values(transaction)), 'pipelined');
     });
-    const failed = (await Promise.allSettled(answers)).filter(answer => answer.status === 'rejected');
-    for (const { reason } of failed) if (!(reason instanceof DqliteError)) throw reason;
-    if (failed.length > 0) throw failed[0]!.reason;
+    await allEnded(answers);
   }
 
   async #read(client: SimulatedClient, floor = this.#history.newest): Promise<number> {

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runRoute } from '../differential/run-route.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
+import { IGNORES_PAGES, IGNORES_ROWS, SKIPS_BARRIER } from './mutants-shipping.ts';
 
 const SEEDS = 200;
 const STATEMENTS = 'engine/session/optimistic-statements';
@@ -78,6 +79,15 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     find: "encodeUtf8('BEGIN IMMEDIATE')",
     replace: "encodeUtf8('BEGIN')",
   },
+  'a lock holder is answered from uncommitted pages': { route: 'early-answers', ...IGNORES_PAGES },
+  'the row test ignores the number of changed rows': {
+    route: 'early-answers',
+    file: 'engine/session/early-answers',
+    find: 'other.changes !== client.changes',
+    replace: 'false',
+  },
+  'a read skips the lock barrier': { route: 'early-answers', ...SKIPS_BARRIER },
+  'a shadow connection accepts any rows': { route: 'early-answers', ...IGNORES_ROWS },
   'a local read misses the temporary tables of its client': {
     route: 'local-reads',
     file: 'client/pool/retries',

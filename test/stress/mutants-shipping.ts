@@ -1,6 +1,6 @@
 /**
- * Bugs in the paths of the synchronous driver, of moved writes and of page deltas, which the cluster simulation must
- * find without their regression tests. `file` is relative to `dist/src`.
+ * Bugs in the paths of the synchronous driver, of moved writes, of early answers and of page deltas, which the cluster
+ * simulation must find without their regression tests. `file` is relative to `dist/src`.
  */
 
 import type { Patch } from '../support/builds/patched-build.ts';
@@ -37,9 +37,42 @@ const NEVER_SHIPS_AGAIN = {
   replace: 'if (true)',
 };
 
+export const IGNORES_PAGES: Patch = {
+  file: 'sqlite/main-file',
+  find: 'page === 1 || version <= this.newestSeen',
+  replace: 'true',
+};
+
+export const IGNORES_ROWS: Patch = {
+  file: 'engine/database/shadow',
+  find: 'ours !== undefined && sameRows(rows, ours)',
+  replace: 'true',
+};
+
+export const SKIPS_BARRIER: Patch = {
+  file: 'engine/session/client-state',
+  find: 'this.database.barrier.raise();',
+  replace: '',
+};
+
 const VIOLATION = /Violation: /;
 
 export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
+  {
+    what: 'a lock holder is answered from uncommitted pages',
+    edits: [IGNORES_PAGES],
+    seed: 1,
+    isDefault: true,
+    failure: VIOLATION,
+  },
+  {
+    what: 'a read skips the lock barrier',
+    edits: [SKIPS_BARRIER],
+    seed: 1,
+    isDefault: true,
+    failure: /Violation: .* while the holder of the lock wrote/,
+  },
+  { what: 'a shadow connection accepts any rows', edits: [IGNORES_ROWS], seed: 1, failure: VIOLATION },
   {
     what: 'pages are built on a node that believes it leads, and the leader does not check their base',
     edits: [TRUSTS_OWN_NODE, ACCEPTS_ANY_BASE, NEVER_SHIPS_AGAIN],

@@ -1,0 +1,61 @@
+/** Holds back the commits of the next node that starts in this thread. */
+
+import { setImmediate } from 'node:timers/promises';
+import { Engine } from '../../src/engine/index.ts';
+
+/** An answer that takes longer is taken to wait for the commit. If it was only slow, it is checked less strictly. */
+const PATIENCE_MS = 20;
+
+export class CommitGate {
+  #engine!: Engine;
+  #isClosed = false;
+
+  constructor() {
+    const { start } = Engine.prototype;
+    const attach = (engine: Engine): void => this.#attach(engine);
+    Engine.prototype.start = function (replicator) {
+      Engine.prototype.start = start;
+      start.call(this, replicator);
+      attach(this);
+    };
+  }
+
+  #attach(engine: Engine): void {
+    this.#engine = engine;
+    const replicator = engine.proposer.replicator!;
+    engine.proposer.replicator = new Proxy(replicator, {
+      get: (_, name: keyof typeof replicator) => {
+        const value = name === 'canPropose' && this.#isClosed ? false : replicator[name];
+        return typeof value === 'function' ? value.bind(replicator) : value;
+      },
+    });
+  }
+
+  /** Closes the gate, and resolves once the write has run. If it has changed nothing, the gate opens again. */
+  async holdBack<T>(write: () => Promise<T>): Promise<{ readonly written: Promise<T> }> {
+    const engine = this.#engine;
+    const isHeldBack = (): boolean =>
+      [...engine.databases.values()].some(database => {
+        engine.guard(() => database.closeGroup());
+        return database.hasUncommitted;
+      });
+    this.#isClosed = true;
+    const written = write();
+    const open = (): void => this.open();
+    written.then(open, open);
+    while (this.#isClosed && !isHeldBack()) await setImmediate();
+    return { written };
+  }
+
+  /** `isEarly` is true only if the answer has arrived while the gate was closed. */
+  async openUnlessAnswered<T>(request: Promise<T>): Promise<{ readonly answer: T; readonly isEarly: boolean }> {
+    const timer = setTimeout(() => this.open(), PATIENCE_MS);
+    const answer = await request.finally(() => clearTimeout(timer));
+    return { answer, isEarly: this.#isClosed };
+  }
+
+  open(): void {
+    this.#isClosed = false;
+    this.#engine.proposer.resume();
+  }
+}

@@ -1,0 +1,33 @@
+/** Counts early answers and waits at the lock barrier, so that tests can require that they happen. */
+
+import { LockBarrier } from '../../src/engine/database/lock-barrier.ts';
+import { Engine, type ReplicatedDatabase } from '../../src/engine/index.ts';
+import { EarlyAnswers } from '../../src/engine/session/early-answers.ts';
+import { Response } from '../../src/engine/session/response.ts';
+import { watch } from './page-events.ts';
+
+export const UNDONE_HOLDERS = 'leader changes with several uncommitted holders';
+
+/** Counts the events of all nodes in this thread, until the returned function is called. */
+export function countLockEvents(count: (what: string) => void): () => void {
+  /** The last two versions on which transactions have held the lock. */
+  const locked = new WeakMap<LockBarrier, readonly [previous: number, latest: number]>();
+  const hasSeveralHolders = ({ barrier, store }: ReplicatedDatabase): boolean =>
+    barrier.isUp && locked.get(barrier)![0] > store.committed;
+  const { stopLeading } = Engine.prototype;
+  Engine.prototype.stopLeading = function (proposed) {
+    if ([...this.databases.values()].some(hasSeveralHolders)) count(UNDONE_HOLDERS);
+    stopLeading.call(this, proposed);
+  };
+  const restores = [
+    () => (Engine.prototype.stopLeading = stopLeading),
+    watch(LockBarrier, 'raise', (_, barrier) => {
+      const [, latest] = locked.get(barrier) ?? [0, 0];
+      if (barrier.version !== latest) locked.set(barrier, [latest, barrier.version]);
+    }),
+    watch(EarlyAnswers, 'allowsRead', isEarly => isEarly && count('early answers to reads')),
+    watch(EarlyAnswers, 'allowsWrite', isEarly => isEarly && count('early answers to writes')),
+    watch(Response, 'retryAfterBarrier', () => count('reads that waited at the lock barrier')),
+  ];
+  return () => restores.forEach(restore => restore());
+}
