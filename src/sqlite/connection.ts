@@ -32,6 +32,7 @@ import {
   schemaEditsSetting,
 } from './authorizer.ts';
 import {
+  ACTION_PRAGMA,
   ACTION_READ,
   AUTHORIZER_DENY,
   DBCONFIG_DEFENSIVE,
@@ -446,6 +447,8 @@ export class Connection implements OpenConnection, StatementOwner {
       this.#isCompilingEdit && isChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
+    // A table such as `pragma_user_version` reads page 1, and has no flag if only USING or NATURAL JOIN names its columns.
+    if (action === ACTION_PRAGMA && !this.#compiling) this.file.sawEverything();
     // Statements that SQLite runs for its own purposes (FTS5, VACUUM) are compiled while another one steps. None of
     // them changes a setting of the connection, so such a change is denied.
     if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;

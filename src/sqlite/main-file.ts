@@ -80,6 +80,10 @@ export class MainFile {
     this.newestSeen = Math.max(this.newestSeen, this.store.unchangedSince?.(page, version) ?? version);
   }
 
+  sawEverything(): void {
+    this.newestSeen = Math.max(this.newestSeen, this.version);
+  }
+
   get isUtf16(): boolean {
     return isUtf16(this.store.firstPage(this.version));
   }

@@ -85,6 +85,12 @@ const CASES: Record<string, { write: string; early: string[]; waits: string; set
     early: ['INSERT INTO t (n) VALUES (50)', 'INSERT INTO t (n) VALUES (60)'],
     waits: 'SELECT count(*) FROM t WHERE id = 4',
   },
+  'a large gap in the rowids': { write: 'INSERT INTO t VALUES (5000, 0)', early: [], waits: INSERT },
+  'the header, read by a join': {
+    write: 'PRAGMA user_version = 7',
+    early: [],
+    waits: 'SELECT 1 FROM pragma_user_version JOIN (SELECT 7 AS user_version) USING (user_version)',
+  },
   'a reused rowid': { write: 'DELETE FROM t WHERE id = 3', early: [], waits: INSERT },
   'a rowid from a table': { write: UPDATE, early: [], waits: `INSERT INTO other (id) VALUES ((${READ}))` },
   'a rowid that a conflict selects': {

@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { SqliteError } from '../../src/engine/index.ts';
+import { SqliteError, type Session } from '../../src/engine/index.ts';
+import { LEVEL } from '../../src/engine/rights.ts';
 import { encodeUtf8 } from '../../src/lib/bytes.ts';
 import { SQLITE_FULL, SQLITE_IOERR_NOT_LEADER } from '../../src/lib/sqlite-codes.ts';
 import type { Request } from '../../src/protocol/client/index.ts';
@@ -57,6 +58,17 @@ for (const [what, write, setup, read] of [
     assert.deepEqual(rowsOf(reader), [[1]]);
   });
 }
+
+test('BEGIN CONCURRENT of a read-only client sees the write of the previous lock holder', async t => {
+  const { world, reader } = await afterUncommitted(t, INCREMENT);
+  const session = [...world.database(NAME).sessions].at(-1) as Session;
+  session.client.level = LEVEL.read;
+  reader.exec('BEGIN CONCURRENT');
+  reader.take();
+  reader.query(READ);
+  world.settle();
+  assert.deepEqual(rowsOf(reader), [[1]]);
+});
 
 const name = encodeUtf8(NAME);
 const REQUESTS: readonly Request[] = [

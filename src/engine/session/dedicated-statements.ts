@@ -126,7 +126,8 @@ export class DedicatedStatements implements LockedWork {
     if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
     const connection = client.connection();
     const { inTransaction } = client;
-    const isConcurrent = kind === 'begin' && concurrentBegin(sql, offset) !== undefined;
+    // A read-only client gets a deferred transaction instead of an optimistic one.
+    const isConcurrent = kind === 'begin' && client.level >= LEVEL.write && concurrentBegin(sql, offset) !== undefined;
     const isBeforeBarrier = response.isBeforeBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
     // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
     if (isBeforeBarrier && client.concurrent !== undefined && connection.file.pin === undefined) {

@@ -19,6 +19,8 @@ const PLAIN_FACTS = FACT_RANDOM | FACT_KEY_ACTION;
 /** Limits the writes that the row test repeats, and the size of each one. */
 const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
+/** A larger gap would reveal a rowid that an uncommitted transaction has chosen itself. */
+const MAX_SKIPPED_ROWIDS = 256;
 /** A write without these keywords is an INSERT whose values cannot come from a table. */
 const READING_KEYWORDS: ReadonlySet<string> = new Set(['select', 'in', 'update', 'delete']);
 
@@ -77,7 +79,8 @@ export class EarlyAnswers {
     if (other.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
     // SQLite has skipped rowids that are unused in the committed version too, as a sequence would.
     this.#hasDiverged = true;
-    return rows === undefined && other.lastInsertId <= client.lastInsertId && insertsOneRow(request);
+    const skipped = client.lastInsertId - other.lastInsertId;
+    return rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS && insertsOneRow(request);
   }
 
   #passesPageTest({ connection }: Statement): boolean {
