@@ -178,6 +178,46 @@ test('a long read after an early answer still moves to a runner', async t => {
   assert.equal(start.mock.callCount(), 1);
 });
 
+for (const [what, before] of [
+  ['at the lock barrier', undefined],
+  ['after a write', 'UPDATE other SET n = 1'],
+  ['on a shadow connection', 'UPDATE t SET n = 21 WHERE id = 2'],
+] as const) {
+  test(`a scan of slow pages ${what} does not block the main thread`, async t => {
+    const pages = 2000;
+    const world = await EngineWorld.withWriters({ maxFastWriteMs: 20 });
+    t.after(() => world.close());
+    const rows = `WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${pages}) SELECT * FROM n`;
+    const big = `CREATE TABLE big (b); INSERT INTO big SELECT zeroblob(3000) FROM (${rows})`;
+    const first = world.connect(NAME);
+    first.exec(`${SCHEMA}; ${big}`);
+    await world.until(() => first.answers.length > 0);
+    const holder = holderAfter(world, UPDATE);
+    const reader = before === undefined ? world.connect(NAME) : holder;
+    if (before !== undefined) {
+      holder.exec(before);
+      holder.take();
+    }
+    // Each page takes 1 ms. The holder's shadow connection is the one that reads the committed version.
+    const { store } = world.database(NAME);
+    const read = store.read.bind(store);
+    let slowReads = 0;
+    const slow = t.mock.method(store, 'read', (...values: Parameters<typeof read>) => {
+      if (what.includes('shadow') && values[1] !== store.committed) return read(...values);
+      slowReads++;
+      world.clock.nowMs++;
+      read(...values);
+      return true;
+    });
+    reader.query('SELECT count(*) FROM big');
+    slow.mock.restore();
+    assert.ok(slowReads > 0 && slowReads < pages / 4, `${slowReads} slow reads`);
+    world.settle();
+    await world.until(() => reader.answers.length > 0);
+    assert.deepEqual(reader.take(), { kind: 'rows', columns: ['count(*)'], rows: [[pages]] });
+  });
+}
+
 /** Queues transactions behind an uncommitted write that is already proposed. */
 function queue(world: EngineWorld, count: number): EngineClient[] {
   world.connect(NAME).exec(UPDATE);

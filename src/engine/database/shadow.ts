@@ -42,20 +42,20 @@ export const sameRows = (a: Writer | undefined, b: Writer | undefined): boolean 
   a === undefined || b === undefined ? a === b : Buffer.compare(a.written(), b.written()) === 0;
 
 /**
- * Returns all rows of a read, or undefined if it is too slow or too large for a comparison. The caller must reset the
- * statement. Throws SqliteError.
+ * Returns all rows of a read, or undefined if it is too slow or too large. By default, a slow read can end the
+ * connection's transaction. The caller must reset the statement. Throws SqliteError.
  */
 export function readForComparison(
   statement: Statement,
   request: ExecutionRequest,
   { engine, storedValues }: ShadowClient,
+  { maxMs = COMPARISON_MS, keepsTransaction = false }: { maxMs?: number; keepsTransaction?: boolean } = {},
 ): Writer | undefined {
   const { maxRowBytes, maxStepMs, maxFastMs } = engine.options;
   bindParameters(statement, request);
   const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
   const rows = new Writer(256);
-  const maxMs = Math.min(maxFastMs, COMPARISON_MS);
-  const limits = { maxMs, maxValueBytes: maxValueOf(statement), keepsTransaction: true };
+  const limits = { maxMs: Math.min(maxFastMs, maxMs), maxValueBytes: maxValueOf(statement), keepsTransaction };
   return readAtOnce(cursor, rows, limits) ? rows : undefined;
 }
 
@@ -101,7 +101,14 @@ export class Shadow {
     const { sqlite, options } = client.engine;
     const { maxStepMs, maxSpoolBytes } = options;
     // A failure ends the whole transaction, so the statement needs no savepoint.
-    const rules = { kind: 'change', inTransaction: false, maxSpoolBytes, maxStepMs, grantedMs: COMPARISON_MS } as const;
+    const rules = {
+      kind: 'change',
+      inTransaction: false,
+      maxSpoolBytes,
+      maxStepMs,
+      grantedMs: COMPARISON_MS,
+      refusal: 'pages',
+    } as const;
     const written = this.#run(request, client, statement => {
       const { connection } = statement;
       connection.limitValues(maxValueOf(statement));

@@ -58,7 +58,15 @@ export class DedicatedStatements implements LockedWork {
     this.#position = new TextPosition(request);
     const resume = (): void => this.run();
     this.#moved = new MovedWrite(client, request, response, this.#position, resume);
-    this.#running = { client, request, response, position: this.#position, moved: this.#moved, resume };
+    this.#running = {
+      client,
+      request,
+      response,
+      position: this.#position,
+      moved: this.#moved,
+      resume,
+      isSlowRead: false,
+    };
     this.#lock = new LockWait(client, request, response, this);
   }
 

@@ -107,14 +107,6 @@ export function readRecorded(
   return undefined;
 }
 
-/** Records a query whose rows `read` returns, if it follows a write. */
-export function recordRows(running: Running, statement: Statement, read: () => Writer | undefined): Writer | undefined {
-  const { record } = running.client;
-  if (record === undefined) return read();
-  const run = (): RowsOutcome => ({ result: read(), error: undefined });
-  return runAndRecord(running, record, statement, run, ({ result }) => result !== undefined).result;
-}
-
 function runAndRecord(
   { client, request, position: { offset, usedParameters } }: Running,
   record: TransactionRecord,

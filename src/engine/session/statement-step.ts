@@ -29,7 +29,7 @@ import type { ClientState } from './client-state.ts';
 import type { EarlyAnswers } from './early-answers.ts';
 import { isKnownAsLong } from './long-write.ts';
 import type { MovedWrite } from './moved-write.ts';
-import { moveAfterMs, readRecorded, recordRows, runRecorded } from './recorded-step.ts';
+import { moveAfterMs, readRecorded, runRecorded } from './recorded-step.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
 import { moveOf } from './transaction-read.ts';
@@ -45,6 +45,8 @@ export interface RunningRequest {
   readonly moved: MovedWrite;
   /** Continues the request at its current statement. Throws SqliteError. */
   readonly resume: () => void;
+  /** The request is a read that has already taken too long on the main thread. */
+  isSlowRead: boolean;
 }
 
 /** The client must have the write lock if the statement needs it. Throws SqliteError. */
@@ -57,10 +59,9 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   const early = earlyAnswersFor(running, compiled, kind);
   if (client.inTransaction && !isRead) client.mayHaveWritten = true;
   const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
-  if (isQuery) {
-    if (early !== undefined) return readEarly(running, compiled, kind, early);
-    const mayMoveLater = (statement.facts & FACT_LONG) !== 0 && client.earlyAnswers !== undefined;
-    if (mayMoveLater) return readAfterCommit(running, compiled);
+  if (isQuery && client.earlyAnswers !== undefined) {
+    if ((statement.facts & FACT_LONG) !== 0) return readAfterCommit(running, compiled);
+    if (early !== undefined && mayTryRead(client)) return readEarly(running, compiled, kind, early);
   }
   const outcome = isQuery ? readRecorded(running, statement, kind) : runUnlessLong(running, statement, kind);
   if (outcome === undefined) return stream(running, compiled, kind);
@@ -72,8 +73,13 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   noteEffects(running, compiled, kind, outcome.error);
   if (outcome.error !== undefined) throw outcome.error;
   if (position.advance(compiled.tail)) return 'next';
-  const isEarly = !isRead && early !== undefined && early === client.earlyAnswers;
-  if (isEarly && early.allowsWrite(statement, request, outcome.result)) response.answerEarly();
+  if (early !== undefined && early === client.earlyAnswers) {
+    const { result } = outcome;
+    const isEarly = isRead
+      ? isQuery && early.allowsRead(statement, request, result!)
+      : early.allowsWrite(statement, request, result);
+    if (isEarly) response.answerEarly();
+  }
   // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. It still waits at the end
   // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
   // which confirms that transaction's reads.
@@ -103,6 +109,13 @@ function earlyAnswersFor(
   return isAdmitted && position.offset === 0 && !hasStatement(request.sql, tail) ? early : undefined;
 }
 
+/**
+ * An attempt that must keep its transaction cannot be stopped while it reads pages. That is acceptable only if it
+ * replaces the same attempt of `moveOf`, or if there are no runners.
+ */
+const mayTryRead = ({ engine, isSticky, mayHaveWritten }: ClientState): boolean =>
+  engine.readRunners === undefined || (!isSticky && !mayHaveWritten);
+
 /** Buffers the rows, because they must be complete before they can be tested. Throws SqliteError. */
 function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyAnswers): 'stop' {
   const { client, request, response } = running;
@@ -110,8 +123,9 @@ function readEarly(running: RunningRequest, compiled: CompiledSql, kind: Stateme
   let rows: Writer | undefined;
   let failure: SqliteError | undefined;
   try {
-    rows = recordRows(running, statement, () => readForComparison(statement, request, client));
-    if (rows === undefined) return readAfterCommit(running, compiled);
+    rows = readForComparison(statement, request, client, { maxMs: Infinity, keepsTransaction: true });
+    running.isSlowRead = rows === undefined;
+    if (running.isSlowRead) return readAfterCommit(running, compiled);
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
     failure = error;
@@ -133,7 +147,7 @@ function readAfterCommit({ client, request, response, resume }: RunningRequest, 
 
 /** Streams the rows to the client as it reads them. Throws SqliteError. */
 function stream(
-  { client, request, response, position }: RunningRequest,
+  { client, request, response, position, isSlowRead }: RunningRequest,
   compiled: CompiledSql,
   kind: StatementKind,
 ): 'stop' {
@@ -148,6 +162,7 @@ function stream(
   try {
     bindParameters(statement, request, position.parameters);
     move = moveOf(statement, request, client);
+    if (move !== undefined && isSlowRead) move = { ...move, maxMs: 0 };
   } catch (error) {
     if (error instanceof SqliteError) ended(error);
     throw error;

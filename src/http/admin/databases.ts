@@ -6,6 +6,7 @@ import { sendText, type Exchange } from '../exchange.ts';
 import { sendable } from '../statement.ts';
 
 export async function answerDatabases(exchange: Exchange, engine: Engine): Promise<void> {
+  await new Promise<void>(resolve => engine.whenCurrent(resolve));
   const readable = engine.readableBy(exchange.user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   await sendable(engine);
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
