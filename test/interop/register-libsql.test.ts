@@ -55,6 +55,11 @@ test('redirects @libsql/client for replicated paths', { skip }, async t => {
       assert.deepEqual(local.prepare('SELECT count(*) FROM ' + schema + '.t').raw().get(), [3]);
       assert.throws(() => local.exec('CREATE TABLE ' + schema + '.lost (a)'), { code: 'SQLITE_READONLY' });
     }
+    const attach = local.prepare("ATTACH 'data/app.db' AS prepared");
+    await db.execute('CREATE TABLE later (a)');
+    fs.statSync('data/app.db');
+    attach.run();
+    local.exec('SELECT * FROM prepared.later');
     assert.throws(() => local.exec("VACUUM INTO 'data/app.db'"), { code: 'EROFS' });`;
   await outputOf(machine.start(source));
   assert.ok(fs.existsSync(machine.at('dqlite-data')));

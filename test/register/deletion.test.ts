@@ -27,6 +27,7 @@ for (const age of ['60', 'off']) {
     const refused = `${ways}
       create(file);
       create('plain/app.db');
+      fs.rmSync('', { recursive: true, force: true });
       assert.deepEqual(fs.readdirSync('data/ada'), ['own.db']);
       for (const way of ways) await assert.rejects(way, { code: 'EROFS', message: /--allow-delete/ });
       assert.throws(() => fs.rmSync('plain', { recursive: true, force: true }), { code: 'EROFS' });
@@ -37,6 +38,23 @@ for (const age of ['60', 'off']) {
       assert.throws(() => fs.unlinkSync('data/own.db'), { code: 'EROFS' });
       assert.throws(() => fs.rmSync('data/ada'), { code: 'EROFS' });
       assert.throws(() => fs.renameSync(file, 'old.db'), { code: 'EROFS' });
+      const tree = { recursive: true, force: true };
+      fs.mkdirSync('other/inner', { recursive: true });
+      fs.symlinkSync('../../other/inner', 'data/ada/link');
+      for (const harmless of [
+        () => fs.rmSync('', tree),
+        () => fs.rmSync('data/missing/..', tree),
+        () => fs.rmSync('data/ada/.', tree),
+        () => fs.rmSync('data/ada', { ...tree, force: 'yes' }),
+        () => fs.unlinkSync(file + '/'),
+        () => fs.unlinkSync('plain/app.db/'),
+        () => fs.unlinkSync('data/missing/../ada/own.db'),
+        () => fs.unlinkSync('data/ada/link/../own.db'),
+        () => fs.unlink(file),
+      ]) {
+        try { harmless(); } catch {}
+        assert.deepEqual([tablesOf(file), tablesOf('plain/app.db')], [['t'], ['t']], String(harmless));
+      }
       for (const way of ways) {
         assert.deepEqual(tablesOf(file), ['t']);
         await way();

@@ -33,22 +33,31 @@ function fileWordOf(words: readonly Word[]): Word | undefined {
   return verb === 'vacuum' ? words.find((_word, i) => words[i - 1]?.keyword === 'into') : undefined;
 }
 
-/** Returns the SQL with its literal file names checked, and the check for its parameters if one of them is a file name. */
-function checked(keeper: Keeper, sql: string): { readonly sql: string; readonly check: Check | undefined } {
-  let [result, check]: [string, Check | undefined] = [sql, undefined];
+interface Checked {
+  /** The SQL with its literal file names checked. */
+  sql: string;
+  /** The check for the parameters, if one of them is a file name. */
+  check?: Check;
+  /** These check the literal names again, which updates their snapshots. */
+  readonly again: (() => unknown)[];
+}
+
+function checked(keeper: Keeper, sql: string): Checked {
+  const result: Checked = { sql, again: [] };
   for (const { text, start } of [...splitStatements(sql)].toReversed()) {
     const words = /\b(?:attach|vacuum)\b/i.test(text) ? wordsOf(text) : [];
     const word = fileWordOf(words);
     if (word === undefined) continue;
-    const own = checkFor(keeper, words[0]!.keyword);
-    const [, quote, quoted] = /^(['"])(.*)\1$/s.exec(text.slice(word.start, word.end)) ?? [];
+    const check = checkFor(keeper, words[0]!.keyword);
+    const [, quote, quoted] = /^(['"])(.*)\1$/s.exec(word.text) ?? [];
     const name = quoted?.replaceAll(quote! + quote!, quote!);
-    const other = name === undefined ? undefined : own(name);
-    if (other === undefined) check = own;
-    else if (other !== name)
-      result = `${result.slice(0, start + word.start)}'${other.replaceAll("'", "''")}'${result.slice(start + word.end)}`;
+    const other = name === undefined ? undefined : check(name);
+    if (other === undefined) result.check = check;
+    if (other === undefined || other === name) continue;
+    result.again.push(() => check(name!));
+    result.sql = `${result.sql.slice(0, start + word.start)}'${other.replaceAll("'", "''")}'${result.sql.slice(start + word.end)}`;
   }
-  return { sql: result, check };
+  return result;
 }
 
 function mapped(value: unknown, check: Check): unknown {
@@ -73,10 +82,10 @@ export function guardSql(keeper: Keeper, Database: Class, Real: Class): void {
       const [given, ...rest] = values;
       if (implementationOf(this) !== Real || typeof given !== 'string' || !/\b(?:attach|vacuum)\b/i.test(given))
         return original.apply(this, values);
-      const { sql, check } = checked(keeper, given);
-      if (check === undefined) return original.call(this, sql, ...rest);
+      const { sql, check = name => name, again } = checked(keeper, given);
       const withCheck = (method: Method): Method =>
         function (...parameters) {
+          for (const checkAgain of again) checkAgain();
           return method.apply(this, mapped(parameters, check) as unknown[]);
         };
       const result = original.call(this, sql, ...(mapped(rest, check) as unknown[]));

@@ -4,7 +4,9 @@
  */
 
 import assert from 'node:assert';
+import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { prefixOf, type ReplicatedFile } from '../patterns.ts';
@@ -72,12 +74,42 @@ function standsForDatabase(keeper: Keeper, one: ReplicatedFile): boolean {
   return state !== 'unknown' && ((state === 'ours' && !keeper.mayDelete) || keeper.hasDatabase(one));
 }
 
-/** Whether the call would delete what is at the path. Deleting a link leaves its target alone. */
+/**
+ * Resolves `..` as the operating system does, which is after symbolic links. Returns undefined if the path names nothing
+ * and cannot be created either, so that the call fails or has no effect.
+ */
+function physical(given: string): string | undefined {
+  const [, head, tail = ''] = /^(.*(?<=^|[/\\])\.\.)([/\\].*)?$/s.exec(given) ?? [];
+  let file = '';
+  try {
+    file = head === undefined ? given : fs.realpathSync.native(head) + tail;
+    fs.lstatSync(file);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') return undefined;
+  }
+  return file || undefined;
+}
+
+/** Whether Node.js accepts the options of a call. It checks them before it looks for the file. */
+function hasValidOptions(name: string, options: unknown): boolean {
+  try {
+    if (name !== 'unlink' && typeof options !== 'function')
+      (name === 'rm' ? fs.rmSync : fs.rmdirSync)(path.join(tmpdir(), randomUUID()), options as undefined);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ENOENT';
+  }
+  return true;
+}
+
+/** Whether the call is certain to delete what is at the path. Deleting a link leaves its target alone. */
 function deletes(name: string, given: string, values: readonly unknown[]): boolean {
-  const kind = kindOf(given);
+  const trimmed = given.replace(/(?<=.)[/\\]+$/, '');
+  const kind = kindOf(trimmed);
   const isRecursive = (values[1] as fs.RmOptions | null | undefined)?.recursive === true;
-  if (kind === 'link' || !['unlink', 'rm', 'rmdir'].includes(name)) return false;
-  return kind === 'directory' ? name !== 'unlink' && isRecursive : name !== 'rmdir';
+  const isDots = ['.', '..'].includes(path.basename(pathOf(values[0]) ?? ''));
+  if (kind === 'link' || isDots || !['unlink', 'rm', 'rmdir'].includes(name)) return false;
+  if (!hasValidOptions(name, values[1])) return false;
+  return kind === 'directory' || trimmed !== given ? name !== 'unlink' && isRecursive : name !== 'rmdir';
 }
 
 /** Deletes the databases that the files stand for if the call may do that, and otherwise throws EROFS. */
@@ -98,9 +130,10 @@ function change(
       const message = `EROFS: ${one.file} is a copy of the replicated database ${one.database}, so ${name} cannot change it. ${advice}`;
       throw Object.assign(new Error(message), { code: 'EROFS', syscall: name, path: given });
     }
+    fs.mkdirSync(path.dirname(one.file), { recursive: true });
+    fs.accessSync(path.dirname(one.file), fs.constants.W_OK);
     keeper.delete(one);
     // The application's call must find something to delete.
-    fs.mkdirSync(path.dirname(one.file), { recursive: true });
     fs.closeSync(fs.openSync(one.file, 'a'));
   }
 }
@@ -138,7 +171,7 @@ function guardFilter(keeper: Keeper, values: unknown[]): void {
 function affectedBy(keeper: Keeper, use: Use, given: string, values: readonly unknown[]): readonly ReplicatedFile[] {
   const { files } = keeper;
   const kind = use === 'change' ? 'file' : kindOf(given);
-  const one = kind !== 'directory' && files.mayMatch(given) ? files.find(given) : undefined;
+  const one = kind !== 'directory' && !/[/\\]$/.test(given) && files.mayMatch(given) ? files.find(given) : undefined;
   if (one !== undefined) return [one];
   const isMissingTree = kind === undefined && (use === 'merge' || (values[1] as fs.RmOptions | undefined)?.recursive);
   if ((kind !== 'directory' && isMissingTree !== true) || !files.isAbove(given)) return [];
@@ -163,8 +196,11 @@ export function intercept(
   if (use === 'change' || use === 'remove' || use === 'merge') {
     const { force = true, filter } = name === 'cp' ? copyOptionsOf(values) : {};
     if (use === 'merge' && typeof filter === 'function') return undefined;
-    const affected = affectedBy(keeper, use, given, values);
-    change(keeper, name, given, values, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
+    // `cp` resolves its paths as text.
+    const target = use === 'merge' ? given : physical(given);
+    if (target === undefined) return undefined;
+    const affected = affectedBy(keeper, use, target, values);
+    change(keeper, name, target, values, force ? affected : affected.filter(({ file }) => !fs.existsSync(file)));
     if (one !== undefined && use !== 'remove' && name !== 'unlink') keeper.placed(one);
   } else if (one === undefined) {
     if (use === 'tree' && files.isAbove(given)) keeper.refresh(undefined);
@@ -235,7 +271,10 @@ function guardedClose(keeper: Keeper, original: FileFunction, style: Style): Fil
 function guarded(keeper: Keeper, name: string, original: FileFunction, style: Style): FileFunction {
   return new Proxy(original, {
     apply(target, self, values: unknown[]) {
-      if (keeper.isInside) return Reflect.apply(target, self, values);
+      // Without a callback, the call throws before it does anything.
+      const isInvalid = style === 'callback' && typeof values.at(-1) !== 'function';
+      if (keeper.isInside || (isInvalid && ['unlink', 'rm', 'rmdir'].includes(name)))
+        return Reflect.apply(target, self, values);
       let isReplicated = false;
       try {
         if (name === 'cp') guardFilter(keeper, values);
