@@ -71,6 +71,8 @@ export class SupervisedChaos {
   #machines: readonly SupervisedMachine[] = [];
   #lan: Lan | undefined = undefined;
   #isOver = false;
+  #writesDocuments = true;
+  readonly #writing = new Set<Promise<unknown>>();
 
   constructor(scope: Scope, options: SupervisedOptions) {
     this.#scope = scope;
@@ -183,13 +185,18 @@ export class SupervisedChaos {
     'supervisor and guard killed': async ({ supervisor, guard }) => signal('SIGKILL', guard, supervisor),
     'application paused': async ({ application }) => pause(application),
     'all killed': async ({ supervisor, guard, application }) => signal('SIGKILL', application, guard, supervisor),
-    'all paused': async ({ supervisor, guard, application }) => {
+    'all paused': async ({ machine, supervisor, guard, application }) => {
+      // A synchronous write of a file would block on the paused supervisor, and never reach the fence.
+      this.#writesDocuments = false;
+      await Promise.all(this.#writing);
+      await machine.ask('/').catch(() => {});
       pause(application, guard, supervisor);
       // The application wakes first, so that only the fence can stop it.
       return async () => {
         signal('SIGCONT', application);
         await until(() => !isAlive(application), 'the fenced application ends', RECOVERY_MS);
         signal('SIGCONT', guard, supervisor);
+        this.#writesDocuments = true;
       };
     },
     'supervisor paused': async ({ supervisor }) => pause(supervisor),
@@ -281,7 +288,10 @@ export class SupervisedChaos {
     for (; !this.#isOver; await sleep(100)) {
       const n = (await machine.ask('/add', 2000).catch(() => undefined))?.n;
       if (n !== undefined) this.#acknowledged.push(n);
-      if (n !== undefined) await this.#documents.write(machine);
+      if (n === undefined || !this.#writesDocuments) continue;
+      const writing = this.#documents.write(machine);
+      this.#writing.add(writing);
+      await writing.finally(() => this.#writing.delete(writing));
     }
   }
 
