@@ -62,18 +62,20 @@ async function maybeRename(file: string): Promise<void> {
 }
 
 async function withDescriptor(file: string): Promise<void> {
-  const descriptor = (await call('open', spelled(file), pick(['w', 'a', 'r+', 'wx']), someMode())) as number;
+  const flags = pick(['w', 'a', 'r+', 'wx', 'as']);
+  const descriptor = (await call('open', spelled(file), flags, someMode())) as number;
   await maybeRename(file);
-  for (let left = random.below(3); left > 0; left--) {
-    await call('write', descriptor, someData());
-    const [name, ...values] = pick([
-      ['fsync'],
-      ['fdatasync'],
-      ['ftruncate', 3],
-      ['fchmod', someMode()],
-      ['writeFile', someData()],
-      ['futimes', 5, 5],
-    ]);
+  const calls = {
+    fsync: [],
+    fdatasync: [],
+    ftruncate: [3],
+    fchmod: [someMode()],
+    writeFile: [someData()],
+    futimes: [5, 5],
+  };
+  for (const [name, values] of Object.entries(calls)) {
+    await call('write', descriptor, name);
+    if (flags === 'as') await check();
     await call(name, descriptor, ...values);
     await check();
   }
@@ -82,19 +84,21 @@ async function withDescriptor(file: string): Promise<void> {
 }
 
 async function withHandle(file: string): Promise<void> {
-  await using handle = await fs.promises.open(spelled(file), pick(['w', 'a', 'r+']), someMode());
+  const flags = pick(['w', 'a', 'r+', 'as']);
+  await using handle = await fs.promises.open(spelled(file), flags, someMode());
   await maybeRename(file);
-  for (let left = random.below(3); left > 0; left--) {
-    await handle.write(Buffer.from(someData()));
-    const [name, ...values] = pick([
-      ['sync'],
-      ['datasync'],
-      ['truncate', 3],
-      ['chmod', someMode()],
-      ['writeFile', someData()],
-      ['appendFile', someData()],
-    ]);
+  const calls = {
+    sync: [],
+    datasync: [],
+    truncate: [3],
+    chmod: [someMode()],
+    writeFile: [someData()],
+    appendFile: ['more'],
+  };
+  for (const [name, values] of Object.entries(calls)) {
     trace.push(`handle.${name}`);
+    await handle.write(name);
+    if (flags === 'as') await check();
     await (Reflect.get(handle, name) as Call).apply(handle, values);
     await check();
   }
@@ -127,6 +131,7 @@ const OPERATIONS: Readonly<Record<string, (file: string) => unknown>> = {
   write: file => call('writeFile', spelled(file), someData(), { mode: someMode(), flag: pick(['w', 'w', 'wx']) }),
   writeIterable: file => fs.promises.writeFile(file, Readable.from(['a', someData()])),
   writeMany: () => Promise.all(['m', 'n', 'o'].map(name => call('writeFile', `data/${name}`, someData()))),
+  writeCutName: () => call('writeFile', 'data/cut \ud83d', someData()),
   writeInvalid: file => call('writeFile', file, 7),
   append: file => call('appendFile', spelled(file), someData()),
   truncate: file => call('truncate', spelled(file), random.below(9)),

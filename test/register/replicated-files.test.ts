@@ -182,6 +182,13 @@ test('one machine', async t => {
     assert.ok(!fs.existsSync(machine.at('data/native')));
   });
 
+  await t.test('restarts the application with its files when another program removes their directory', async () => {
+    const files = localFiles(machine.directory);
+    fs.renameSync(machine.at('data'), machine.at('gone'));
+    await until(() => machine.supervisor.stdout === 'ready\n'.repeat(3), 'the restart');
+    assert.deepEqual(localFiles(machine.directory), files);
+  });
+
   await t.test('keeps the last complete version if the application dies during an overwrite', async () => {
     await machine.kill();
     const exit = `if (!fs.existsSync('exited')) {
@@ -205,15 +212,24 @@ test('one machine', async t => {
     },
   );
 
-  await t.test('imports the files that the removal of an exception uncovers', async () => {
-    await machine.kill();
-    machine.write('data/stale', 'stale');
-    await machine.run('', GLOBS.slice(0, 2));
-    assert.deepEqual(
-      [await machine.stored('data/cache/local'), await machine.stored('data/stale')],
-      ['local', undefined],
-    );
-  });
+  await t.test(
+    'imports the files that have changed during an exception, and follows a link that a glob names',
+    async () => {
+      await machine.kill();
+      await machine.run("fs.writeFileSync('data/keys/first', 'changed')", [...GLOBS, '--local', 'data/keys/**']);
+      await machine.kill();
+      machine.write('data/stale', 'stale');
+      fs.symlinkSync('../outside', machine.at('data/volume'));
+      await machine.run('', [...GLOBS, '--replicate-files', 'data/volume/**']);
+      const stored = await Promise.all(['keys/first', 'stale', 'volume/c'].map(name => machine.stored(`data/${name}`)));
+      assert.deepEqual(stored, ['changed', undefined, 'outside']);
+      assert.deepEqual(
+        [machine.read('outside/c'), fs.readlinkSync(machine.at('data/volume'))],
+        ['outside', '../outside'],
+      );
+      await machine.shows(/^$/);
+    },
+  );
 });
 
 test('three machines', async t => {
@@ -226,6 +242,7 @@ test('three machines', async t => {
   b.write('data/key', 'wrong');
   c.write('data/key', 'right', 0o600);
   b.write('data/other', 'other');
+  for (const machine of machines) machine.write('conf/big.json', Buffer.alloc(LIMIT + 1));
   for (const machine of machines) start(machine);
 
   await t.test('the first start collects the files of all machines, and waits while they differ', async () => {
@@ -235,6 +252,8 @@ test('three machines', async t => {
     fs.rmSync(b.at('data/key'));
     await until(() => starts().length > 0, 'the start');
     assert.equal(starts()[0], 'key,other');
+    for (const machine of machines) await a.shows(new RegExp(`${machine.address}: files over 16 MiB`));
+    for (const machine of machines) fs.rmSync(machine.at('conf/big.json'));
     await a.shows(/^$/);
   });
 

@@ -34,6 +34,15 @@ export async function isImported(client: Client, { entries, exceptions }: FileGl
   return entries.every(entry => started.some(row => row.entry === entry));
 }
 
+/** Must be called before each start. Files outside the current globs can change from now on, and need a new import. */
+export async function retireOtherGlobs(client: Client, { entries, exceptions }: FileGlobs): Promise<void> {
+  const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
+  await client.batch([
+    'DELETE FROM started',
+    { sql, parameters: [JSON.stringify(exceptions), JSON.stringify(entries)] },
+  ]);
+}
+
 /** Takes the import as far as possible. Returns what it is waiting for, or undefined if it is over. */
 export async function importStep(
   client: Client,
@@ -79,15 +88,22 @@ export async function importStep(
 
 /** Returns the local files that no earlier glob has covered. This machine's copies of the others may be stale. */
 async function unimported(client: Client, globs: FileGlobs): Promise<{ found: Found; entry: Entry }[]> {
-  const earlier = (await startedEntries(client)).map(
-    row => [coverageOf([row.entry]), coverageOf(row.exceptions)] as const,
-  );
+  const earlier = (await startedEntries(client)).map(({ entry, exceptions }) => ({
+    entry,
+    matches: coverageOf([entry]),
+    excepts: coverageOf(exceptions),
+  }));
+  const { entries } = globs;
   const files = [];
   for (const found of (await list(globs)).values()) {
     await yieldIfDue();
-    const { name, stats } = found;
+    const { file, name, stats } = found;
+    const isDirectory = stats.isDirectory();
+    // A glob matches the names of the files behind a symbolic link, but does not cover them.
     const isCovered = earlier.some(
-      ([matches, excepts]) => matches(name, stats.isDirectory()) && !excepts(name, stats.isDirectory()),
+      ({ entry, matches, excepts }) =>
+        (entries.includes(entry) ? globs.entriesOf(file, isDirectory).includes(entry) : matches(name, isDirectory)) &&
+        !excepts(name, isDirectory),
     );
     const entry = isCovered || flawOf(stats) !== undefined ? undefined : read(found)?.entry;
     if (entry !== undefined) files.push({ found, entry });

@@ -1,6 +1,6 @@
 /** The globs of `--replicate-files`. They map paths to names that are the same on every machine, and back. */
 
-import { statSync } from 'node:fs';
+import { lstatSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { canonical, escaped, LABEL, type ReplicatedFiles } from '../patterns.ts';
 
@@ -12,6 +12,8 @@ const OUR_FILE = /\/\.dqlite-copy-[^/]*$/;
 export interface Glob {
   /** The directory before the first wildcard, without symbolic links. */
   readonly root: string;
+  /** The symbolic links in the root as it was written. */
+  readonly links?: readonly string[];
   /** The name of the root. */
   readonly name: string;
   /** The segments below the root. */
@@ -43,6 +45,13 @@ export const parseGlobs = (
   reserved: reserved.map(file => canonical(path.resolve(file))),
 });
 
+function linksIn(directory: string): string[] {
+  if (directory === '/') return [];
+  const file = path.join(canonical(path.dirname(directory)), path.basename(directory));
+  const isLink = lstatSync(file, { throwIfNoEntry: false })?.isSymbolicLink() === true;
+  return [...linksIn(path.dirname(directory)), ...(isLink ? [file] : [])];
+}
+
 function parseGlob(given: string, cwd: string): Glob {
   const [, label, written = given] = LABEL.exec(given) ?? [];
   const invalid = (reason: string): TypeError => new TypeError(`cannot use --replicate-files "${given}": ${reason}`);
@@ -56,7 +65,12 @@ function parseGlob(given: string, cwd: string): Glob {
   const directory = segments.slice(0, wild).join('/') || '/';
   const isPortable = !path.isAbsolute(written) || (cwd !== '/' && isWithin(directory, cwd));
   const name = isPortable ? path.relative(cwd, directory) || '.' : directory;
-  return { root: canonical(directory), name: label === undefined ? name : `${label}=`, rest: segments.slice(wild) };
+  return {
+    root: canonical(directory),
+    links: linksIn(directory),
+    name: label === undefined ? name : `${label}=`,
+    rest: segments.slice(wild),
+  };
 }
 
 /** Unlike in a shell, a wildcard matches a leading dot, because applications keep their keys in such files. */
@@ -110,12 +124,18 @@ export class FileGlobs {
   readonly roots: readonly string[];
   readonly #globs: readonly Matcher[];
   readonly #local: readonly Matcher[];
+  /** The reserved paths, and the links that the operator has named. */
+  readonly #excluded: readonly string[];
   readonly #databases: ReplicatedFiles;
 
   /** Throws TypeError. */
   constructor(settings: GlobSettings, databases: ReplicatedFiles) {
     this.settings = settings;
     this.#databases = databases;
+    this.#excluded = [
+      ...settings.reserved,
+      ...[...settings.globs, ...settings.local].flatMap(({ links = [] }) => links),
+    ];
     // The order of the options must not decide the name of a file that two globs match.
     this.#globs = settings.globs.map(glob => new Matcher(glob)).toSorted((a, b) => (a.entry < b.entry ? -1 : 1));
     this.#local = settings.local.map(glob => new Matcher(glob));
@@ -158,9 +178,9 @@ export class FileGlobs {
       .find(file => this.nameOf(file, isDirectory) === name);
   }
 
-  /** Returns the entries that match a file. */
-  entriesOf(file: string): string[] {
-    return this.#globs.filter(glob => glob.matches(file, false)).map(({ entry }) => entry);
+  /** Returns the entries that match a path. */
+  entriesOf(file: string, isDirectory = false): string[] {
+    return this.#globs.filter(glob => glob.matches(file, isDirectory)).map(({ entry }) => entry);
   }
 
   /** Whether a change at the path can affect a replicated file or directory. */
@@ -173,7 +193,7 @@ export class FileGlobs {
   }
 
   #isExcluded(file: string, isDirectory: boolean): boolean {
-    if (this.settings.reserved.some(reserved => isWithin(file, reserved)) || OUR_FILE.test(file)) return true;
+    if (this.#excluded.some(excluded => isWithin(file, excluded)) || OUR_FILE.test(file)) return true;
     if (this.#local.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false)))) return true;
     return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(DATABASE_SUFFIX, '')));
   }

@@ -13,17 +13,19 @@ import type { Client } from '../../client/index.ts';
 import type { Concern } from '../../lease/index.ts';
 import { messageOf } from '../../lib/errors.ts';
 import { isTransient } from '../first-start.ts';
-import { hashOf } from './disk.ts';
+import { flawOf, hashOf, list } from './disk.ts';
 import { importStep, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
-import { FileSession } from './session.ts';
+import { FileSession, flawConcerns } from './session.ts';
 import { databaseOf } from './store.ts';
 import type { Change, Hold } from './uploader.ts';
 
 const POLL_MS = 1000;
 const IMPORT_POLL_MS = 200;
-/** The pause between attempts at the import is at least this many times their duration. */
+/** The pause between polls is at least this many times their duration. */
 const REST_FACTOR = 3;
+/** A standby looks for files that cannot be replicated at every Nth poll. */
+const STANDBY_POLLS = 5;
 const TOKEN_MS = 10_000;
 
 /** The value of DQLITE_REPLICATE_SERVICE. A connection begins with the token. */
@@ -66,6 +68,9 @@ export class FileService {
   /** Defined while the application runs on this machine. */
   #session: FileSession | undefined = undefined;
 
+  /** A file that cannot be replicated may exist only on a standby, and the application then runs without it. */
+  #standbyConcerns: readonly Concern[] = [];
+
   constructor(globs: FileGlobs) {
     this.#globs = globs;
   }
@@ -77,7 +82,9 @@ export class FileService {
 
   #changed(): void {
     const waiting: Concern = { severity: 'obstacle', message: `waiting for ${this.#waitsFor}` };
-    this.#options!.changed(this.#waitsFor === undefined ? (this.#session?.concerns ?? []) : [waiting]);
+    this.#options!.changed(
+      this.#waitsFor === undefined ? (this.#session?.concerns ?? this.#standbyConcerns) : [waiting],
+    );
   }
 
   /** Resolves with the value for DQLITE_REPLICATE_SERVICE. */
@@ -98,7 +105,12 @@ export class FileService {
       const { active } = performance.eventLoopUtilization();
       try {
         client ??= await options.connect(databaseOf(options.application));
-        this.#waitsFor = await importStep(client, this.#globs, options);
+        const waitsFor = await importStep(client, this.#globs, options);
+        if (this.#session === undefined && (this.#waitsFor !== waitsFor || steps % STANDBY_POLLS === 0)) {
+          const local = [...(await list(this.#globs)).values()];
+          this.#standbyConcerns = flawConcerns(new Map(local.map(({ file, stats }) => [file, flawOf(stats)])));
+        }
+        this.#waitsFor = waitsFor;
       } catch (error) {
         // The session reports its own errors.
         if (this.#waitsFor !== undefined && !isTransient(error))
@@ -109,7 +121,7 @@ export class FileService {
         options.report(`dqlite-node is waiting for ${(reported = this.#waitsFor)}`);
       this.#changed();
       const restMs = REST_FACTOR * (performance.eventLoopUtilization().active - active);
-      const pauseMs = this.#waitsFor === undefined ? POLL_MS : Math.max(IMPORT_POLL_MS, restMs);
+      const pauseMs = Math.max(this.#waitsFor === undefined ? POLL_MS : IMPORT_POLL_MS, restMs);
       await sleep(pauseMs, undefined, { signal }).catch(() => {});
     }
     await client?.close({ timeoutMs: 0 });
@@ -129,6 +141,7 @@ export class FileService {
     this.#session = session;
     signal.addEventListener('abort', () => {
       this.#session = undefined;
+      this.#standbyConcerns = flawConcerns(session.uploader.flaws);
       this.#changed();
     });
     this.#changed();

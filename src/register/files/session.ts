@@ -9,16 +9,30 @@ import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import { named } from '../instance-check.ts';
 import { MAX_FILE_BYTES, unlessMissing, type Flaw } from './disk.ts';
-import { isImported } from './first-import.ts';
+import { isImported, retireOtherGlobs } from './first-import.ts';
 import type { FileGlobs } from './globs.ts';
 import { placeFiles } from './placement.ts';
-import { FileStore, StoreChanged } from './store.ts';
+import { FileStore, FilesDiverged } from './store.ts';
 import { Uploader } from './uploader.ts';
 
 const RETRY_MS = 50;
 const SCAN_MS = 1000;
 /** The pause between scans is at least this many times their duration. */
 const REST_FACTOR = 5;
+
+const concern = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
+  items.length === 0 ? [] : [{ severity, message: `${text}: ${named(items)}` }];
+
+const FLAW_TEXTS: Readonly<Record<Flaw, string>> = {
+  size: `files over ${MAX_FILE_BYTES / 2 ** 20} MiB are not replicated. Move these away, or declare them with --local`,
+  link: "symbolic links are not replicated. Declare these with --local. For a link to a directory, add 'LINK/**' to --replicate-files or --local",
+};
+
+/** `flaws` is by path. */
+export const flawConcerns = (flaws: ReadonlyMap<string, Flaw | undefined>): Concern[] =>
+  Object.entries(FLAW_TEXTS).flatMap(([flaw, text]) =>
+    concern('problem', [...flaws.keys()].filter(file => flaws.get(file) === flaw).toSorted(), text),
+  );
 
 export interface SessionOptions {
   readonly globs: FileGlobs;
@@ -61,26 +75,13 @@ export class FileSession {
 
   get concerns(): Concern[] {
     const { flaws, unmatched } = this.uploader;
-    const flawed = (flaw: Flaw): string[] => [...flaws].flatMap(([file, one]) => (one === flaw ? file : [])).toSorted();
-    const concern = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
-      items.length === 0 ? [] : [{ severity, message: `${text}: ${named(items)}` }];
-    const limit = `${MAX_FILE_BYTES / 2 ** 20} MiB`;
     return [
       ...concern(
         'problem',
         this.#failure === undefined ? [] : [messageOf(this.#failure)],
         'files cannot be replicated',
       ),
-      ...concern(
-        'problem',
-        flawed('size'),
-        `files over ${limit} are not replicated. Store these elsewhere, or declare them with --local`,
-      ),
-      ...concern(
-        'problem',
-        flawed('link'),
-        'symbolic links are not replicated. Add their targets to --replicate-files, and declare these with --local',
-      ),
+      ...flawConcerns(flaws),
       ...concern('warning', unmatched, 'no file matches these entries of --replicate-files'),
       ...concern('warning', this.#moved, `local files that differed from the cluster's were moved to ${this.#aside}`),
     ];
@@ -93,7 +94,8 @@ export class FileSession {
     let wasHere: boolean | undefined;
     await this.#withStore(async store => {
       // An empty database would move every file aside.
-      if (!(await isImported(this.#client!, globs))) throw new StoreChanged();
+      if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
+      await retireOtherGlobs(this.#client!, globs);
       wasHere ??= store.previous === address;
       this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#aside });
     });
@@ -104,7 +106,7 @@ export class FileSession {
 
   /** Throws if the instance must be replaced, so that it starts with the files that the cluster has now. */
   check(): void {
-    if (this.#failure instanceof StoreChanged) throw this.#failure;
+    if (this.#failure instanceof FilesDiverged) throw this.#failure;
   }
 
   /** Never rejects. A failure becomes a concern. */
@@ -161,7 +163,7 @@ export class FileSession {
         return await work(this.#store!);
       } catch (error) {
         if (error instanceof DqliteError) this.#isInDoubt = true;
-        if (error instanceof StoreChanged) this.#failure = error;
+        if (error instanceof FilesDiverged) this.#failure = error;
         if (!isTransient(error)) throw error;
       }
     }

@@ -20,10 +20,10 @@ const BATCH_FILES = 200;
 
 export const databaseOf = (application: string): string => `dqlite-node-files-${application}`;
 
-/** Something other than the supervisor has changed the database, such as a restore. */
-export class StoreChanged extends Error {
-  constructor() {
-    super('the database with the replicated files was restored or changed from outside');
+/** The instance must be replaced, so that it starts with the files that the cluster has. */
+export class FilesDiverged extends Error {
+  constructor(reason = 'the database with the replicated files was restored or changed from outside') {
+    super(reason);
   }
 }
 
@@ -52,14 +52,15 @@ export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<
   if (batch.length > 0) yield batch;
 }
 
-/** Adds files during the first start. If machines disagree about a mode, each permission needs all of them. */
+/** Stores files during an import. If machines disagree about a mode, each permission needs all of them. */
 export async function importEntries(
   client: Client,
   files: readonly { readonly entry: Entry; readonly content?: Uint8Array }[],
   address: string,
 ): Promise<void> {
   const sql = `INSERT INTO file ${ROWS} WHERE EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)
-    ON CONFLICT DO UPDATE SET mode = mode & excluded.mode WHERE hash IS excluded.hash`;
+    ON CONFLICT DO UPDATE SET mode = iif(hash IS excluded.hash, mode & excluded.mode, excluded.mode),
+      modified_ms = excluded.modified_ms, size = excluded.size, hash = excluded.hash`;
   await client.batch([
     ...files.flatMap(({ entry, content }) => (content === undefined ? [] : insertContent(entry.hash!, content))),
     { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), address] },
@@ -80,12 +81,12 @@ export class FileStore {
   #contents: BatchStatement[] = [];
   #contentBytes = 0;
 
-  /** `after` is the store that this one replaces after an error. Rejects with DqliteError or StoreChanged. */
+  /** `after` is the store that this one replaces after an error. Rejects with DqliteError or FilesDiverged. */
   static async open(client: Client, address: string, after?: FileStore): Promise<FileStore> {
     const row = await writerOf(client);
     const { version } = row;
     // Earlier attempts have left one of these versions.
-    if (after !== undefined && version !== after.#version && version !== after.#version + 1) throw new StoreChanged();
+    if (after !== undefined && version !== after.#version && version !== after.#version + 1) throw new FilesDiverged();
     if (after !== undefined) after.#version = version;
     const sql = 'UPDATE writer SET version = version + 1, address = ? WHERE version = ?';
     if ((await client.exec(sql, [address, version])).rowsAffected === 0) return FileStore.open(client, address, after);
@@ -120,7 +121,7 @@ export class FileStore {
   /** Stores or deletes entries in one transaction. Without changes, it confirms that the epoch is still current. */
   async commit(changes: ReadonlyMap<string, Entry | undefined>): Promise<void> {
     if (changes.size === 0) {
-      if ((await writerOf(this.#client)).version !== this.#version) throw new StoreChanged();
+      if ((await writerOf(this.#client)).version !== this.#version) throw new FilesDiverged();
       return;
     }
     const names = [...changes.keys()];
@@ -162,6 +163,6 @@ async function writerOf(client: Client): Promise<{ readonly version: number; rea
     .catch((error: Error) => {
       if (!error.message.includes('no such table')) throw error;
     });
-  if (row === undefined) throw new StoreChanged();
+  if (row === undefined) throw new FilesDiverged();
   return row;
 }

@@ -19,7 +19,7 @@ import {
   type Flaw,
 } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
-import type { FileStore } from './store.ts';
+import { FilesDiverged, type FileStore } from './store.ts';
 
 /** For how long the scan ignores a file that the application has truncated. It may never close the file. */
 const HOLD_MS = 10_000;
@@ -75,6 +75,8 @@ export class Uploader {
   /** By path: what the last scan found changed, and how many scans in a row have. */
   #changed = new Map<string, { readonly signature: string; readonly scans: number }>();
   readonly #paths = new WeakMap<Entry, string | undefined>();
+  /** By root: its file system. */
+  readonly #devices = new Map<string, number>();
   #queue: Request[] = [];
   #isBusy = false;
 
@@ -173,6 +175,8 @@ export class Uploader {
       for (const file of affected) reported.set(file, Math.min(startMs, reported.get(file) ?? Infinity));
     }
     const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
+    if (requests.some(({ isScan }) => isScan))
+      for (const root of this.#globs.roots) if (!reported.has(root)) await this.#checkRoot(store, root);
     const changes = new Map<string, Entry | undefined>();
     const outcomes = new Map<string, Outcome>();
     for (const file of new Set([...reported.keys(), ...scanned])) {
@@ -190,6 +194,17 @@ export class Uploader {
       if (signature === undefined) this.#signatures.delete(file);
       else this.#signatures.set(file, signature);
     }
+  }
+
+  /** A root that vanishes without the hook was probably moved or unmounted, and must not take the cluster's files along. */
+  async #checkRoot(store: FileStore, root: string): Promise<void> {
+    const stats = statsOf(root);
+    const isSame = stats?.isDirectory() === true && stats.dev === (this.#devices.get(root) ?? stats.dev);
+    const wasStored = store.entries.has(this.#globs.nameOf(root, true)!);
+    if (!isSame && wasStored && this.#mayScan(root) && (await this.#storedPaths(store, root)).length > 1)
+      throw new FilesDiverged(`another program has removed or replaced ${root}, which has replicated files`);
+    if (stats === undefined) this.#devices.delete(root);
+    else this.#devices.set(root, stats.dev);
   }
 
   /** Adds the paths that a change at `top` can affect. */

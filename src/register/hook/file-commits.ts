@@ -38,6 +38,7 @@ const CHANGES: Readonly<Record<string, readonly [Change['kind'], ...Argument[]]>
     ]),
   ),
 };
+const WRITES = ['write', 'writev'];
 const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
 
 /** What happens around one call. */
@@ -54,7 +55,9 @@ interface Descriptor {
   /** The path that was opened. */
   readonly file: string;
   readonly begun: number | undefined;
+  /** Whether it was opened by a synchronous call. */
   readonly isSync?: boolean;
+  readonly isDurable?: boolean;
   /** Whether its stream has committed everything, and is about to close it. */
   readonly isFinished?: boolean;
 }
@@ -64,12 +67,16 @@ interface Finishing {
   readonly autoClose: boolean;
 }
 
-const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC } = fs.constants;
+const { O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_DSYNC } = fs.constants;
 
 const isWriting = (flags: unknown): boolean =>
   typeof flags === 'number'
     ? (flags & (O_WRONLY | O_RDWR | O_CREAT | O_TRUNC)) !== 0
     : typeof flags === 'string' && /[wa+]/.test(flags);
+
+/** Whether each write must be durable. O_SYNC includes O_DSYNC. */
+const isDurable = (flags: unknown): boolean =>
+  typeof flags === 'number' ? (flags & O_DSYNC) !== 0 : typeof flags === 'string' && flags.includes('s');
 
 function descriptorOf(value: unknown): number | undefined {
   const descriptor = typeof value === 'object' && value !== null && 'fd' in value ? value.fd : value;
@@ -115,6 +122,7 @@ class Commits {
     patch('mkdir', ([value]) => this.#mkdir(this.#resolve(value, 'link')));
     patch('open', ([file, flags]) => this.#open(file, flags));
     patch('mkstemp', () => ({ succeeded: (result, isSync) => this.#madeTemporary(result, isSync) }));
+    for (const name of WRITES) patch(name, ([descriptor]) => this.#write(descriptor));
     patch('close', ([descriptor]) => this.#close(descriptor));
     // Applications take the "finish" event as the end of a write, and it comes before the file is closed.
     const stream = Object.assign(fs.WriteStream.prototype, {
@@ -142,7 +150,9 @@ class Commits {
       const given = pathOf(value);
       if (!given || given.includes('\0')) return undefined;
       // Unlike path.resolve, the system applies ".." after following a link.
-      const file = path.isAbsolute(given) ? given : `${process.cwd()}/${given}`;
+      const written = path.isAbsolute(given) ? given : `${process.cwd()}/${given}`;
+      // Node.js replaces a lone surrogate in the same way.
+      const file = Buffer.from(written).toString();
       return type === 'target' ? canonical(file) : path.join(canonical(path.dirname(file)), path.basename(file));
     } catch {
       return undefined;
@@ -181,28 +191,42 @@ class Commits {
   #open(value: unknown, flags: unknown): Plan | undefined {
     const file = isWriting(flags) ? this.#resolve(value) : undefined;
     const plan = this.#change('open', truncates(flags) ? 'stream' : 'open', [file]);
-    return { ...plan, succeeded: (opened, isSync) => this.#opened(opened, file, plan?.begun, isSync) };
+    return {
+      ...plan,
+      succeeded: (opened, isSync) =>
+        this.#opened(
+          opened,
+          file === undefined ? file : { file, begun: plan?.begun, isSync, isDurable: isDurable(flags) },
+        ),
+    };
   }
 
   #madeTemporary(result: unknown, isSync: boolean): boolean {
     const { path: file, fd, handle } = result as { path: unknown; fd?: number; handle?: object };
-    return this.#opened(handle ?? fd, this.#resolve(file), undefined, isSync);
+    return this.#opened(handle ?? fd, { file: this.#resolve(file)!, begun: undefined, isSync });
   }
 
-  /** `file` is undefined if it is open only for reading. */
-  #opened(opened: unknown, file: string | undefined, begun: number | undefined, isSync: boolean): boolean {
+  /** `state` is undefined if the file is open only for reading. */
+  #opened(opened: unknown, state: Descriptor | undefined): boolean {
     const descriptor = descriptorOf(opened)!;
-    if (file === undefined) this.#descriptors.delete(descriptor);
-    else this.#descriptors.set(descriptor, { file, begun, isSync });
+    if (state === undefined) this.#descriptors.delete(descriptor);
+    else this.#descriptors.set(descriptor, state);
     if (typeof opened !== 'object' || opened === null) return false;
     // Each FileHandle has its own `close`, and the class is not exported.
-    if (file !== undefined) this.#patch(opened, 'close', 'promise', () => this.#close(opened));
+    if (state !== undefined) this.#patch(opened, 'close', 'promise', () => this.#close(opened));
     const prototype = Object.getPrototypeOf(opened) as object;
     if (this.#patchedPrototypes.has(prototype)) return false;
     this.#patchedPrototypes.add(prototype);
+    for (const name of WRITES) this.#patch(prototype, name, 'promise', (_, self) => this.#write(self));
     for (const name of HANDLE_METHODS)
       this.#patch(prototype, name, 'promise', (_, self) => this.#change(name, 'entry', [this.#resolve(self)]));
     return false;
+  }
+
+  #write(value: unknown): Plan | undefined {
+    const descriptor = descriptorOf(value) ?? -1;
+    if (this.#descriptors.get(descriptor)?.isDurable !== true) return undefined;
+    return this.#change('write', 'entry', [this.#resolve(descriptor)]);
   }
 
   /** The application may overwrite the file before the stream closes it, so the close must not commit it again. */
@@ -241,7 +265,9 @@ class Commits {
       }
       if (plan === undefined) return Reflect.apply(target, self, values);
       const call = (given: unknown[]): unknown => {
-        this.#isNested = plan.change !== undefined;
+        // The filter of `cp` is the application's code.
+        this.#isNested =
+          plan.change !== undefined && (name !== 'cp' || !(given[2] as fs.CopyOptions | undefined)?.filter);
         try {
           return Reflect.apply(target, self, given);
         } catch (error) {
