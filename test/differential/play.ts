@@ -229,7 +229,7 @@ class Player {
   #compareEarly({ sql }: Step, ours: Answer, committed: Answer | undefined): void {
     this.history.push('-- answered early');
     this.#counts.early++;
-    const rowidOf = (answer: Answer = {}): bigint => ('lastInsertId' in answer ? answer.lastInsertId! : 0n);
+    const rowidOf = (answer: Answer = {}): bigint => ('lastInsertId' in answer ? answer.lastInsertId : 0n);
     const hasSkipped = rowidOf(ours) > rowidOf(committed) && !/SELECT|UPDATE/.test(sql);
     assert.deepEqual(
       hasSkipped ? { ...ours, lastInsertId: rowidOf(committed) } : { ...ours },
