@@ -194,7 +194,10 @@ export class PublishedFile {
     };
     try {
       await this.#withExport(async (temporary, copy) => {
-        if (!(await isDeleted())) await record.locked(() => replace(temporary, copy));
+        const hadRecord = this.#options.hasCopies !== false && record.read() !== undefined;
+        // A process of this machine that deletes the database after the check also removes the record.
+        const isDiscarded = (): boolean => hadRecord && record.read() === undefined;
+        if (!(await isDeleted())) await record.locked(() => isDiscarded() || replace(temporary, copy));
       });
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EXDEV' || this.#temporaries === directory) throw error;
