@@ -185,7 +185,7 @@ test('a transaction that has read an old version does not start again on the new
   db.close();
 });
 
-test('a replay that differs from what the client has seen aborts the transaction, and a retry succeeds', async () => {
+test('a replay that differs from what the client has seen returns the transaction, and the next one can move', async () => {
   const db = await Caller.create();
   const other = new Caller(db.world);
   const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
@@ -203,10 +203,11 @@ test('a replay that differs from what the client has seen aborts the transaction
     db.sendSlowly(SLOW_WRITE);
     return db.answer();
   };
-  assertFails(attempt(), 517, /different result/);
-  assertFails(db.exec('COMMIT'), 516);
-  db.run('ROLLBACK');
   assert.equal(attempt().kind, 'result');
+  assert.ok(!db.isMoved);
+  db.run('COMMIT');
+  assert.equal(attempt().kind, 'result');
+  assert.ok(db.isMoved);
   db.run('COMMIT');
   db.close();
 });
@@ -347,6 +348,44 @@ test('a transaction returns to the main thread if the runner has too little memo
     db.run('COMMIT');
   }
   assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[24_040_000]]);
+  db.close();
+});
+
+test('a transaction returns before its record overflows', async () => {
+  const db = await Caller.create();
+  db.run('BEGIN');
+  db.move();
+  for (let part = 0; part < 4; part++)
+    db.run('INSERT INTO log VALUES (length(?))', new Uint8Array(MAX_RECORD_BYTES / 4));
+  assert.ok(!db.isMoved);
+  db.run('CREATE TEMP TABLE kept (x); COMMIT');
+  assert.deepEqual(db.rows('SELECT count(*) FROM log'), [[5]]);
+  db.close();
+});
+
+test('a transaction does not return after a write that a replay could not reproduce', async () => {
+  const db = await Caller.create({ maxFastWriteMs: 0 });
+  db.run('BEGIN');
+  assertFails(db.exec('INSERT INTO log VALUES (1), (zeroblob(1e9) || 1)'), 18);
+  db.run('INSERT INTO t VALUES (1, random())');
+  const before = db.rows('SELECT * FROM t');
+  db.run('CREATE TEMP TABLE scratch (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE scratch; COMMIT');
+  assert.deepEqual(db.rows('SELECT * FROM t'), before);
+  db.close();
+});
+
+test('large results and random column names neither move a transaction nor prevent its move', async () => {
+  const db = await Caller.create();
+  db.run('PRAGMA cache_size = -3000; BEGIN');
+  db.run('INSERT INTO t VALUES (1, 1)');
+  db.rows('SELECT * FROM (SELECT id, id, id, id, id, id, id FROM t)');
+  assert.equal(db.rows(`${series(2000)} SELECT zeroblob(1000) FROM s`).length, 2000);
+  assert.ok(!db.isMoved);
+  db.move();
+  assert.deepEqual(db.rows('PRAGMA cache_size'), [[-3000]]);
+  db.client.exec('COMMIT');
+  db.client.end();
+  assert.equal(db.answer().kind, 'result', 'COMMIT survives a half-close');
   db.close();
 });
 

@@ -18,6 +18,7 @@ import {
   type Statement,
 } from '../../sqlite/index.ts';
 import { SchemaSize } from '../database/schema-size.ts';
+import { FAST_BYTES } from '../options.ts';
 import { refuseTail } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
@@ -28,7 +29,7 @@ import { compile } from '../text/compile.ts';
 import { rightRefusal } from '../text/refusal.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import type { ReadJob } from './read-messages.ts';
-import { replay, requestOf, runInTransaction, type Limits } from './replay.ts';
+import { isComparable, replay, requestOf, runInTransaction, type Limits } from './replay.ts';
 import { failureOf, type RunnerClock } from './runner-clock.ts';
 import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
 import { isMaintenance, timeLimitOf } from './time-limit.ts';
@@ -37,6 +38,8 @@ import { beginStatement } from './write-meter.ts';
 
 /** About how many bytes of rows are sent at a time. */
 const PIECE_SIZE = 64 * 1024;
+/** The same for the first chunk. A result that fits can be recorded. */
+const FIRST_PIECE_SIZE = FAST_BYTES / 2;
 /** SQLite's default. Only the first transaction on a thread gets the large cache, so that all of them fit in its heap. */
 const SMALL_CACHE_KIB = 2000;
 
@@ -207,11 +210,13 @@ export class HostedTransaction {
     }
     if (denial !== undefined) throw denial;
     if (needsLock) this.#considerMaintenance(job.sql, offset);
-    const { result, error } = runInTransaction(statement, { ...action, job }, this.#limits);
+    // A failed allocation or page read would roll back the transaction, which only a write may do.
+    const limits = { ...this.#limits, refusal: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
+    const { result, error } = runInTransaction(statement, { ...action, job }, limits);
     reply.hasRun = true;
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
-    this.#isDoomed = connection.sqlite.wasLate;
+    this.#isDoomed = connection.sqlite.wasLate && (limits.refusal === 'pages' || kind !== 'pragma');
     if (this.#isDoomed) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
     if (error !== undefined) throw error;
     if (connection.autocommit && this.#usesTemporaryObjects) this.#refuseTemporaryObjects(connection);
@@ -220,7 +225,7 @@ export class HostedTransaction {
   /** Temporary objects that outlive the transaction would be lost, and their names could resolve to other tables. */
   #refuseTemporaryObjects(connection: Connection): void {
     this.#isDoomed = true;
-    const probe = connection.prepareOwn('SELECT name FROM sqlite_temp_master');
+    const probe = connection.prepareOwn("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
     if (probe.step() === SQLITE_ROW) {
       const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
       throw new SqliteError(SQLITE_ERROR, `${CANNOT_RETURN}, where temporary objects cannot outlive it. ${advice}`);
@@ -233,8 +238,25 @@ export class HostedTransaction {
     const encoder = rowWriter(statement, this.#host.settings.maxRowBytes, job.form);
     this.#query = { cursor: new Cursor(statement, encoder, maxMs, job.storedValues), maxMs };
     this.#job = { ...job, wallMs: moment.wallMs };
+    const { cursor } = this.#query;
+    cursor.cutsByTime = false;
     bindParameters(statement, requestOf(job, mode));
-    this.#fill(reply);
+    const rows = new Writer(512);
+    const { sqlite } = this.#host;
+    const fill = (): void => {
+      do reply.hasMore = !cursor.fill(rows, FIRST_PIECE_SIZE);
+      while (reply.hasMore && rows.offset < FIRST_PIECE_SIZE && sqlite.lookedAtMs < endMs);
+    };
+    const endMs = this.#host.clock.monotonicMs() + (maxMs || Infinity);
+    try {
+      sqlite.at(moment, () => sqlite.limited({ maxStepMs: maxMs, refusal: 'nothing' }, fill));
+    } catch (error) {
+      reply.hasMore = false;
+      throw error;
+    } finally {
+      reply.rows = rows.copy();
+    }
+    reply.isComparable = !reply.hasMore && isComparable(statement, job);
   }
 
   #fill(reply: Reply): void {

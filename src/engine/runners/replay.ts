@@ -1,6 +1,6 @@
 /** Runs the recorded statements of a transaction again, on any thread (design rules, "Long transactions"). */
 
-import { Reader, Writer } from '../../lib/bytes.ts';
+import { decodeUtf8, Reader, Writer } from '../../lib/bytes.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
 import { fingerprint } from '../../lib/fingerprint.ts';
 import {
@@ -12,7 +12,7 @@ import {
   SQLITE_RANGE,
 } from '../../lib/sqlite-codes.ts';
 import { ParameterTuple } from '../../protocol/client/index.ts';
-import { SqliteError, type ClientCounters, type Connection, type Statement } from '../../sqlite/index.ts';
+import { FACT_SESSION, SqliteError, type ClientCounters, type Connection, type Statement } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
@@ -27,6 +27,7 @@ import type { RecordedStatement, TransactionStatement } from './write-messages.t
 export type Limits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
 export type RowsOutcome = Outcome<Writer | undefined>;
 
+const COLON = 0x3a;
 const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
 
 /** Whether an error depends only on the statement and on the database contents. */
@@ -36,6 +37,20 @@ export const isRepeatable = ({ code }: { readonly code: number }): boolean => RE
 export function answerOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
   if (error !== undefined) return `${error.code} ${error.message}`;
   return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
+}
+
+/**
+ * Whether a query returns the same bytes on every connection. SQLite gives random suffixes to six or more columns with
+ * one name.
+ */
+export function isComparable(statement: Statement, { key }: Pick<ReadJob, 'key'>): boolean {
+  const { isExplain, columnCount, facts } = statement;
+  if (isExplain || ((facts & FACT_SESSION) !== 0 && /sqlite_stmt|pragma_cache/i.test(key))) return false;
+  for (let column = 0; column < columnCount; column++) {
+    const name = statement.columnName(column);
+    if (name.includes(COLON) && /:\d{2,}$/.test(decodeUtf8(name))) return false;
+  }
+  return true;
 }
 
 export function requestOf(

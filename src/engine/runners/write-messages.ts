@@ -131,6 +131,8 @@ export interface StepResult extends WriteResult {
   readonly traits?: StatementTraits | undefined;
   /** The statement was executed, and is not a query. */
   readonly hasRun?: boolean;
+  /** `rows` is the complete result of a query, and a replay must return the same. */
+  readonly isComparable?: boolean;
   /** Set for `prepare` over HTTP. */
   readonly description?: StatementDescription | undefined;
   /** `rows` is a chunk, and more follow. */

@@ -13,6 +13,8 @@ import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
 
 /** Together, these threads may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
+/** Threads with idle transactions count only toward this limit. Beyond it, they run other writes too. */
+const MAX_THREADS_WITH_GUESTS = 8;
 /** The size of `tempUsed`. */
 const THREAD_PLACES = 16;
 
@@ -130,7 +132,9 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
   #freeThread(): WriteRunner | undefined {
     const free = [...this.runners].filter(({ running }) => running === undefined);
     const [emptiest] = free.sort((one, other) => one.guests.size - other.guests.size);
-    if (emptiest?.guests.size === 0 || this.runners.size >= MAX_THREADS) return emptiest;
+    const busy = this.runners.size - free.length;
+    if (emptiest?.guests.size === 0 || this.runners.size >= MAX_THREADS_WITH_GUESTS) return emptiest;
+    if (busy >= MAX_THREADS) return undefined;
     try {
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.

@@ -25,7 +25,7 @@ import { noRows } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
-import { concurrentBegin, hasStatement, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
+import { concurrentBegin, hasStatement, isCachePragma, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LockWait, type LockedWork, type LockedWrite } from './lock-wait.ts';
 import { MovedWrite } from './moved-write.ts';
@@ -118,7 +118,7 @@ export class DedicatedStatements implements LockedWork {
       if (kind !== 'rollback') throw transactionAborted(client.abortCause);
       return this.#acknowledgeAbort();
     }
-    if (client.long !== undefined) {
+    if (client.long !== undefined && !isCachePragma(sql, offset)) {
       this.#moved.interactive.run(kind);
       return 'stop';
     }

@@ -151,7 +151,8 @@ export class Execution {
    * runs to completion (design rules, "Clients that leave").
    */
   withdraw(): void {
-    if (!this.#isStoppable) return;
+    // Most statements of a moved transaction are short. `Session.endResult` stops the others.
+    if (!this.#isStoppable || (this.#client.long !== undefined && !this.#client.isGone)) return;
     const isWaiting = this.response.state === 'waitingForLock';
     this.#own!.stop();
     if (isWaiting) this.response.fail(databaseLocked());

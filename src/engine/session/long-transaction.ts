@@ -4,7 +4,7 @@
  */
 
 import { Queue } from '../../lib/queue.ts';
-import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
+import { SQLITE_BUSY_SNAPSHOT, SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
 import { SqliteError } from '../../sqlite/index.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
@@ -18,8 +18,9 @@ import type {
   TransactionAction,
 } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
+import { statementKind } from '../text/sql-text.ts';
 import { LentPages, type Lender } from './lent-pages.ts';
-import type { TransactionRecord } from './transaction-record.ts';
+import { hasEffect, type TransactionRecord } from './transaction-record.ts';
 
 /** The number of recorded statements in one message. Copying it blocks the main thread for a few milliseconds. */
 const REPLAY_BATCH = 500;
@@ -56,6 +57,8 @@ export class LongTransaction implements Guest {
   /** Why the transaction was lost. */
   #error: SqliteError | undefined = undefined;
   #isClosed = false;
+  /** The replay on the runner has returned a different answer. */
+  hasDiverged = false;
 
   constructor(client: Lender & { readonly holder: LockOwner }, record: TransactionRecord) {
     this.#client = client;
@@ -98,7 +101,7 @@ export class LongTransaction implements Guest {
     return step;
   }
 
-  /** Stops a step. That aborts the transaction, unless the step has not begun or turns out to be a query. */
+  /** Stops a step. That aborts the transaction, unless the step turns out to have had no effect. */
   cancel(step: Step): void {
     step.callback = undefined;
     this.#steps.remove(step);
@@ -195,21 +198,27 @@ export class LongTransaction implements Guest {
     const { isOpen, failure, traits, computedMs } = result;
     const { kind } = step.action;
     const { maxStepMs } = this.#client.engine.options;
-    // Queries are not replayed.
-    const isReplayed = kind === 'run' && traits?.isQuery !== true;
-    if (isReplayed && computedMs - this.#computedMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
+    const { action } = step;
+    const hasChanged =
+      action.kind === 'run' &&
+      traits !== undefined &&
+      (result.isRefused ||
+        (result.hasRun === true && hasEffect(traits, statementKind(action.job!.sql, action.offset), undefined)));
+    if ((hasChanged || result.isComparable === true) && computedMs - this.#computedMs >= (maxStepMs || Infinity))
+      this.#hasSlowStatement = true;
     this.#computedMs = computedMs;
     this.#isHosted = isOpen;
     this.#current = undefined;
     if (this.#isClosed) return this.#sendNext();
-    // The main thread has a larger heap.
-    if (failure?.code === SQLITE_NOMEM) this.#tryReturn(kind === 'replay' ? undefined : step);
+    if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
+    // The main thread has a larger heap, and the statistics that the statements were first planned with.
+    if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryReturn(kind === 'replay' ? undefined : step);
     const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
     if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);
     // A reply that ends the transaction has closed it by now.
-    if (!isOpen || (isReplayed && !isAnswered)) {
+    if (!isOpen || (hasChanged && !isAnswered)) {
       this.#abort(
-        isReplayed || failure === undefined ? statementCanceled() : new SqliteError(failure.code, failure.message),
+        kind === 'run' || failure === undefined ? statementCanceled() : new SqliteError(failure.code, failure.message),
       );
     }
     if (step.callback !== undefined) this.#failLater(step);

@@ -24,7 +24,7 @@ import { LongTransaction, type Step } from './long-transaction.ts';
 import { RemoteRows } from './moving-rows.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
-import { hasEffect, TransactionRecord } from './transaction-record.ts';
+import { hasEffect, isUnrepeatable, TransactionRecord } from './transaction-record.ts';
 
 const errorOf = ({ code, message, offset }: Failure): SqliteError => new SqliteError(code, message, offset);
 
@@ -63,17 +63,16 @@ export class MovedTransaction {
     connection.flags = flags;
     client.mayHaveWritten = true;
     const long = (client.long = new LongTransaction(client, record));
-    this.run(kind);
+    this.#send(long, kind);
     long.begin();
   }
 
   /** Replaces the transaction on the client's connection by an empty one. Throws SqliteError. */
-  #restart(connection: Connection, kind: StatementKind, needsBegin: boolean): void {
+  #restart(connection: Connection, kind: StatementKind, needsBegin: boolean, reloadsStatistics = false): void {
     try {
       connection.sqlite.limited({ maxStepMs: 0 }, () => {
         connection.rollBack();
-        // This also reloads the statistics, so that both connections choose the same query plans from now on.
-        connection.forgetSchema();
+        if (reloadsStatistics) connection.forgetSchema();
         connection.lookAt('newest');
         if (needsBegin) connection.execute('BEGIN IMMEDIATE');
       });
@@ -83,13 +82,20 @@ export class MovedTransaction {
     }
   }
 
-  /** Sends the current statement to the runner. */
+  /** Runs the current statement of a transaction that has moved. Throws SqliteError. */
   run(kind: StatementKind): void {
+    const { long, record } = this.#client;
+    // Without its record, the transaction could never return. So far the main thread was fast enough for it.
+    const isEnding = kind === 'commit' || kind === 'rollback';
+    if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#return(long!, kind);
+    else this.#send(long!, kind);
+  }
+
+  #send(long: LongTransaction, kind: StatementKind): void {
     const client = this.#client;
     const { engine, database, level } = client;
     const { mode, mayHaveTail } = this.#request;
     const { offset, usedParameters } = this.#position;
-    const long = client.long!;
     const { wallMs, seed } = engine.sqlite.moment();
     const statement = {
       job: client.record!.jobOf(this.#request),
@@ -181,8 +187,19 @@ export class MovedTransaction {
       // Compiling a setting applies it, and marks the connection as one that must be kept.
       client.finish(key, client.compile(this.#request, statement.offset)!);
     }
+    if (result.isComparable === true) {
+      client.record!.add({
+        ...statement,
+        answer: answerOf({ result: rows, error: undefined }, counters),
+        rowid: undefined,
+      });
+    } else if (result.hasMore === true) {
+      // A replay could not be verified against these rows.
+      client.record!.drop();
+    }
     if (hasRun === true && traits !== undefined) {
       client.takeCounters(counters);
+      if (isUnrepeatable(traits, error)) client.record!.drop();
       if (isOpen && hasEffect(traits, kind, error)) {
         const answer = answerOf(error === undefined ? { result: rows, error } : { result: undefined, error }, counters);
         client.record!.add({ ...statement, answer, rowid: error === undefined ? counters.lastInsertId : undefined });
@@ -240,7 +257,9 @@ export class MovedTransaction {
     client.long = undefined;
     long.close();
     record!.drop();
-    this.#restart(connection, kind, record!.needsBegin);
+    // Plan with the statistics that produced the recorded answers. Old ones are reloaded after the transaction.
+    client.hasNewSchema ||= long.hasDiverged;
+    this.#restart(connection, kind, record!.needsBegin, !long.hasDiverged);
     const replaySlice = (): void => {
       if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();

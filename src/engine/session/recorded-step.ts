@@ -1,18 +1,20 @@
 /** Records the statements that a transaction runs on the main thread, and decides when it may move to a runner. */
 
 import { Writer } from '../../lib/bytes.ts';
+import { TOO_SLOW } from '../../lib/errors.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import type { Statement } from '../../sqlite/index.ts';
-import { TRANSACTION_PATIENCE } from '../options.ts';
+import { SQLITE_ROW } from '../../lib/sqlite-codes.ts';
+import { FACT_MAY_WRITE, type Connection, type Statement } from '../../sqlite/index.ts';
+import { MAX_RECORD_BYTES, TRANSACTION_PATIENCE } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { countersOf, runStatement } from '../rows/run-statement.ts';
-import { answerOf, type RowsOutcome } from '../runners/replay.ts';
+import { answerOf, isComparable, type RowsOutcome } from '../runners/replay.ts';
 import type { ClientState } from './client-state.ts';
 import type { TextPosition } from './text-position.ts';
-import { hasEffect, TransactionRecord } from './transaction-record.ts';
+import { hasEffect, isUnrepeatable, TransactionRecord } from './transaction-record.ts';
 
 interface Running {
   readonly client: ClientState;
@@ -24,18 +26,20 @@ interface Running {
  * Returns how long a statement may run on the main thread before its transaction moves to a runner. Returns undefined
  * if the transaction cannot move.
  */
-export function moveAfterMs(client: ClientState, kind: StatementKind): number | undefined {
+export function moveAfterMs({ client, request }: Running, kind: StatementKind): number | undefined {
   // Until its first write, a transaction may still get shipped pages, which only the main thread can take.
   if (!client.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
+  // Such a statement is slow because of its size, and its transaction could not return.
+  if ((request.parameters?.bytes.length ?? 0) > MAX_RECORD_BYTES / 2) return maxStepMs || undefined;
   return Math.min(TRANSACTION_PATIENCE * maxFastWriteMs, maxStepMs || Infinity);
 }
 
 export function mayMoveTransaction(client: ClientState): boolean {
   const { engine, database, record } = client;
   if (!client.ownsWriteLock || !isRecorded(client) || engine.writeRunners?.isAvailable !== true) return false;
-  if (client.hasPages || client.deleteOnCommit || client.isLeaving) return false;
+  if (client.hasPages || client.deleteOnCommit || client.isLeaving || client.long !== undefined) return false;
   // A transaction that has read an old version must fail, instead of starting again on the newest one.
   const isCurrent = client.connection().file.version === database.store.newest;
   return isCurrent && (record === undefined || record.statements !== undefined);
@@ -62,11 +66,14 @@ export function runRecorded(
   const { connection, needsLock } = statement;
   const record = client.record ?? new TransactionRecord(client, !opens);
   const outcome = runAndRecord(running, record, statement, run, ({ error }) => {
-    if (connection.sqlite.wasLate) {
+    if (connection.sqlite.wasLate || (mayMove && error?.message === TOO_SLOW)) {
       // SQLite has continued after a failed allocation, which a replay could not reproduce.
       if (!mayMove && error === undefined) record.drop();
       return false;
     }
+    // What `PRAGMA optimize` analyzes depends on the history of its connection.
+    const isLocal = isUnrepeatable(statement, error) || (statement.facts & FACT_MAY_WRITE) !== 0;
+    if (isLocal && connection.isWriting) record.drop();
     // A write that has failed without getting the lock has done nothing.
     return !connection.autocommit && (!needsLock || connection.isWriting) && hasEffect(statement, kind, error);
   });
@@ -76,8 +83,8 @@ export function runRecorded(
 
 /**
  * Runs a query in a transaction that may move, and records a digest of its rows, so that a replay can be verified
- * against what the client has seen. Returns `long` if it is slow or large. Returns undefined if the query must be
- * streamed instead: the transaction cannot move, or the client must get the rows that precede an error.
+ * against what the client has seen. Returns `long` if it is slow. Returns undefined if the query must be
+ * streamed instead: the transaction cannot move, the result is large, or the client must get the rows that precede an error.
  */
 export function readRecorded(
   running: Running,
@@ -85,7 +92,7 @@ export function readRecorded(
   kind: StatementKind,
 ): RowsOutcome | 'long' | undefined {
   const { client, request, position } = running;
-  const maxMs = moveAfterMs(client, kind);
+  const maxMs = moveAfterMs(running, kind);
   if (maxMs === undefined) return undefined;
   const { sqlite, clock, pause, options } = client.engine;
   const { maxRowBytes, maxStepMs } = options;
@@ -97,14 +104,30 @@ export function readRecorded(
   const run = (): RowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
   const record = (client.record ??= new TransactionRecord(client, true));
   const startMs = clock.monotonicMs();
-  const outcome = runAndRecord(running, record, statement, run, ({ result }) => result !== undefined);
+  const outcome = runAndRecord(
+    running,
+    record,
+    statement,
+    run,
+    ({ result }) => result !== undefined && isComparable(statement, running.request),
+  );
   pause.stepped(startMs);
   if (outcome.result !== undefined) return outcome;
-  if (outcome.error === undefined || sqlite.wasLate) return 'long';
+  if (sqlite.wasLate) return 'long';
   if (statement.connection.autocommit) return outcome;
   statement.reset();
+  // These rows cannot be verified, and only statistics could make the earlier writes turn out differently.
+  if (outcome.error === undefined && record.statements?.length !== 0 && hasStatistics(statement.connection))
+    record.drop();
   position.goTo(position.offset, position.usedParameters);
   return undefined;
+}
+
+function hasStatistics(connection: Connection): boolean {
+  const probe = connection.prepareOwn("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'");
+  const isFound = probe.step() === SQLITE_ROW;
+  probe.finalize();
+  return isFound;
 }
 
 function runAndRecord(

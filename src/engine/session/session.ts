@@ -237,8 +237,9 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.endResult();
   }
 
-  /** Cancels the result that is being streamed, if any. */
+  /** Cancels the result that is being streamed, or the statement of a moved transaction. */
   endResult(): void {
+    if (this.client.long !== undefined) this.#execution?.endLongWrite(resultUnwanted());
     this.#execution?.response.endStream(resultUnwanted());
   }
 

@@ -183,7 +183,7 @@ function runUnlessLong(
   const { sqlite, clock, pause, unread } = engine;
   const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
   const restarts = moved.mayMove(statement, kind);
-  const fastMs = restarts ? maxFastWriteMs : moveAfterMs(client, kind);
+  const fastMs = restarts ? maxFastWriteMs : moveAfterMs(running, kind);
   if (fastMs === 0 || (restarts && isKnownAsLong(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
   const rules = {

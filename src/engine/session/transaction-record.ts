@@ -45,12 +45,19 @@ export class TransactionRecord {
     return this.#job!;
   }
 
+  hasRoomFor(job: ReadJob): boolean {
+    const bytes = this.#bytesOf(job);
+    return this.#bytes + bytes <= MAX_RECORD_BYTES && this.#engine.recordedBytes + bytes <= MAX_RECORDED_BYTES;
+  }
+
+  #bytesOf(job: ReadJob): number {
+    return STATEMENT_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
+  }
+
   add(statement: RecordedStatement): void {
     if (this.statements === undefined) return;
-    const bytes = STATEMENT_BYTES + (statement.job === this.#countedJob ? 0 : sizeOf(statement.job));
-    if (this.#bytes + bytes > MAX_RECORD_BYTES || this.#engine.recordedBytes + bytes > MAX_RECORDED_BYTES) {
-      return this.drop();
-    }
+    if (!this.hasRoomFor(statement.job)) return this.drop();
+    const bytes = this.#bytesOf(statement.job);
     this.#countedJob = statement.job;
     this.#bytes += bytes;
     this.#engine.recordedBytes += bytes;
@@ -66,9 +73,17 @@ export class TransactionRecord {
 }
 
 /**
- * Whether a statement that has left its transaction open may have changed it. A write that fails for lack of memory or
- * space has no effect, but one that violates a constraint under OR FAIL does.
+ * Whether a replay could not reproduce a statement. A write that fails for lack of memory or space has changed no rows,
+ * but may have opened the journal, which takes random numbers from the next write otherwise.
  */
+export function isUnrepeatable(
+  { isReadOnly }: Pick<StatementTraits, 'isReadOnly'>,
+  error: Pick<SqliteError, 'code'> | undefined,
+): boolean {
+  return !isReadOnly && error !== undefined && !isRepeatable(error);
+}
+
+/** Whether a statement that has left its transaction open may have changed it. Under OR FAIL, a failed write does. */
 export function hasEffect(
   { facts, isReadOnly }: Omit<StatementTraits, 'isQuery'>,
   kind: StatementKind,

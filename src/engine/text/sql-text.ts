@@ -96,6 +96,12 @@ export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
   return text === 'PRAGMA' || text === 'EXPLAIN';
 }
 
+/** Whether the statement at `offset` is about the page cache, which differs between connections. */
+export function isCachePragma(sql: Uint8Array, offset: number): boolean {
+  const { text, end } = word(sql, skipBlank(sql, offset, true));
+  return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesKey(sql.subarray(end, end + 40)));
+}
+
 /** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */
 export function concurrentBegin(sql: Uint8Array, offset: number): number | undefined {
   const begin = word(sql, skipBlank(sql, offset, true));
