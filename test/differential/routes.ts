@@ -112,7 +112,11 @@ function serverRoute(
       const reads = api === 'client' ? 'leader' : 'local';
       return clientSubject(await node.connect(database, { ...ONE_CONNECTION, reads }));
     };
-    const options = { transactions, hasFunctions: false, hasTime: engine.maxFastMs === INLINE.maxFastMs };
+    const options = {
+      transactions,
+      hasFunctions: false,
+      hasTime: engine.maxFastMs === INLINE.maxFastMs && engine.maxFastWriteMs === INLINE.maxFastWriteMs,
+    };
     return async database => stageOf(address, database, await open(database), options);
   };
   return { start, patches: engine.maxFastMs === 1 ? [NO_TIME] : [] };
