@@ -182,11 +182,10 @@ function mixedVersions({ name, machines }: ApplicationStatus): string[] {
 
 /** Two names can still mean one shared directory, so this is only a warning. */
 function separateArchives(answers: readonly Answer[]): string[] {
-  const places = new Set(answers.flatMap(({ report }) => report?.archive?.place ?? []));
-  if (places.size < 2) return [];
-  return [
-    `the members have different archive locations (${[...places].toSorted().join(', ')}): the reported lag applies only to the leader's`,
-  ];
+  const archiving = answers.flatMap(({ address, report }) => (report?.archive ? [{ address, ...report.archive }] : []));
+  if (new Set(archiving.map(({ place }) => place)).size < 2) return [];
+  const list = archiving.map(({ address, place }) => `${place} on ${address}`).join(', ');
+  return [`only the leader's archive location is up to date, so give all members the same --archive: ${list}`];
 }
 
 function applicationVerdicts({ name, obstacle, machines }: ApplicationStatus): Verdict[] {

@@ -275,7 +275,7 @@ test('different archive locations are a warning', () => {
     statusOf([checkingLeader(at('a')), checking(2, at('a')), checking(3, at(place))]);
   assert.deepEqual(statusWith('a').warnings, []);
   assert.equal(statusWith('b').isHealthy, true);
-  assert.match(statusWith('b').warnings.join(), /^the members have different archive locations \(a, b\)/);
+  assert.match(statusWith('b').warnings.join(), /the same --archive: a on n1:1, a on n2:1, b on n3:1$/);
 });
 
 test('a member with an empty log is not up to date, whatever the leader remembers', () => {

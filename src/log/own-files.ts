@@ -23,7 +23,11 @@ export function isLogFile(name: string): boolean {
 export const DAMAGED_PREFIX = 'damaged-';
 export const UNEXPECTED_PREFIX = 'unexpected-';
 
+/** The folder that receives all files of a node that joins its cluster again is named after the time. */
+const DAMAGED_FOLDER = /^damaged-\d+$/;
+
 export function isSetAside(name: string): boolean {
+  if (DAMAGED_FOLDER.test(name)) return true;
   return [DAMAGED_PREFIX, UNEXPECTED_PREFIX].some(
     prefix => name.startsWith(prefix) && isLogFile(name.slice(prefix.length)),
   );

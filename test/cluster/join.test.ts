@@ -5,6 +5,8 @@ import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { administer, connect, type Client } from '../../src/client/index.ts';
+import { clusterStatus } from '../../src/cluster/index.ts';
+import { nodeHost } from '../../src/host/node.ts';
 import { LATENCY_MS, NumberedWrites } from '../support/cluster/cluster.ts';
 import { Child } from '../support/child.ts';
 import { JoiningCluster } from '../support/cluster/joining.ts';
@@ -12,6 +14,7 @@ import { MAIN } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { dqliteNode, serve, serveAndFail, type ServedNode, type ServeOptions } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
+import { until } from '../support/wait.ts';
 
 const WAIT_MS = 30_000;
 /** How often a node loses its disk: `WIPES=50 npm test -- cluster/join` for a longer run. */
@@ -171,6 +174,9 @@ test('a voter with damaged data comes back by itself if the others have a majori
   assert.match(damaged!.child.stderr, /level=warn msg="the data of this node is damaged: it was moved aside/);
   const folder = readdirSync(damaged!.directory).find(name => name.startsWith('damaged-'))!;
   assert.ok(readFileSync(path.join(damaged!.directory, folder, segment)).equals(bytes));
+  const isReported = async (): Promise<boolean> =>
+    (await clusterStatus(nodeHost(), cluster.addresses)).warnings.some(line => line.includes(`set aside ${folder}`));
+  await until(isReported, 'a warning about the folder', WAIT_MS);
   await writes.more(20);
   await writes.stop();
   await leader.kill();
