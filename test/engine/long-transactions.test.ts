@@ -366,8 +366,8 @@ test('a transaction returns before its record overflows', async () => {
 test('a transaction does not return after a write that a replay could not reproduce', async () => {
   const db = await Caller.create({ maxFastWriteMs: 0 });
   db.run('BEGIN');
-  assertFails(db.exec('INSERT INTO log VALUES (1), (zeroblob(1e9) || 1)'), 18);
-  db.run('INSERT INTO t VALUES (1, random())');
+  assertFails(db.exec('INSERT INTO log SELECT 1 UNION ALL SELECT zeroblob(2000000000)'), 18);
+  db.run(`${series(3)} INSERT INTO t SELECT i, random() FROM s`);
   const before = db.rows('SELECT * FROM t');
   db.run('CREATE TEMP TABLE scratch (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE scratch; COMMIT');
   assert.deepEqual(db.rows('SELECT * FROM t'), before);
