@@ -21,7 +21,8 @@ test('commands in all documents have the options that they are given', async t =
       for (const [command, name, rest] of commands) {
         const options = used.get(name!) ?? new Map<string, string>();
         used.set(name!, options);
-        for (const [option] of rest!.matchAll(/(?<=\s)--?[a-z][a-z0-9-]*/g))
+        // What follows `--` belongs to another program.
+        for (const [option] of rest!.split(' -- ')[0]!.matchAll(/(?<=\s)--?[a-z][a-z0-9-]*/g))
           options.set(option, `${document}: ${command}`);
       }
     }

@@ -43,7 +43,7 @@ test('a runner stops at once after a write that was large and slow', () =>
     1,
     async (world, { host: { threads } }) => {
       await world.exec('x', 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)', insertRows(1, 100));
-      threads.lookMs = () => 20;
+      threads.lookMs = () => 100;
       await world.exec('x', 'DELETE FROM t WHERE id = 1');
       assert.deepEqual([threads.started, threads.stopped], [1, 0]);
       await world.exec('x', 'VACUUM');
