@@ -108,7 +108,8 @@ export class TransactionWorker {
   }
 
   #failed(error: unknown, write: Transaction | undefined): void {
-    if (!(error instanceof DqliteError) || NEVER.includes((error.sqliteCode ?? 0) & 0xff)) throw error;
+    if (!(error instanceof DqliteError)) throw error;
+    if (NEVER.includes((error.sqliteCode ?? 0) & 0xff)) throw new Violation(error.message, { cause: error });
     if (write !== undefined && error.committed !== 'unknown') this.#history.refuse(write);
   }
 }

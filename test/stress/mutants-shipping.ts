@@ -76,7 +76,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   {
     what: 'pages are built on a node that believes it leads, and the leader does not check their base',
     edits: [TRUSTS_OWN_NODE, ACCEPTS_ANY_BASE, NEVER_SHIPS_AGAIN],
-    seed: 39,
+    seed: 76,
     isDefault: true,
     failure: VIOLATION,
   },
