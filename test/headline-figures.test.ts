@@ -48,6 +48,10 @@ const SOURCES: Readonly<Record<string, () => number[]>> = {
   'Point read, three nodes': () => postgres('point read'),
   'Transaction with `retries`, three nodes': () => postgres('transaction with `retries`'),
   'Default transaction, three nodes': () => postgres('default transaction'),
+  'Default transaction, 1 ms on every link': () =>
+    ['default transaction', 'transaction with `retries`'].map(kind =>
+      cell('ours : PostgreSQL', { workload: `${kind}, 1 ms on every link` }),
+    ),
   '1 kB writes, 16 connections': () => [c(1, 'write', 16), c(3, 'write', 16)],
   '1 kB writes, 1 connection': () => [c(1, 'write', 1), c(3, 'write', 1)],
   'Point reads, one node': () => [c(1, 'read', 1), c(1, 'read', 16)],
