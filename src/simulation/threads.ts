@@ -59,12 +59,15 @@ export class SimulatedThreads implements Threads {
       temporaryFile: (directory: string) => simulatedTemporaryFile(directory, kind => this.nextFault(kind)),
     };
     assert(program.main !== undefined, 'the simulator has the code of a thread');
+    // Timers can fire out of order around a pause of the process, but a port keeps the order of its messages.
+    const inbox: unknown[] = [];
     const receive = program.main({ post }, host);
     return {
       id: ++this.started,
       post: (message, transfer = []) => {
-        const copy: unknown = structuredClone(message, { transfer: [...transfer] as ArrayBuffer[] });
+        inbox.push(structuredClone(message, { transfer: [...transfer] as ArrayBuffer[] }));
         deliver(() => {
+          const copy = inbox.shift();
           if (isHanging) return;
           isHanging = isPrepared && this.hangs();
           isPrepared = true;
