@@ -77,15 +77,20 @@ export async function loseCluster(lost: LostCluster): Promise<string> {
   return `all nodes were lost: entry ${entry} is back, without ${missing.length} of ${acknowledged.length - promised} writes of the last second`;
 }
 
-/** Compares a restored directory with the first lost one that still knows the databases at this entry. */
+/**
+ * Compares a restored directory with the first lost one that still knows the databases at this entry. None does if all
+ * nodes took a snapshot in their last second. The caller then has only the rows to check.
+ */
 async function differenceAt(entry: number, restored: string, lost: readonly string[]): Promise<string | undefined> {
   const open = (directory: string): Promise<ReadOnlyLog> =>
     ReadOnlyLog.open({ ...nodeHost(), directory, logger: silentLogger });
   const sums = await open(restored).then(async log => sumsOf(log).finally(() => log.close()));
+  let isCompacted = false;
   for (const directory of lost) {
     const log = await open(directory);
     try {
       const { snapshot, lastIndex } = log;
+      isCompacted ||= (snapshot?.index ?? 0) > entry;
       if (lastIndex < entry || (snapshot?.index ?? 0) > entry) continue;
       const then: LogContent = {
         ...{ snapshot, lastIndex: entry },
@@ -98,7 +103,7 @@ async function differenceAt(entry: number, restored: string, lost: readonly stri
       await log.close();
     }
   }
-  return 'no node has it any more';
+  return isCompacted ? undefined : 'no node had that entry';
 }
 
 async function sumsOf(log: LogContent): Promise<PageSums> {
