@@ -1,0 +1,90 @@
+/** Statement statistics, as a node reports them to clients, the command line and the console. */
+
+/** Totals since `StatisticsReport.since`. */
+export interface StatementTotals {
+  /** Executions, including those that failed. */
+  readonly calls: number;
+  readonly errors: number;
+  /** The time that SQLite spent on compiling and running. It excludes all waiting. */
+  readonly executionMs: number;
+  /** The time in the queue for the database's write lock. */
+  readonly lockWaitMs: number;
+  /** The time that responses waited for replication, or for the confirmation of leadership. */
+  readonly commitWaitMs: number;
+  readonly rowsReturned: number;
+  /** Includes the changes of triggers and foreign key actions, and those that were later rolled back. */
+  readonly rowsChanged: number;
+  /** Steps from one row to the next in full scans of tables and indexes. */
+  readonly fullScanSteps: number;
+  /** Sorts that no index could replace. */
+  readonly sorts: number;
+  /** Rows inserted into automatic indexes, which SQLite builds for one execution. */
+  readonly autoIndexRows: number;
+}
+
+export interface DatabaseStatistics extends StatementTotals {
+  readonly database: string;
+}
+
+/** The totals of one normalized statement in one database. */
+export interface StatementStatistics extends DatabaseStatistics {
+  /** Identifies the statement and its database. It is the same on every node. */
+  readonly id: string;
+  /** The statement without comments, and with `?` in place of each literal and parameter. */
+  readonly sql: string;
+  /** The 99th percentile of the execution time. It is at most 19 % too high. */
+  readonly p99Ms: number;
+  readonly maxMs: number;
+  /** Only with `explain`. */
+  readonly explanation?: Explanation;
+}
+
+/** A row of EXPLAIN QUERY PLAN. */
+export interface PlanStep {
+  readonly id: number;
+  /** 0 for a step at the top level. */
+  readonly parent: number;
+  readonly detail: string;
+}
+
+export interface IndexAdvice {
+  /** A CREATE INDEX statement. The node never runs it on the database. */
+  readonly sql: string;
+  /** The plan that SQLite chose on a copy of the schema with all proposed indexes. */
+  readonly plan: readonly PlanStep[];
+}
+
+export interface Explanation {
+  /** The plan with the current schema. Empty if the statement has none. */
+  readonly plan: readonly PlanStep[];
+  readonly advice: readonly IndexAdvice[];
+  /** Why the plan or the advice is missing, for example because a table was dropped. */
+  readonly error?: string;
+}
+
+export type StatisticsOrder = keyof StatementTotals | 'totalMs' | 'meanMs' | 'p99Ms' | 'maxMs';
+
+export interface StatisticsFilter {
+  /** Only this database. */
+  readonly database?: string | undefined;
+  /** Only the statement with this `id`. */
+  readonly id?: string | undefined;
+  /** The largest values come first. The default is `executionMs`. `totalMs` adds both waits to it. */
+  readonly sort?: StatisticsOrder | undefined;
+  /** The maximum number of statements. The default is 50. */
+  readonly limit?: number | undefined;
+  /** Adds the query plan and index advice to each statement. `limit` can then be at most 50. */
+  readonly explain?: boolean | undefined;
+}
+
+export interface StatisticsReport {
+  /** The address of the node that ran the statements. */
+  readonly node: string;
+  /** When the node started counting, in ISO 8601 format. */
+  readonly since: string;
+  readonly statements: readonly StatementStatistics[];
+  /** All databases that match the filter and have run a statement, including statements that were evicted. */
+  readonly databases: readonly DatabaseStatistics[];
+  /** How many statements of these databases were evicted to limit memory. */
+  readonly evicted: number;
+}
