@@ -44,6 +44,10 @@ export class WatchedObjects implements Objects {
     return this.#watch(() => this.#objects.write(name, bytes, options));
   }
 
+  create(name: string, bytes: Uint8Array): Promise<boolean> {
+    return this.#watch(() => this.#objects.create(name, bytes));
+  }
+
   remove(names: readonly string[]): Promise<void> {
     return this.#watch(() => this.#objects.remove(names));
   }

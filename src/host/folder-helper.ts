@@ -20,6 +20,7 @@ export interface Response {
   readonly id?: number;
   readonly listed?: ListedObject[] | undefined;
   readonly hasBytes?: boolean;
+  readonly isCreated?: boolean | undefined;
   readonly failure?: Failure;
 }
 
@@ -51,8 +52,8 @@ export function serveFolder(folder: string): void {
   };
   const respond = async (id: number, request: Request, body: Uint8Array): Promise<void> => {
     try {
-      const { listed, bytes } = await perform(objects, request, body);
-      writeFrame(stdout, { id, listed, hasBytes: bytes !== undefined } satisfies Response, bytes);
+      const { listed, bytes, isCreated } = await perform(objects, request, body);
+      writeFrame(stdout, { id, listed, isCreated, hasBytes: bytes !== undefined } satisfies Response, bytes);
       discard(body.length + (bytes?.length ?? 0));
     } catch (error) {
       writeFrame(stdout, { id, failure: failureOf(error) } satisfies Response);

@@ -1,6 +1,6 @@
 /** An object store in a directory. Nodes use it through `isolated-folder.ts`, because a directory can hang. */
 
-import { opendir, rmdir, stat } from 'node:fs/promises';
+import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
 import { RESERVED_SHARE, reservedBytes, type Space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
@@ -22,6 +22,7 @@ const TEMPORARY = '.part-';
 const ABANDONED_MS = 86_400_000;
 const MAX_REMEMBERED_TEMPORARIES = 1000;
 const DIRECTORY_BUFFER_ENTRIES = 1024;
+const NO_HARD_LINKS = ['EPERM', 'ENOTSUP', 'ENOSYS'];
 
 /** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
 export type DiskSpace = (folder: string) => Promise<Space>;
@@ -86,6 +87,15 @@ export class FolderObjects implements Objects {
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
+    const bytes = await this.#read(name, range);
+    if (bytes !== undefined) return bytes;
+    // An NFS client remembers for up to a minute that a name is missing. Opening the directory makes it ask the server.
+    const directory = await opendir(this.#path(folderOf(name))).catch(() => undefined);
+    await directory?.close();
+    return this.#read(name, range);
+  }
+
+  async #read(name: string, range: ByteRange | undefined): Promise<Uint8Array | undefined> {
     const { offset = 0, size = Infinity } = range ?? {};
     try {
       const file = await this.#files.open(this.#path(name), { mode: 'read' });
@@ -102,8 +112,27 @@ export class FolderObjects implements Objects {
   }
 
   async write(name: string, bytes: Uint8Array, { mayUseReserve = false }: WriteOptions = {}): Promise<void> {
-    const folder = this.#path(folderOf(name));
-    await this.#checkSpace(folder, bytes.length, mayUseReserve ? 0.5 : 1);
+    await this.#checkSpace(this.#path(folderOf(name)), bytes.length, mayUseReserve ? 0.5 : 1);
+    await this.#publish(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
+  }
+
+  /** May use the reserve: the objects are small, and a full archive on the same disk must not prevent a failover. */
+  async create(name: string, bytes: Uint8Array): Promise<boolean> {
+    await this.#files.makeDirectory(this.#path(folderOf(name)));
+    let isCreated = true;
+    await this.#publish(name, bytes, async (temporary, path) => {
+      isCreated = await linkNew(temporary, path);
+      await this.#files.remove(temporary);
+    });
+    return isCreated;
+  }
+
+  /** Writes a temporary file and lets `move` give it its name, so that no reader sees a part of the content. */
+  async #publish(
+    name: string,
+    bytes: Uint8Array,
+    move: (temporary: string, path: string) => Promise<void>,
+  ): Promise<void> {
     const path = this.#path(name);
     const temporary = `${path}${TEMPORARY}${this.#random.uint32().toString(16)}`;
     const file = await this.#files.open(temporary, { mode: 'create' });
@@ -114,12 +143,12 @@ export class FolderObjects implements Objects {
       } finally {
         await file.close();
       }
-      await this.#files.rename(temporary, path);
+      await move(temporary, path);
     } catch (error) {
       await this.#files.remove(temporary).catch(() => {});
       throw error;
     }
-    await this.#files.syncDirectory(folder);
+    await this.#files.syncDirectory(this.#path(folderOf(name)));
   }
 
   /** Creates the folder if it is missing. `share`: how much of the reserve must stay free. */
@@ -173,6 +202,21 @@ export class FolderObjects implements Objects {
 
   #path(name: string): string {
     return this.#files.join(this.name, ...name.split('/').filter(part => part !== ''));
+  }
+}
+
+/** Returns false if the name is taken. Unlike `Files.renameToNew`, this never falls back to a rename, which overwrites. */
+async function linkNew(from: string, to: string): Promise<boolean> {
+  try {
+    await link(from, to);
+    return true;
+  } catch (error) {
+    if (codeOf(error) === 'EEXIST') return false;
+    if (!NO_HARD_LINKS.includes(codeOf(error))) throw fileError(error as NodeJS.ErrnoException, to);
+    throw new DqliteError('CONFIGURATION', `${to}: the file system does not support hard links`, {
+      cause: error,
+      hint: 'use a share that does, such as NFS, or an S3 bucket',
+    });
   }
 }
 

@@ -124,11 +124,11 @@ class Helper {
     });
   }
 
-  #received({ id, listed, hasBytes, failure }: Response, body: Uint8Array): void {
+  #received({ id, listed, hasBytes, isCreated, failure }: Response, body: Uint8Array): void {
     if (this.#state === 'starting') this.#begin('running');
     if (id === undefined) this.#restartTimer();
     else if (failure !== undefined) this.#take(id)?.reject(errorOf(failure));
-    else this.#take(id)?.resolve({ listed, bytes: hasBytes === true ? body : undefined });
+    else this.#take(id)?.resolve({ listed, isCreated, bytes: hasBytes === true ? body : undefined });
   }
 
   #begin(state: 'running' | 'in-process'): void {

@@ -15,12 +15,14 @@ export type Request =
   | { readonly kind: 'list'; readonly folder: string; readonly options: ListOptions }
   | { readonly kind: 'read'; readonly name: string; readonly range: ByteRange | undefined }
   | { readonly kind: 'write'; readonly name: string; readonly options: WriteOptions | undefined }
+  | { readonly kind: 'create'; readonly name: string }
   | { readonly kind: 'remove'; readonly names: readonly string[] };
 
 export interface Result {
   readonly listed?: ListedObject[] | undefined;
   /** The content of an object that was read. */
   readonly bytes?: Uint8Array | undefined;
+  readonly isCreated?: boolean | undefined;
 }
 
 export type Failure =
@@ -55,6 +57,10 @@ export class RequestedObjects implements Objects {
     await this.#send({ kind: 'write', name, options }, bytes);
   }
 
+  async create(name: string, bytes: Uint8Array): Promise<boolean> {
+    return (await this.#send({ kind: 'create', name }, bytes)).isCreated!;
+  }
+
   async remove(names: readonly string[]): Promise<void> {
     await this.#send({ kind: 'remove', names });
   }
@@ -63,6 +69,7 @@ export class RequestedObjects implements Objects {
 export async function perform(objects: Objects, request: Request, body: Uint8Array | undefined): Promise<Result> {
   if (request.kind === 'list') return { listed: await objects.list(request.folder, request.options) };
   if (request.kind === 'read') return { bytes: await objects.read(request.name, request.range) };
+  if (request.kind === 'create') return { isCreated: await objects.create(request.name, body!) };
   if (request.kind === 'write') await objects.write(request.name, body!, request.options);
   else await objects.remove(request.names);
   return {};

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, utimesSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { checkObjectStore } from '../../test/support/archive/object-store.ts';
+import { checkCreate, checkObjectStore } from '../../test/support/archive/object-store.ts';
 import { temporaryDirectory } from '../../test/support/temporary.ts';
 import { simulatedHost } from '../simulation/index.ts';
 import { FolderObjects } from './folder-objects.ts';
@@ -25,6 +25,20 @@ test('a directory is an object store', t => checkObjectStore(t, storeIn(temporar
 test('the simulator has an object store', async t => {
   const host = simulatedHost({ seed: 1 });
   await checkObjectStore(t, await host.objectsAt('archive'), work => host.scheduler.run(work));
+});
+
+test('a directory creates an object only once, even on a nearly full disk, and leaves no temporary file', async t => {
+  const folder = temporaryDirectory(t);
+  await checkCreate(storeIn(folder, { freeBytes: 1024 }), 2);
+  assert.deepEqual(readdirSync(path.join(folder, 'race')).toSorted(), ['0.x', '1.x']);
+  const isolated = await nodeHost().objectsAt(temporaryDirectory(t));
+  t.after(() => isolated.close?.());
+  await checkCreate(isolated);
+});
+
+test('the simulator creates an object only once', async () => {
+  const host = simulatedHost({ seed: 1 });
+  await host.scheduler.run(checkCreate(await host.objectsAt('witness')));
 });
 
 test('a directory leaves bytes and inodes free, and half as many for writes that free space', async t => {

@@ -31,6 +31,7 @@ const HINTS: Readonly<Record<string, string>> = {
     'renew the credentials. A credentials file is reloaded automatically; environment variables require a restart',
   InvalidToken: 'the session token does not belong to the access key: check the credentials',
   RequestTimeTooSkewed: "this machine's clock is wrong: synchronize it",
+  NotImplemented: 'the server does not support this request. A witness requires conditional writes (If-None-Match)',
   NoSuchBucket: 'create the bucket, or correct its name',
   AuthorizationHeaderMalformed: 'set the region option to the region of the bucket',
   PermanentRedirect: 'the bucket is in another region: correct the region or endpoint option',

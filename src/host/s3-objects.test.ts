@@ -201,3 +201,22 @@ test('concurrent requests share one DNS lookup', async t => {
   await Promise.all(Array.from({ length: 8 }, () => objects.list('')));
   assert.equal(lookup.mock.callCount(), 1);
 });
+
+test('creates an object conditionally, and retries the responses that the loser of a race can get', async t => {
+  const taken = s3Error(412, 'PreconditionFailed');
+  const [objects, s3] = await bucket(
+    t,
+    [200],
+    s3Error(409, 'ConditionalRequestConflict'),
+    s3Error(500, 'InternalError'),
+    taken,
+  );
+  assert.equal(await objects.create('a', Buffer.from('x')), true);
+  assert.equal(await objects.create('a', Buffer.from('y')), false);
+  assert.deepEqual(
+    s3.seen.map(({ headers }) => headers['if-none-match']),
+    ['*', '*', '*', '*'],
+  );
+  const [unsupported] = await bucket(t, s3Error(501, 'NotImplemented'));
+  await assert.rejects(unsupported.create('a', Buffer.from('x')), /NotImplemented/);
+});

@@ -113,6 +113,14 @@ export class S3Objects implements Objects {
     await this.#client.run({ method: 'PUT', key: this.#prefix + name, body, done: 'written', parse: acknowledged });
   }
 
+  /** The client retries after 409 and 500, which a server can send to the loser of a race. The retry then gets 412. */
+  create(name: string, body: Uint8Array): Promise<boolean> {
+    return this.#client.run({
+      ...{ method: 'PUT', key: this.#prefix + name, headers: { 'If-None-Match': '*' }, body, done: 'written' },
+      parse: response => (response.status === 412 ? false : acknowledged(response)),
+    });
+  }
+
   async remove(names: readonly string[]): Promise<void> {
     const parse = (response: HttpResponse): true | undefined => isMissing(response) || acknowledged(response);
     for (let start = 0; start < names.length; start += PAGE_KEYS) {

@@ -210,6 +210,12 @@ export interface Objects {
   read(name: string, range?: ByteRange): Promise<Uint8Array | undefined>;
   /** Writes an object completely or not at all. When this resolves, it is durable and `bytes` may be freed. */
   write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void>;
+  /**
+   * Writes an object unless its name is taken, atomically. When this resolves, the object that has the name is durable.
+   * Returns false if the name was taken, possibly by an earlier attempt of this call, so only reading the object tells
+   * who created it. Some S3 servers ignore the condition, so a caller must verify that a second create returns false.
+   */
+  create(name: string, bytes: Uint8Array): Promise<boolean>;
   /** Removes any number of objects, in any order. Missing ones are ignored. After a failure, some may be removed. */
   remove(names: readonly string[]): Promise<void>;
   /** Rejects all pending and later requests, so that none keeps the process alive. Never rejects. */

@@ -18,10 +18,12 @@ export interface ObjectFaults {
   readonly failures: number;
   /** A new object is missing from listings for up to this time. */
   readonly listLagMs: number;
+  /** Whether `create` ignores its condition, as some S3 servers do. */
+  readonly overwrites?: boolean;
 }
 
 export interface ObjectRequest {
-  readonly kind: 'list' | 'read' | 'write' | 'remove';
+  readonly kind: 'list' | 'read' | 'write' | 'create' | 'remove';
   /** The folder or the objects. */
   readonly names: readonly string[];
   /** The location that the caller has opened. */
@@ -69,12 +71,15 @@ export class SimulatedObjects {
         ),
       write: async (name, bytes) => {
         const copy = new Uint8Array(bytes);
-        await send('write', [name], () => {
-          const listedMs =
-            this.stored.get(name)?.listedMs ?? clock.wallMs() + this.#random.float() * this.faults.listLagMs;
-          this.stored.set(name, { bytes: copy, listedMs });
-          return copy;
-        });
+        await send('write', [name], () => this.#store(name, copy, clock.wallMs()));
+      },
+      create: async (name, bytes) => {
+        const copy = new Uint8Array(bytes);
+        const isTaken = (): boolean => this.stored.has(name) && this.faults.overwrites !== true;
+        const stored = await send('create', [name], () =>
+          isTaken() ? undefined : this.#store(name, copy, clock.wallMs()),
+        );
+        return stored !== undefined;
       },
       remove: async names => {
         for (let start = 0; start < names.length; start += PAGE_KEYS) {
@@ -86,6 +91,12 @@ export class SimulatedObjects {
         }
       },
     };
+  }
+
+  #store(name: string, bytes: Uint8Array, nowMs: number): Uint8Array {
+    const listedMs = this.stored.get(name)?.listedMs ?? nowMs + this.#random.float() * this.faults.listLagMs;
+    this.stored.set(name, { bytes, listedMs });
+    return bytes;
   }
 
   #send<Result extends { length: number } | undefined>(

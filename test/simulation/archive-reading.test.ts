@@ -447,9 +447,13 @@ test('any position in a folder of 200,000 names takes a few dozen requests', asy
     [requests, listed] = [requests + 1, listed + page.length];
     return page.map(name => ({ name, size: 1 }));
   };
-  const folder = new SortedFolder({ name: '', list, read: unused, write: unused, remove: unused }, '', name => ({
-    key: Number.parseInt(name, 10),
-  }));
+  const folder = new SortedFolder(
+    { name: '', list, read: unused, write: unused, create: unused, remove: unused },
+    '',
+    name => ({
+      key: Number.parseInt(name, 10),
+    }),
+  );
   for (const limit of [0, 1, 2998, 3001, 5000, 123_456, 599_997, 10 ** 9]) {
     [requests, listed] = [0, 0];
     const keys = (await folder.around(({ key }) => key <= limit)).map(({ key }) => key);

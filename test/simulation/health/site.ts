@@ -43,6 +43,7 @@ export class Store extends SimulatedObjects {
       list: (...args) => admit('list').then(() => objects.list(...args)),
       read: (...args) => admit('read').then(() => objects.read(...args)),
       write: (...args) => admit('write').then(() => objects.write(...args)),
+      create: (...args) => admit('write').then(() => objects.create(...args)),
       remove: (...args) => admit('remove').then(() => objects.remove(...args)),
     };
   }

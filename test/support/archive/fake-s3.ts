@@ -29,6 +29,8 @@ export class FakeS3 {
   endpoint = '';
   /** Time until a response is sent. */
   latencyMs = 0;
+  /** Whether the server ignores If-None-Match. */
+  overwrites = false;
   /** Returns undefined for the ordinary response. */
   intercept: (request: SeenRequest) => Reply | undefined = () => undefined;
 
@@ -55,9 +57,11 @@ export class FakeS3 {
     setTimeout(() => response.writeHead(status, headers).end(body), this.latencyMs);
   }
 
-  #ordinary({ method, url, body }: SeenRequest): Reply {
+  #ordinary({ method, url, headers, body }: SeenRequest): Reply {
     const key = decodeURIComponent(url.pathname).split('/').slice(2).join('/');
     if (method === 'POST') return s3Error(501, 'NotImplemented');
+    if (headers['if-none-match'] === '*' && this.objects.has(key) && !this.overwrites)
+      return s3Error(412, 'PreconditionFailed');
     if (method === 'PUT') this.objects.set(key, body);
     if (method === 'DELETE') this.objects.delete(key);
     if (method !== 'GET') return [200];

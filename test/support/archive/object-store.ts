@@ -7,6 +7,17 @@ import type { ListOptions, Objects } from '../../../src/host/index.ts';
 const MANY = 1010;
 const PARALLEL_WRITES = 101;
 
+/** The contract of `create`, which only a witness needs. */
+export async function checkCreate(objects: Objects, races = 5): Promise<void> {
+  for (let race = 0; race < races; race++) {
+    const name = `race/${race}.x`;
+    const created = await Promise.all([0, 1, 2].map(i => objects.create(name, Uint8Array.of(i))));
+    assert.equal(created.filter(Boolean).length, 1);
+    assert.equal(await objects.create(name, Uint8Array.of(9)), false);
+    assert.deepEqual([...(await objects.read(name))!], [created.indexOf(true)]);
+  }
+}
+
 /** `objects` must be empty. `run` drives a simulation. */
 export async function checkObjectStore(
   t: { test(name: string, run: () => Promise<void>): Promise<void> },
