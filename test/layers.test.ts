@@ -152,7 +152,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'multiplex', 'protocol/client'] },
   drivers: { may: ['client'] },
   'drivers/drizzle': {
-    may: ['client'],
+    may: ['client', 'drivers'],
     packages: ['drizzle-orm', 'drizzle-orm/batch', 'drizzle-orm/sqlite-core', 'drizzle-orm/sqlite-proxy'],
   },
   'drivers/socket.io': { may: ['client', 'coordination'], packages: ['socket.io-adapter'], node: true },

@@ -21,7 +21,7 @@ const config = { relations: defineRelations({ seat }) }; type Db = DqliteDatabas
 /** `exactly` rejects `any`, which is what an unresolved declaration becomes. */
 const typedProgram = (config: string): string => `
 import type { Client } from 'dqlite-node/client';
-import { drizzle, DqliteDatabase } from 'dqlite-node/drizzle';
+import { drizzle, DqliteDatabase, live } from 'dqlite-node/drizzle';
 import { integer, sqliteTable } from 'drizzle-orm/sqlite-core';
 declare const client: Client;
 declare function exactly<T>(): <U extends T>(value: U, ...notAny: 0 extends 1 & U ? [never] : []) => void;
@@ -37,6 +37,12 @@ exactly<number>()((await drizzle(client).select().from(seat))[0].number);
 exactly<number>()((await db.batch([db.query.seat.findMany()]))[0][0].number);
 exactly<number>()(await db.transaction(async tx => (await tx.query.seat.findFirst())!.number, { retries: 3 }));
 await client.once('key', async tx => exactly<number>()((await drizzle(tx, config).query.seat.findFirst())!.number));
+for await (const rows of live(db.select().from(seat))) exactly<number>()(rows[0].number);
+for await (const rows of live(db.select().from(seat).prepare())) exactly<number>()(rows[0].number);
+for await (const row of live(db.query.seat.findFirst())) exactly<number | undefined>()(row?.number);
+for await (const count of live(db.$count(seat))) exactly<number>()(count);
+// @ts-expect-error
+for await (const rows of live(db.query.seat.findMany())) rows[0].nothing;
 // @ts-expect-error
 db.query.nothing;
 // @ts-expect-error

@@ -1,17 +1,26 @@
 /** The database for Drizzle 1.0: Drizzle's proxy driver, with the client's transactions in place of BEGIN and COMMIT. */
 
-import type { Logger } from 'drizzle-orm';
-import { execute, transact, type Executor, type RowForm, type TransactionConfig } from './executor.ts';
+import type { Logger, Query } from 'drizzle-orm';
+import { queryOf, transact, type Executor, type RowForm, type TransactionConfig } from './executor.ts';
 import { exportsOf } from './installed.ts';
+import type { LivePlan } from './live.ts';
 
 type Base = new (...parts: unknown[]) => object;
 type Normalize = (value: never) => unknown;
+
+interface Prepared {
+  readonly query: Query;
+  readonly mode: 'arrays' | 'objects' | 'raw';
+  readonly executeMethod: Method | 'values';
+  readonly logger: Logger;
+  readonly mapper: ((rows: unknown[]) => unknown[]) | undefined;
+}
 
 /** What this file uses of Drizzle 1.0. */
 interface Drizzle1 {
   readonly DefaultLogger: new () => Logger;
   readonly SQLiteDialect: Base;
-  readonly SQLiteRemoteSession: Base;
+  readonly SQLiteRemoteSession: new (...parts: unknown[]) => { prepareQuery(...parts: unknown[]): Prepared };
   readonly SQLiteAsyncTransaction: Base;
   readonly SqliteRemoteDatabase: Base;
   readonly jitCompatCheck: (wanted: boolean | undefined) => boolean;
@@ -72,7 +81,7 @@ interface BatchQuery {
 }
 
 async function answer(executor: Executor, { sql, params, method, rowMode = 'object' }: BatchQuery): Promise<unknown> {
-  const result = await execute(executor, sql, params, rowMode);
+  const result = await queryOf(executor, sql, params, rowMode).result();
   if (method === 'run') return result;
   return method === 'get' ? result.rows[0] : result.rows;
 }
@@ -92,6 +101,14 @@ function callbacksOf(executor: Executor): object {
   return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
 }
 
+function planOf(executor: Executor, { query, mode, executeMethod, logger, mapper }: Prepared): LivePlan {
+  const map = (rows: unknown[]): unknown => {
+    const mapped = mapper === undefined ? rows : mapper(rows);
+    return executeMethod === 'get' ? mapped[0] : mapped;
+  };
+  return { executor, query, form: mode === 'arrays' ? 'array' : 'object', logger, map };
+}
+
 class Drizzle1Session extends drizzle.SQLiteRemoteSession {
   readonly #executor: Executor;
   readonly #shared: Shared;
@@ -100,6 +117,11 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
     super(callbacksOf(executor), shared.dialect, shared.relations, shared.options);
     this.#executor = executor;
     this.#shared = shared;
+  }
+
+  override prepareQuery(...parts: unknown[]): Prepared {
+    const prepared = super.prepareQuery(...parts);
+    return Object.assign(prepared, { livePlan: () => planOf(this.#executor, prepared) });
   }
 
   transaction<T>(work: (transaction: object) => Promise<T>, config?: TransactionConfig): Promise<T> {

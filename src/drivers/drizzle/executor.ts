@@ -1,7 +1,7 @@
 /** Runs Drizzle's statements and transactions on a client, or in one of its transactions. */
 
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
-import type { Client, Parameter, QueryResult, Transaction, TransactionOptions } from '../../client/index.ts';
+import type { Client, Parameter, Query, Transaction, TransactionOptions } from '../../client/index.ts';
 
 export interface Executor {
   readonly query: Client['query'];
@@ -15,17 +15,10 @@ export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOption
 
 const STORED = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
 
-export function execute(
-  executor: Executor,
-  sql: string,
-  parameters: unknown[],
-  form: RowForm,
-): Promise<QueryResult<unknown>> {
-  const query =
-    form === 'array'
-      ? executor.query(sql, parameters as Parameter[], { ...STORED, rows: 'array' })
-      : executor.query(sql, parameters as Parameter[], STORED);
-  return query.result();
+export function queryOf(executor: Executor, sql: string, parameters: unknown[], form: RowForm): Query<unknown> {
+  return form === 'array'
+    ? executor.query(sql, parameters as Parameter[], { ...STORED, rows: 'array' })
+    : executor.query(sql, parameters as Parameter[], STORED);
 }
 
 /** On a transaction, runs `work` in a savepoint. */

@@ -12,6 +12,7 @@ import { MAJOR } from './installed.ts';
 import type * as v1 from './types-1.ts';
 
 export type { TransactionConfig } from './executor.ts';
+export { live, type DrizzleLiveOptions } from './live.ts';
 
 /** Selects a type by the version of Drizzle that the application has installed. */
 type ByVersion<Zero, One> = 'SQLiteAsyncDatabase' extends keyof typeof core ? One : Zero;

@@ -1,12 +1,13 @@
 /** The session for Drizzle 0.x: it runs statements on the client, or in one of its transactions. */
 
-import type { DrizzleConfig, Logger, Query, RelationalSchemaConfig, TablesRelationalConfig } from 'drizzle-orm';
+import type { DrizzleConfig, Logger, Query, RelationalSchemaConfig, SQL, TablesRelationalConfig } from 'drizzle-orm';
 import type { BatchItem } from 'drizzle-orm/batch';
 import type * as core from 'drizzle-orm/sqlite-core';
 import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
-import { execute, transact, type TransactionConfig, type Executor, type RowForm } from './executor.ts';
+import { queryOf, transact, type TransactionConfig, type Executor, type RowForm } from './executor.ts';
 import { exportsOf, type Drizzle0 } from './installed.ts';
+import type { LivePlan } from './live.ts';
 
 const drizzle = exportsOf<Drizzle0>(0);
 const SQLiteSession: Drizzle0['SQLiteSession'] = drizzle.SQLiteSession;
@@ -58,6 +59,13 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
       isArrayMode,
       mapper,
     ]);
+  }
+
+  countPlan(count: { readonly sql?: SQL }): LivePlan | undefined {
+    if (count.sql === undefined) return undefined;
+    const { dialect, logger } = this.#shared;
+    const map = (rows: unknown[]): unknown => (rows[0] as unknown[])[0];
+    return { executor: this.#executor, query: dialect.sqlToQuery(count.sql), form: 'array', logger, map };
   }
 
   batch(queries: readonly BatchItem<'sqlite'>[]): Promise<unknown[]> {
@@ -113,10 +121,20 @@ type Rest = ConstructorParameters<typeof RemotePreparedQuery> extends [unknown, 
 /** Drizzle's prepared query for proxy drivers, backed by the client. */
 class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
   readonly rows: RowForm;
+  readonly #executor: Executor;
+  readonly #logger: Logger;
 
   constructor(executor: Executor, rows: RowForm, rest: Rest) {
     super((sql, parameters, method) => answer(executor, rows, { sql, params: parameters }, method), ...rest);
     this.rows = rows;
+    this.#executor = executor;
+    [, this.#logger] = rest;
+  }
+
+  livePlan(): LivePlan {
+    const query = this.getQuery();
+    const map = (rows: unknown[]): unknown => this.mapResult({ rows: query.method === 'get' ? rows[0] : rows }, true);
+    return { executor: this.#executor, query, form: this.rows, logger: this.#logger, map };
   }
 }
 
@@ -126,6 +144,6 @@ interface Answer {
 }
 
 async function answer(executor: Executor, form: RowForm, { sql, params }: Query, method: Method): Promise<Answer> {
-  const result = await execute(executor, sql, params, method === 'values' ? 'array' : form);
+  const result = await queryOf(executor, sql, params, method === 'values' ? 'array' : form).result();
   return method === 'get' ? { rows: result.rows[0] as unknown[] } : result;
 }

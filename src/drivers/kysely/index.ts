@@ -23,6 +23,10 @@ import { isTransactionControl } from '../../lib/sql/statements.ts';
 import { Scopes } from '../scopes.ts';
 import { transactionModeOf, type TransactionMode } from '../transaction-mode.ts';
 import { DqliteAdapter, type MigratingConnection } from './adapter.ts';
+import { interceptors } from './live.ts';
+
+export type { LiveOptions } from '../live.ts';
+export { live, type LiveSelect } from './live.ts';
 
 export interface DqliteDialectOptions {
   /**
@@ -138,8 +142,10 @@ class KyselyConnection implements MigratingConnection {
     this.#plans = plans;
   }
 
-  async executeQuery<R>({ sql, parameters }: CompiledQuery): Promise<QueryResult<R>> {
+  async executeQuery<R>({ sql, parameters, query: node }: CompiledQuery): Promise<QueryResult<R>> {
     const executor = await this.#executorFor(sql);
+    const intercept = interceptors.get(node);
+    if (intercept !== undefined) return intercept(executor.query(sql, parameters as Parameter[])) as QueryResult<R>;
     // Abort if the migration lock is lost while the statement waits: another instance may run the same migration.
     const signal = this.lock?.signal;
     try {

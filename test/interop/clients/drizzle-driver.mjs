@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { connect } from 'dqlite-node/client';
-import { DqliteDatabase, drizzle } from 'dqlite-node/drizzle';
+import { DqliteDatabase, drizzle, live } from 'dqlite-node/drizzle';
 import * as orm from 'drizzle-orm';
 import { blob, integer, numeric, real, sqliteTable, text } from 'drizzle-orm/sqlite-core';
 
@@ -131,4 +131,34 @@ assert.deepEqual([runs, (await db.select().from(book).get()).price], [2, 11]);
 const add = () => client.once('key', tx => drizzle(tx, config).insert(author).values({ name: 'Radia' }).returning());
 assert.deepEqual([await add(), await add()], Array(2).fill([{ id: 4, name: 'Radia' }]));
 assert.deepEqual(await names(), ['Ada', 'Grace', 'Jean', 'Radia']);
+
+// A live query returns what awaiting the query does, at first and after a write.
+const joined = eq(book.authorId, author.id);
+const queries = [
+  db.select().from(book),
+  db.select().from(author).leftJoin(book, joined).orderBy(author.id),
+  db
+    .select({ id: author.id, nested: { id: book.id, at: book.lentAt } })
+    .from(author)
+    .leftJoin(book, joined),
+  db
+    .select({ latest: orm.max(book.lentAt), names: sql`group_concat(${author.name})` })
+    .from(author)
+    .innerJoin(book, joined),
+  db.query.author.findMany({ with: { books: { columns: { isRare: true, lentAt: true, facts: true } } } }),
+  db.query.book.findFirst({ orderBy: (columns, { desc }) => desc(columns.id) }),
+  db.query.book.findFirst({ offset: 1 }),
+  db.$count(book),
+];
+const loops = [...queries.map(query => live(query)), live(byId, { placeholders: { id: 2 } })];
+for (const write of [() => {}, () => db.insert(book).values({ ...written, id: 2, authorId: 2, isRare: false })]) {
+  await write();
+  const results = await Promise.all(loops.map(async loop => (await loop.next()).value));
+  assert.deepEqual(results, await Promise.all([...queries, byId.all({ id: 2 })]));
+}
+for (const loop of loops) await loop.return();
+await assert.rejects(live(db.delete(book).returning()).next(), { code: 'USAGE', message: /must be a SELECT/ });
+await assert.rejects(live(db.select().from(book).all()).next(), { code: 'USAGE', message: /takes a query/ });
+await db.transaction(tx => assert.rejects(live(tx.select().from(book)).next(), /cannot run in a transaction/));
+assert.equal(await db.$count(book), 2);
 await client.close();

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { connect } from 'dqlite-node/client';
-import { DqliteDialect } from 'dqlite-node/kysely';
+import { DqliteDialect, live } from 'dqlite-node/kysely';
 import * as kysely from 'kysely';
 
 const { Kysely, sql } = kysely;
@@ -40,5 +40,12 @@ await db.transaction().execute(async tx => {
 });
 for await (const row of db.selectFrom('item').selectAll().stream())
   assert.deepEqual(row, { cents: 35_000, name: 'tea' });
+
+// A live query passes its rows through the plugins.
+const query = db.withPlugin(new kysely.CamelCasePlugin()).selectFrom('item').select('cents as priceInCents');
+const loop = live(query);
+assert.deepEqual((await loop.next()).value, [{ priceInCents: 35_000 }]);
 assert.equal((await sql`DELETE FROM item`.execute(db)).numAffectedRows, 1n);
+assert.deepEqual((await loop.next()).value, []);
+await loop.return();
 for (const one of instances) await one.destroy();

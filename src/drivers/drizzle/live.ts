@@ -1,0 +1,56 @@
+/** Live queries for Drizzle. The client runs the SQL, and Drizzle's prepared query converts the rows. */
+
+import { fillPlaceholders, type Logger, type Query } from 'drizzle-orm';
+import { DqliteError } from '../../client/index.ts';
+import { mapLive, type LiveOptions } from '../live.ts';
+import { queryOf, type Executor, type RowForm } from './executor.ts';
+
+export interface DrizzleLiveOptions extends LiveOptions {
+  /** The values of the query's placeholders. */
+  readonly placeholders?: Record<string, unknown> | undefined;
+}
+
+export interface LivePlan {
+  readonly executor: Executor;
+  readonly query: Query;
+  readonly form: RowForm;
+  readonly logger: Logger | undefined;
+  readonly map: (rows: unknown[]) => unknown;
+}
+
+/** This driver's prepared queries have `livePlan`. In Drizzle 0.x, a `$count` has no prepared query. */
+interface Candidate {
+  readonly livePlan?: () => LivePlan;
+  readonly _prepare?: () => Candidate;
+  readonly session?: { readonly countPlan?: (query: object) => LivePlan | undefined };
+}
+
+/**
+ * Returns what awaiting the query would, and again whenever a commit changes its rows. Takes a select, a relational
+ * query, a `$count` or a prepared query. The rules of `Query.live` apply. The loop bypasses Drizzle's cache, and throws
+ * the client's errors without wrapping them.
+ *
+ *     for await (const tasks of live(db.select().from(task).where(eq(task.owner, me)))) render(tasks);
+ */
+export function live<T>(
+  query: PromiseLike<T> | { execute(): PromiseLike<T> },
+  { signal, placeholders = {} }: DrizzleLiveOptions = {},
+): AsyncGenerator<T, void> {
+  return mapLive(async () => {
+    const { executor, query: built, form, logger, map } = planOf(query as Candidate | undefined);
+    const parameters = fillPlaceholders(built.params, placeholders);
+    logger?.logQuery(built.sql, parameters);
+    return { rows: queryOf(executor, built.sql, parameters, form).live({ signal }), map: rows => map(rows) as T };
+  });
+}
+
+function planOf(query: Candidate | undefined): LivePlan {
+  const plan =
+    query?._prepare === undefined
+      ? (query?.livePlan?.() ?? query?.session?.countPlan?.(query))
+      : query._prepare().livePlan?.();
+  if (plan !== undefined) return plan;
+  throw new DqliteError('USAGE', 'live() takes a query of a database from dqlite-node/drizzle', {
+    hint: 'pass the query without awaiting it or calling all() or get(); for raw SQL, use db.$client.query(sql).live()',
+  });
+}

@@ -1,0 +1,57 @@
+/**
+ * Live queries for Kysely. A query builder hides its dialect and plugins, so `live` executes the builder with one more
+ * plugin, which tags the statement. The connection answers a tagged statement with the rows of the live query instead
+ * of running it, and the application's plugins convert them as usual.
+ */
+
+import type { KyselyPlugin, QueryResult, RootOperationNode } from 'kysely';
+import { DqliteError, type Query } from '../../client/index.ts';
+import { mapLive, type LiveOptions } from '../live.ts';
+
+/** Stands in for the execution of a statement. */
+type Interceptor = (query: Query<unknown>) => QueryResult<unknown>;
+
+export const interceptors: WeakMap<RootOperationNode, Interceptor> = new WeakMap();
+
+/** What `live` uses of Kysely's `SelectQueryBuilder`. */
+export interface LiveSelect<R> {
+  readonly isSelectQueryBuilder: true;
+  execute(): Promise<R[]>;
+  withPlugin(plugin: KyselyPlugin): { execute(): Promise<unknown[]> };
+}
+
+/**
+ * Returns what `query.execute()` would, and again whenever a commit changes its rows. The rules of `Query.live` apply.
+ *
+ *     for await (const tasks of live(db.selectFrom('task').selectAll().where('owner', '=', me))) render(tasks);
+ */
+export function live<R>(query: LiveSelect<R>, { signal }: LiveOptions = {}): AsyncGenerator<R[], void> {
+  return mapLive(async () => {
+    if ((query as Partial<LiveSelect<R>> | undefined)?.isSelectQueryBuilder !== true) throw notSupported();
+    let captured: Query<unknown> | undefined;
+    await execute(query, statement => {
+      captured = statement;
+      return { rows: [] };
+    });
+    if (captured === undefined) throw notSupported();
+    return { rows: captured.live({ signal }), map: rows => execute(query, () => ({ rows })) };
+  });
+}
+
+function execute<R>(query: LiveSelect<R>, interceptor: Interceptor): Promise<R[]> {
+  const tag: KyselyPlugin = {
+    transformQuery({ node }) {
+      // Other executions of the builder share its node.
+      const copy = Object.freeze({ ...node });
+      interceptors.set(copy, interceptor);
+      return copy;
+    },
+    transformResult: async ({ result }) => result,
+  };
+  return query.withPlugin(tag).execute() as Promise<R[]>;
+}
+
+const notSupported = (): DqliteError =>
+  new DqliteError('USAGE', 'live() takes a select query of a Kysely instance that uses DqliteDialect', {
+    hint: 'pass the query without calling execute(); for raw SQL, use client.query(sql).live()',
+  });
