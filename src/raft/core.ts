@@ -32,6 +32,7 @@ import type {
   SnapshotInfo,
   Term,
 } from './types.ts';
+import { Witness } from './witness.ts';
 
 /** Limit of the outputs that wait for a durable term. Beyond it messages are dropped, as a network may drop them. */
 const MAX_HELD = 10_000;
@@ -40,6 +41,7 @@ export class Core {
   readonly settings: Settings;
   readonly log: RaftLog;
   readonly configurations: Configurations;
+  readonly witness: Witness;
   /** The feature word that this node sends in its results. */
   features: bigint;
   #wantsCommits = false;
@@ -76,6 +78,7 @@ export class Core {
     this.settings = settingsOf(options);
     this.features = this.#encodeFeatures();
     this.log = state.log;
+    this.witness = new Witness(this, this.settings.witnessIndex);
     this.#term = state.term;
     this.#votedFor = state.votedFor;
     this.commitIndex = state.snapshotIndex;

@@ -38,7 +38,7 @@ export class Election {
   readonly #core: Core;
   readonly #transitions: Transitions;
   readonly #random: SeededRandom;
-  #phase: 'preVote' | 'vote' = 'preVote';
+  #phase: 'preVote' | 'vote' | 'takeover' = 'preVote';
   readonly #granted = new Set<ServerId>();
   #timeoutMs = 0;
   #lastContactMs = 0;
@@ -64,8 +64,14 @@ export class Election {
     this.resetTimer();
     // A node in term 0 has never followed a leader, so no lease depends on it.
     if (core.term > 0 && core.settings.mayOweLease) this.#refuseUntilMs = core.nowMs + core.settings.electionTimeoutMs;
+    this.leadIfOnlyVoter();
+  }
+
+  /** Lets the only voter lead without waiting for an election timeout, unless it is held. */
+  leadIfOnlyVoter(): void {
+    const core = this.#core;
     const { configurations } = core;
-    if (!configurations.isOnlyVoter) return;
+    if (!configurations.isOnlyVoter || core.witness.isHeld) return;
     // The founder of a cluster leads term 1 without an election, as in C. After that another node may have been the
     // leader, even if the configuration names only this node now, or this directory may be an older copy. So this node
     // needs a term of its own.
@@ -117,7 +123,7 @@ export class Election {
   tick(): void {
     const core = this.#core;
     if (core.role === 'leader' || core.nowMs - this.#lastContactMs < this.#timeoutMs) return;
-    if (core.configurations.mayLead && core.isSettled && !this.isInstalling) {
+    if (this.#mayCampaign) {
       this.#startPreVote();
     } else {
       // This node cannot be elected now, but another candidate may need its vote. So forget the silent leader.
@@ -142,7 +148,26 @@ export class Election {
   campaign(): void {
     const core = this.#core;
     if (core.role === 'leader' || core.leader !== undefined || core.nowMs - this.#grantedMs < GRANT_MS) return;
-    if (core.configurations.mayLead && core.isSettled && !this.isInstalling) this.#startPreVote();
+    if (this.#mayCampaign) this.#startPreVote();
+  }
+
+  get #mayCampaign(): boolean {
+    const { configurations, witness, isSettled } = this.#core;
+    return configurations.mayLead && isSettled && !this.isInstalling && !(witness.isHeld && configurations.isOnlyVoter);
+  }
+
+  /**
+   * Starts a term that this node leads without a vote, because the witness has named it. The peer cannot win any term
+   * without this node's vote. But it may hold a lease, and this node waits for that to end.
+   */
+  takeOver(): void {
+    const core = this.#core;
+    const { leases, electionTimeoutMs } = core.settings;
+    if ((core.role === 'candidate' && this.#phase === 'takeover') || !this.#mayCampaign) return;
+    const leaseEndMs = Math.max(this.#refuseUntilMs, leases ? this.leaderHeardMs + electionTimeoutMs : -Infinity);
+    if (core.nowMs < leaseEndMs) return;
+    this.#startTerm(this.#random.below(SKIPPED_TERMS));
+    this.#phase = 'takeover';
   }
 
   #startPreVote(): void {
@@ -159,14 +184,18 @@ export class Election {
   /** Starts an election in a new term, with a vote for this node. */
   #startElection(disruptLeader: boolean): void {
     const core = this.#core;
-    const skipped = core.configurations.isOnlyVoter ? this.#random.below(SKIPPED_TERMS) : 0;
+    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(SKIPPED_TERMS) : 0);
+    this.#phase = 'vote';
+    this.#granted.clear();
+    this.#request(disruptLeader);
+  }
+
+  #startTerm(skipped: number): void {
+    const core = this.#core;
     core.setTerm(core.term + 1 + skipped, core.id);
     core.setRole('candidate');
     core.setLeader(undefined);
     this.resetTimer();
-    this.#phase = 'vote';
-    this.#granted.clear();
-    this.#request(disruptLeader);
   }
 
   #request(disruptLeader: boolean): void {
@@ -201,7 +230,9 @@ export class Election {
   /** Counts the candidate's vote for itself, now that term and vote are durable. */
   termStored(): void {
     const core = this.#core;
-    if (core.role === 'candidate' && this.#phase === 'vote' && core.votedFor === core.id) this.#countVote(core.id);
+    if (core.role !== 'candidate' || core.votedFor !== core.id) return;
+    if (this.#phase === 'vote') this.#countVote(core.id);
+    else if (this.#phase === 'takeover') this.#transitions.becomeLeader();
   }
 
   requestVote(from: Peer, message: RequestVote): void {

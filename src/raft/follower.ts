@@ -337,6 +337,7 @@ export class Follower {
     if (this.#installing !== undefined) return;
     const index = Math.min(this.#leaderCommit, this.#matchIndex, core.storedIndex);
     if (index > core.commitIndex) core.commit(index);
+    if (index > 0 && index === this.#leaderCommit) core.witness.caughtUp();
   }
 
   /** Returns whether this node has the last entry of the snapshot already. */

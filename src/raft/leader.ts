@@ -11,7 +11,7 @@
  */
 
 import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
-import { encodeConfiguration, findServer, type Server } from './configuration.ts';
+import { encodeConfiguration, findServer, withRole, type Configuration, type Server } from './configuration.ts';
 import { Confirmation } from './confirmation.ts';
 import type { Core } from './core.ts';
 import { changedConfiguration, changeError } from './membership.ts';
@@ -58,6 +58,8 @@ export class Leader {
   #changeRequest: RequestId | undefined = undefined;
   /** A change that waits until the barrier is committed. */
   #deferred: RequestedChange | undefined = undefined;
+  /** A change that waits until the witness has closed the configuration. */
+  #closing: RequestedChange | undefined = undefined;
   #promotion: Promotion | undefined = undefined;
   #transfer: Transfer | undefined = undefined;
 
@@ -146,6 +148,7 @@ export class Leader {
       // answer.
       if (this.#promotion !== undefined) this.#checkPromotion(this.#progress.get(this.#promotion.server));
     }
+    this.#forgetLostEntries();
     this.#restore();
   }
 
@@ -158,10 +161,23 @@ export class Leader {
     core.demotion = undefined;
     if (change === undefined) return;
     this.change(OWN_REQUEST, change);
-    if (change.role !== 'spare' || !core.configurations.isChanging) return;
-    core.emit({ kind: 'lostEntries', peer: change.id });
-    this.#append([{ type: 'barrier', data: encodeDemotion(change.id) }]);
-    core.demotion = { server: change.id, index: core.log.lastIndex };
+  }
+
+  /** Records why this leader has just made a voter a spare. */
+  #noteDemotion(server: ServerId): void {
+    const core = this.#core;
+    core.emit({ kind: 'lostEntries', peer: server });
+    this.#append([{ type: 'barrier', data: encodeDemotion(server) }]);
+    core.demotion = { server, index: core.log.lastIndex };
+  }
+
+  /** Starts again with a standby that has lost entries, for example a former voter that returns from an old copy. */
+  #forgetLostEntries(): void {
+    for (const [id, { hasLostEntries }] of this.#progress) {
+      if (!hasLostEntries || findServer(this.#core.configurations.current, id)?.role !== 'standby') continue;
+      this.#progress.delete(id);
+      this.#syncProgress();
+    }
   }
 
   /** Forgives one late tick per quorum check: members could not be heard while this node was suspended. */
@@ -234,6 +250,39 @@ export class Leader {
     }
   }
 
+  /**
+   * Appends the configuration again. That needs no closing, so it works even if the store is lost: the voters stay the
+   * same, so nothing commits without the peer, and once the peer has the entry it cannot use an earlier claim.
+   */
+  renew(request: RequestId): void {
+    const core = this.#core;
+    if (!this.canPropose) core.finish(request, 'notLeader');
+    else if (this.#isChanging || !core.witness.mayArm || core.witness.isClaimed) core.finish(request, 'cannotChange');
+    else this.#appendConfiguration(request, core.configurations.current);
+  }
+
+  /** Appends or rejects the change that waits for the witness. */
+  closeEnded(): void {
+    const core = this.#core;
+    const closing = this.#closing;
+    if (closing === undefined) return;
+    this.#closing = undefined;
+    if (this.canPropose && !core.witness.mustClose) return this.#appendChange(closing.request, closing.change);
+    // The change may have been the promotion of a spare.
+    this.#syncProgress();
+    core.finish(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
+  }
+
+  /** Makes this node the only voter, because the witness has named it. The configuration is known to be committed. */
+  takeOver(peer: ServerId): void {
+    const core = this.#core;
+    if (core.storeFailed) return;
+    if (this.#transfer !== undefined) core.finish(this.#transfer.request, 'noConnection');
+    this.#transfer = undefined;
+    this.#endPromotion('cannotChange');
+    this.#appendConfiguration(OWN_REQUEST, withRole(core.configurations.current, peer, 'standby'));
+  }
+
   transfer(request: RequestId, target: ServerId): void {
     const core = this.#core;
     if (this.#transfer !== undefined) {
@@ -284,6 +333,7 @@ export class Leader {
     const core = this.#core;
     this.confirmation.end();
     if (this.#deferred !== undefined) core.finish(this.#deferred.request, 'notLeader');
+    if (this.#closing !== undefined) core.finish(this.#closing.request, 'notLeader');
     this.#endPromotion('notLeader');
     // The next leader may still commit the change, so its outcome is unknown.
     if (this.#changeRequest !== undefined) core.finish(this.#changeRequest, 'leadershipLost');
@@ -300,7 +350,18 @@ export class Leader {
 
   #appendChange(request: RequestId, change: Change): void {
     const core = this.#core;
-    const next = changedConfiguration(core.configurations.current, change);
+    if (core.witness.mustClose) {
+      this.#closing = { request, change };
+      if (core.witness.isClaimed) this.closeEnded();
+      else core.witness.request('close');
+      return;
+    }
+    this.#appendConfiguration(request, changedConfiguration(core.configurations.current, change));
+    if (request === OWN_REQUEST && change.kind === 'assign' && change.role === 'spare') this.#noteDemotion(change.id);
+  }
+
+  #appendConfiguration(request: RequestId, next: Configuration): void {
+    const core = this.#core;
     core.append([{ term: core.term, type: 'change', data: encodeConfiguration(next) }]);
     this.#changeRequest = request;
     core.useConfiguration(core.log.lastIndex, next);
@@ -370,6 +431,7 @@ export class Leader {
     const index = Math.min(this.#quorumIndex(), core.storedIndex);
     if (index <= core.commitIndex || core.log.termAt(index) !== core.term) return;
     const isChanged = core.commit(index);
+    core.witness.caughtUp();
     if (isChanged) this.#changeCommitted();
     if (core.role !== 'leader') return;
     this.confirmation.complete();
@@ -413,7 +475,8 @@ export class Leader {
   }
 
   get #isChanging(): boolean {
-    return this.#core.configurations.isChanging || this.#promotion !== undefined || this.#deferred !== undefined;
+    const isWaiting = this.#deferred !== undefined || this.#closing !== undefined;
+    return this.#core.configurations.isChanging || this.#promotion !== undefined || isWaiting;
   }
 
   #isUpToDate(id: ServerId): boolean {

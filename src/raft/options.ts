@@ -55,6 +55,8 @@ export interface RaftOptions {
    * for nobody for one election timeout after it starts.
    */
   readonly mayOweLease?: boolean;
+  /** The index of the configuration that this node was last bound to (`witness.ts`), default 0: none. */
+  readonly witnessIndex?: Index;
   /**
    * Returns whether the data of a command is a part of a transaction, which some members cannot apply (design rules,
    * "Large transactions"). By default there are none.
@@ -79,6 +81,7 @@ const DEFAULTS = {
   maxCacheBytes: 32 * MIB,
   leases: false,
   mayOweLease: true,
+  witnessIndex: 0,
   isPart: () => false,
   isFork: () => false,
 } as const;

@@ -16,7 +16,20 @@ import { oddityOf } from './oddities.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Transitions } from './roles.ts';
-import type { Entry, Index, Input, Output, Peer, RaftRole, Sender, ServerId, SnapshotInfo, Term } from './types.ts';
+import type {
+  Decision,
+  Entry,
+  Index,
+  Input,
+  Output,
+  Peer,
+  RaftRole,
+  Sender,
+  ServerId,
+  SnapshotInfo,
+  Term,
+} from './types.ts';
+import type { Witness } from './witness.ts';
 
 /** Why this node neither follows nor elects a peer whose cluster has none of the members that this node knows. */
 const unknownCluster = (peer: Peer, self: ServerId): string =>
@@ -90,6 +103,16 @@ export class Raft {
   /** The newest configuration in the log, committed or not: that is the one in use (Raft dissertation, section 4.1). */
   get configuration(): Configuration {
     return this.#core.configurations.current;
+  }
+
+  get configurationIndex(): Index {
+    return this.#core.configurations.currentIndex;
+  }
+
+  get witness(): Readonly<
+    Pick<Witness, 'index' | 'peer' | 'decision' | 'isArmed' | 'isBound' | 'isInStep' | 'isHeld' | 'mayArm'>
+  > {
+    return this.#core.witness;
   }
 
   get committedConfiguration(): Configuration {
@@ -205,7 +228,13 @@ export class Raft {
     switch (input.kind) {
       case 'start':
         this.#lastTickMs = nowMs;
+        core.witness.isHeld = input.isHeld === true;
         this.#election.start();
+        break;
+      case 'release':
+        if (!core.witness.isHeld) break;
+        core.witness.isHeld = false;
+        if (core.leader === undefined) this.#election.leadIfOnlyVoter();
         break;
       case 'found':
         this.#found(input.snapshot);
@@ -248,6 +277,25 @@ export class Raft {
         break;
       case 'hurry':
         this.#leader?.confirmation.hurry();
+        break;
+      case 'bind':
+        core.witness.bind(input.index, input.term);
+        break;
+      case 'arm':
+        core.witness.arm(input.index);
+        break;
+      case 'peerLost':
+        core.witness.peerLost();
+        break;
+      case 'witnessAnswered':
+        this.#witnessAnswered(input.index, input.decision);
+        break;
+      case 'closeFailed':
+        this.#leader?.closeEnded();
+        break;
+      case 'renew':
+        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
+        else this.#leader.renew(input.request);
         break;
       case 'wantCommits':
         core.wantCommits(input.isWanted);
@@ -319,7 +367,23 @@ export class Raft {
         this.#follower.snapshotInstalled();
         break;
     }
+    if (core.witness.hasWon) this.#takeOver();
     return core.end();
+  }
+
+  #witnessAnswered(index: Index, decision: Decision | undefined): void {
+    const core = this.#core;
+    if (!core.witness.answered(index, decision)) return;
+    this.#leader?.closeEnded();
+    // The peer will take over, so clients need not wait for the quorum check.
+    if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWon)
+      this.#becomeFollower(core.term, undefined);
+  }
+
+  /** Called after every input until this node has made itself the only voter. A leader keeps its term. */
+  #takeOver(): void {
+    if (this.#leader === undefined) this.#election.takeOver();
+    else this.#leader.takeOver(this.#core.witness.peer!.id);
   }
 
   #found(snapshot: SnapshotInfo | undefined): void {
@@ -357,6 +421,8 @@ export class Raft {
    */
   #isAccepted(from: Sender, message: Message): boolean {
     const core = this.#core;
+    // Every answer could extend the lease that the winner of the witness's decision is waiting out.
+    if (core.witness.hasWon) return false;
     const oddity = oddityOf(from, message, core.term);
     if (oddity !== undefined) {
       core.emit({ kind: 'violation', peer: from.id, reason: oddity });

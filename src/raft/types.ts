@@ -54,6 +54,7 @@ export type RaftErrorCode =
   | 'badRole'
   | 'notFound'
   | 'noConnection' // the server did not take over the leadership, or did not catch up, in time
+  | 'notClosed' // the witness did not close the configuration
   | 'lastVoter'; // the change would leave the cluster without a voter
 
 /** A membership change, one server at a time (Raft dissertation, section 4.1). */
@@ -62,12 +63,17 @@ export type Change =
   | { readonly kind: 'assign'; readonly id: ServerId; readonly role: Role }
   | { readonly kind: 'remove'; readonly id: ServerId };
 
+/** What the witness has decided for a two-voter configuration: this voter continues alone, or neither does. */
+export type Decision = ServerId | 'closed';
+
 /** The host's number for a request. The core repeats it in the answer. */
 export type RequestId = number;
 
 export type Input =
-  /** Must be the first input: starts the timers. */
-  | { readonly kind: 'start' }
+  /** Must be the first input: starts the timers. `isHeld`: an only voter does not lead before `release`. */
+  | { readonly kind: 'start'; readonly isHeld?: boolean }
+  /** The host has found no sign that this node's directory is an old copy. */
+  | { readonly kind: 'release' }
   /** Makes this node the only member of a new cluster. Its log must be empty or hold only an installed snapshot. */
   | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
   /** Comes every heartbeat interval. Beside `hurry` and `announce` the core has no other timer: timeouts take effect at the next tick. */
@@ -97,6 +103,22 @@ export type Input =
   | { readonly kind: 'read'; readonly request: RequestId }
   /** Comes every `READ_PATIENCE_MS` while a `read` is not answered: the core may ask further voters. */
   | { readonly kind: 'hurry' }
+
+  /**
+   * Binds this node to the two-voter configuration at `index`, on behalf of the leader of `term`. The follower is bound
+   * only while `witness.mayArm` holds on that leader. If `witness.index` is `index` afterwards, the host makes it durable.
+   */
+  | { readonly kind: 'bind'; readonly index: Index; readonly term: Term }
+  /** Both voters are durably bound to the configuration at `index`. */
+  | { readonly kind: 'arm'; readonly index: Index }
+  /** The other of two voters seems to be down. May be wrong, and may be repeated. */
+  | { readonly kind: 'peerLost' }
+  /** The store shows the configuration at `index` as armed, with this decision or none yet. May come at any time. */
+  | { readonly kind: 'witnessAnswered'; readonly index: Index; readonly decision: Decision | undefined }
+  /** The store did not confirm a 'close'. It may still carry it out. */
+  | { readonly kind: 'closeFailed' }
+  /** Appends the latest configuration again, which gives it a new key in the witness. Answered by `finished`. */
+  | { readonly kind: 'renew'; readonly request: RequestId }
 
   /** Whether clients read the copy of this node. Then it asks its leader to announce each commit at once. */
   | { readonly kind: 'wantCommits'; readonly isWanted: boolean }
@@ -195,6 +217,12 @@ export type Output =
    * if this fails.
    */
   | { readonly kind: 'installSnapshot'; readonly snapshot: SnapshotInfo }
+
+  /**
+   * Create the arming record of the configuration at `index`, or its decision: this node for 'claim', 'closed' for
+   * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs an answer if that fails: `closeFailed`.
+   */
+  | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: Index }
 
   /** When the role is 'leader', the next `append` starts with this leadership's barrier. */
   | { readonly kind: 'roleChanged'; readonly role: RaftRole; readonly term: Term }

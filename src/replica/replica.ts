@@ -538,6 +538,8 @@ export class Replica implements Replicator, CoreLoop {
       case 'readFinished':
         this.#requests.finish(output.request, output.confirmed ? undefined : 'notLeader');
         return;
+      case 'witnessRequest':
+        return;
       case 'lostEntries':
         logger.error({ peer: String(output.peer) }, 'a voter lacks entries that it acknowledged: it becomes a new one');
         return;

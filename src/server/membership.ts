@@ -19,6 +19,11 @@ const FAILURES: Readonly<Record<RaftErrorCode, Failure>> = {
   badRole: { code: SQLITE_ERROR, message: 'server role is not valid' },
   notFound: { code: SQLITE_ERROR, message: 'Resource not found' },
   noConnection: { code: SQLITE_ERROR, message: 'no connection to remote server available' },
+  notClosed: {
+    code: SQLITE_ERROR,
+    message:
+      'the witness did not confirm the change: restore access to its store and retry, or turn the witness off first',
+  },
   lastVoter: {
     code: SQLITE_ERROR,
     message: 'the last voter cannot be removed or demoted: the cluster would have no leader',

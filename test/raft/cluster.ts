@@ -489,6 +489,7 @@ export class Cluster {
         return;
       }
       case 'lostEntries':
+      case 'witnessRequest':
         return;
       case 'violation':
         if (this.#options.meets === true) return;

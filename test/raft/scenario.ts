@@ -19,6 +19,11 @@
  *     snapshot 1 5 [2]     node 1 has a snapshot up to entry 5, and no log before it, or two entries
  *     unreachable 1 2      node 1 learns that its connection to node 2 broke
  *     restart 2            with what was stored
+ *     bind 2               node 2 is durably bound to its latest configuration
+ *     arm 1                node 1 learns that both voters are bound
+ *     lost 2               node 2 believes that its peer is down
+ *     renew 1              node 1 appends its configuration again
+ *     witness 2 [fails]    the witness handles the requests of node 2, or fails them, and node 2 reads its state
  *     log 2
  *     status
  */
@@ -27,6 +32,7 @@ import {
   encodeConfiguration,
   Raft,
   type Change,
+  type Decision,
   type Entry,
   type Index,
   type Input,
@@ -50,6 +56,7 @@ interface Actor {
   raft: Raft;
   isOld: boolean;
   nowMs: number;
+  witnessRequests: Extract<Output, { kind: 'witnessRequest' }>[];
   writes: (Write | { readonly kind: 'term'; readonly term: number; readonly votedFor: ServerId | undefined })[];
 }
 
@@ -65,6 +72,8 @@ export class Scenario {
   #lines: string[] = [];
   #request = 0;
   #value = 0;
+  readonly #armed = new Set<Index>();
+  readonly #decisions = new Map<Index, Decision>();
 
   /** Carries out the lines of one case and gives what came out. */
   run(input: readonly string[]): string {
@@ -159,6 +168,24 @@ export class Scenario {
       case 'snapshot':
         this.#snapshot(actor(), Number(args[1]), Number(args[2] ?? 0));
         return;
+      case 'bind': {
+        const { raft } = actor();
+        this.#input(actor(), { kind: 'bind', index: raft.configurationIndex, term: raft.term });
+        this.#say(`  ${raft.id} is ${raft.witness.isBound ? `bound to ${raft.witness.index}` : 'not bound'}`);
+        return;
+      }
+      case 'arm':
+        this.#input(actor(), { kind: 'arm', index: actor().raft.witness.index });
+        return;
+      case 'lost':
+        this.#input(actor(), { kind: 'peerLost' });
+        return;
+      case 'renew':
+        this.#input(actor(), { kind: 'renew', request: ++this.#request });
+        return;
+      case 'witness':
+        this.#serveWitness(actor(), args[1] === 'fails');
+        return;
       case 'log': {
         const { log } = actor().raft;
         const terms: string[] = [];
@@ -193,6 +220,7 @@ export class Scenario {
         heartbeatMs: HEARTBEAT_MS,
         electionTimeoutMs: VOTES_AFTER_MS,
         leases: true,
+        witnessIndex: this.#actors.get(id)?.raft.witness.index ?? 0,
         maxBatchBytes: 32,
         maxInflightBytes: 64,
       },
@@ -200,7 +228,7 @@ export class Scenario {
     );
     const nowMs = this.#actors.get(id)?.nowMs ?? 0;
     const isOld = this.#actors.get(id)?.isOld ?? false;
-    const actor: Actor = { id, disk, raft, isOld, nowMs, writes: [] };
+    const actor: Actor = { id, disk, raft, isOld, nowMs, writes: [], witnessRequests: [] };
     this.#actors.set(id, actor);
     this.#input(actor, { kind: 'start' });
   }
@@ -252,6 +280,20 @@ export class Scenario {
     }
   }
 
+  #serveWitness(actor: Actor, fails: boolean): void {
+    const requests = actor.witnessRequests.splice(0);
+    if (fails) return this.#input(actor, { kind: 'closeFailed' });
+    for (const { action, index } of requests) {
+      if (action === 'arm') this.#armed.add(index);
+      else if (!this.#decisions.has(index)) this.#decisions.set(index, action === 'claim' ? actor.id : 'closed');
+    }
+    const { index } = actor.raft.witness;
+    if (!this.#armed.has(index)) return this.#say(`witness: ${index} is not armed`);
+    const decision = this.#decisions.get(index);
+    this.#say(`witness: ${index} is armed, decision ${decision ?? 'none'}`);
+    this.#input(actor, { kind: 'witnessAnswered', index, decision });
+  }
+
   #snapshot(actor: Actor, index: Index, trailing: number): void {
     const { raft, disk } = actor;
     const configuration = raft.committedConfiguration;
@@ -279,6 +321,10 @@ export class Scenario {
         this.#mail.push({ from: actor.id, to: to.id, message: said });
         return;
       }
+      case 'witnessRequest':
+        actor.witnessRequests.push(output);
+        say(`asks the witness to ${output.action} ${output.index}`);
+        return;
       case 'takeSnapshot':
         say(`wants a snapshot at ${output.index}`);
         return;

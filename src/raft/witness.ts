@@ -1,0 +1,131 @@
+/**
+ * The rules by which one of two voters may continue alone (design rules, "Witness"). The witness is a store that creates
+ * an object only once. It keeps at most one decision for each two-voter configuration, and a decision never changes.
+ *
+ * 1. Arm: the leader records a committed configuration in the store, once both voters are bound to it. Only an armed
+ *    configuration can be claimed.
+ * 2. Claim: a voter that has lost its peer tries to create the decision that names itself.
+ * 3. Take over: the voter that the decision names makes itself the only voter, if the configuration is still the latest
+ *    in its log (`Election.takeOver`, `Leader.takeOver`).
+ * 4. Close: a leader that is bound to its configuration changes it only after the decision is 'closed'.
+ */
+
+import type { Server } from './configuration.ts';
+import type { Configurations } from './membership.ts';
+import type { RaftLog } from './raft-log.ts';
+import type { Decision, Index, Output, RaftRole, ServerId, Term } from './types.ts';
+
+/** The part of `Core` that the rules use. */
+interface Core {
+  readonly id: ServerId;
+  readonly role: RaftRole;
+  readonly term: Term;
+  readonly log: RaftLog;
+  readonly commitIndex: Index;
+  readonly configurations: Configurations;
+  readonly storeFailed: boolean;
+  readonly isDamaged: boolean;
+  emit(output: Output): void;
+}
+
+export class Witness {
+  readonly #core: Core;
+  /** The index of the configuration that this node is bound to; 0 if there is none. The host keeps it on disk. */
+  index: Index;
+  /** What the store has answered about that configuration. */
+  isArmed = false;
+  decision: Decision | undefined = undefined;
+  /**
+   * Whether this node has had all committed entries at some time since its start. Until then its directory may be an
+   * old copy.
+   */
+  isInStep = false;
+  /** Whether this node must not lead as the only voter yet, for the same reason. */
+  isHeld = false;
+
+  constructor(core: Core, index: Index) {
+    this.#core = core;
+    this.index = index;
+  }
+
+  /** The other voter, if the latest configuration has two and this node is one of them. */
+  get peer(): Server | undefined {
+    const { configurations, id } = this.#core;
+    if (!configurations.isVoter || configurations.voters.length !== 2) return undefined;
+    return configurations.voters.find(voter => voter.id !== id);
+  }
+
+  /** Whether the rules apply to the latest configuration. */
+  get isBound(): boolean {
+    return this.index === this.#core.configurations.currentIndex && this.peer !== undefined;
+  }
+
+  /** Whether a voter has claimed the latest configuration. */
+  get isClaimed(): boolean {
+    return this.isBound && this.decision !== undefined && this.decision !== 'closed';
+  }
+
+  /** Rule 3: whether this node must take over. */
+  get hasWon(): boolean {
+    return this.decision === this.#core.id && this.isBound;
+  }
+
+  /** Rule 4: whether the leader must not append a change yet. */
+  get mustClose(): boolean {
+    return this.isBound && this.decision !== 'closed';
+  }
+
+  /**
+   * Whether this node leads two voters, and has committed the configuration and an entry of its term. A change that an
+   * earlier leader appended without closing can then never be committed.
+   */
+  get mayArm(): boolean {
+    const { role, configurations, log, commitIndex, term } = this.#core;
+    if (role !== 'leader' || this.peer === undefined) return false;
+    return !configurations.isChanging && log.termAt(commitIndex) === term;
+  }
+
+  /** Binds this node to the configuration at `index`, which the leader of `term` wants to arm. */
+  bind(index: Index, term: Term): void {
+    const core = this.#core;
+    if (index === this.index || index !== core.configurations.currentIndex || term !== core.term) return;
+    if (core.role === 'follower' ? this.peer === undefined : !this.mayArm) return;
+    this.index = index;
+    this.isArmed = false;
+    this.decision = undefined;
+  }
+
+  /** Rule 1. */
+  arm(index: Index): void {
+    if (index === this.index && this.isBound && this.mayArm) this.request('arm');
+  }
+
+  /** Rule 2. A node that cannot write, or whose data is damaged, leaves the claim to its peer. */
+  peerLost(): void {
+    const { storeFailed, isDamaged } = this.#core;
+    if (!this.isBound || this.decision !== undefined || storeFailed || isDamaged) return;
+    if (this.isArmed && this.isInStep) this.request('claim');
+  }
+
+  request(action: 'arm' | 'claim' | 'close'): void {
+    this.#core.emit({ kind: 'witnessRequest', action, index: this.index });
+  }
+
+  /** Takes an answer of the store. Returns whether the decision is new to this node. */
+  answered(index: Index, decision: Decision | undefined): boolean {
+    if (index !== this.index) return false;
+    this.isArmed = true;
+    if (decision === undefined || this.decision !== undefined) return false;
+    this.decision = decision;
+    return true;
+  }
+
+  /** Must be called when this node has every entry that the current leader has committed. */
+  caughtUp(): void {
+    const { log, commitIndex, term } = this.#core;
+    // A new leader does not know what is committed before it has committed an entry of its own term.
+    if (this.isInStep || log.termAt(commitIndex) !== term) return;
+    this.isInStep = true;
+    this.isHeld = false;
+  }
+}
