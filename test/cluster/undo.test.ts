@@ -68,6 +68,24 @@ test('indexes a restored parent row before its children extend its entry', async
   }
 });
 
+test('a second undo adds no entry to an index whose triggers assigned new rowids', async () => {
+  for (const key of ['id INTEGER PRIMARY KEY', 'id']) {
+    for (const deleted of ['1', '1, 3', '2, 3']) {
+      const scene = await play(
+        `CREATE TABLE note (${key}, body); CREATE VIRTUAL TABLE search USING fts5(note UNINDEXED, body);
+         CREATE TRIGGER added AFTER INSERT ON note BEGIN INSERT INTO search VALUES (new.id, new.body); END;
+         CREATE TRIGGER removed AFTER DELETE ON note BEGIN DELETE FROM search WHERE note = old.id; END;
+         INSERT INTO note VALUES (1, 'green tea'), (2, 'black tea'), (3, 'white tea')`,
+        `DELETE FROM note WHERE id IN (${deleted})`,
+      );
+      for (const run of [1, 2]) {
+        assert.deepEqual(await scene.undo({ tables: ['note'], missing: true }), [], `run ${run} after ${deleted}`);
+        assert.deepEqual(await scene.rows("SELECT note FROM search('tea') ORDER BY note"), ['1', '2', '3']);
+      }
+    }
+  }
+});
+
 test('refuses, or names the search index, if its triggers cannot keep it in step', async () => {
   const withTriggers = (triggers: string): Promise<UndoScene> =>
     play(

@@ -106,8 +106,9 @@ export class MissingRows {
     const { past, present } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);
-    if (!table.hasHiddenKey || ids.length === 0) return ids;
-    // VACUUM, REPLACE or an earlier undo may have changed a row's rowid.
+    // VACUUM, REPLACE or an earlier undo may have changed a row's rowid, also in an index that triggers fill.
+    const isIndex = table.kind !== 'ordinary' && past.schema.sources(table).length > 0;
+    if (!(table.hasHiddenKey || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();
     for await (const rows of readRows(present.reader, table, table.columns, RowIds.of(inserted, updated))) {
       for (const content of rows.map(({ values }) => idOf(values))) moved.set(content, (moved.get(content) ?? 0) + 1);
