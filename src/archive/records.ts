@@ -9,6 +9,8 @@ interface Version {
   readonly number: number;
 }
 
+type StoredVersion = Pick<Stored<Version>, 'number' | 'path'>;
+
 const parseName = (name: string): Version | undefined =>
   /^\d{16}\.json$/.test(name) ? { number: Number.parseInt(name, 10) } : undefined;
 
@@ -31,17 +33,28 @@ export class Records<Content> {
 
   /** Writes the result of `next` if it differs, and returns it. Keeps the previous version in case listings lag. */
   async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
-    const names = await this.#folder.around(() => true);
+    const names: StoredVersion[] = [...(await this.#folder.around(() => true))];
+    let added = this.#versionAfter(names);
+    // The listing may not show the newest versions yet, and one of them would outrank an update that is skipped.
+    while ((await this.#objects.read(added.path)) !== undefined) {
+      names.push(added);
+      added = this.#versionAfter(names);
+    }
     const before = await this.#newestOf(names);
     const after = await next(before);
     const text = JSON.stringify(after);
     if (text === JSON.stringify(before)) return after;
-    await this.#objects.write(`${this.#folder.path}${sortKey((names.at(-1)?.number ?? 0) + 1)}.json`, encodeUtf8(text));
+    await this.#objects.write(added.path, encodeUtf8(text));
     if (names.length > 1) await this.#objects.remove(names.slice(0, -1).map(({ path }) => path));
     return after;
   }
 
-  async #newestOf(names: readonly Stored<Version>[]): Promise<Content | undefined> {
+  #versionAfter(names: readonly Version[]): StoredVersion {
+    const number = (names.at(-1)?.number ?? 0) + 1;
+    return { number, path: `${this.#folder.path}${sortKey(number)}.json` };
+  }
+
+  async #newestOf(names: readonly StoredVersion[]): Promise<Content | undefined> {
     for (const { path } of names.slice(-2).toReversed()) {
       const bytes = await this.#objects.read(path);
       try {
