@@ -13,7 +13,7 @@ export const RELEASES = [
   { version: '0.4.0', commit: '4270cb84' },
   { version: '0.5.0', commit: 'f79e0fcb' },
   { version: '0.6.0', commit: '3ede93de' },
-  { version: '0.7.0', commit: '19a780a0' },
+  { version: '0.7.0', commit: 'f01433e9' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];
