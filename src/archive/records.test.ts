@@ -12,6 +12,7 @@ test('an update builds on versions that the listing does not show yet', async ()
       listed.map(path => ({ name: path.slice(folder.length), size: 1 })).filter(({ name }) => name > after),
     read: async path => stored.get(path),
     write: async (path, bytes) => void stored.set(path, bytes),
+    create: () => assert.fail('records are written unconditionally'),
     remove: async paths => paths.forEach(path => stored.delete(path)),
   };
   const records = new Records<number>(objects, 'about/', content => content);
