@@ -38,7 +38,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   pages: { may: ['lib'], pure: true },
   'row-diff': { may: ['lib', 'lib/sql', 'pages'], pure: true },
   sqlite: { may: ['lib', 'lib/sql', 'host:types', 'pages', 'sqlite/internals'] },
-  'sqlite/internals': { may: ['lib'], node: true, open: true },
+  'sqlite/internals': { may: ['lib', 'host'], node: true, open: true },
   local: { may: ['lib', 'host', 'pages', 'sqlite'] },
   archive: {
     may: ['lib', 'host', 'pages', 'raft:types', 'protocol/disk', 'log:types', 'client:types', 'cluster:types'],
@@ -152,10 +152,10 @@ const LAYERS: Readonly<Record<string, Layer>> = {
   client: { may: ['coordination', 'lib', 'lib/sql', 'host', 'multiplex', 'protocol/client'] },
   drivers: { may: ['client'] },
   'drivers/drizzle': {
-    may: ['client', 'drivers'],
+    may: ['lib', 'client', 'drivers'],
     packages: ['drizzle-orm', 'drizzle-orm/batch', 'drizzle-orm/sqlite-core', 'drizzle-orm/sqlite-proxy'],
   },
-  'drivers/socket.io': { may: ['client', 'coordination'], packages: ['socket.io-adapter'], node: true },
+  'drivers/socket.io': { may: ['client', 'coordination', 'host'], packages: ['socket.io-adapter'], node: true },
   'drivers/kysely': { may: ['lib/sql', 'client', 'drivers'], packages: ['kysely'] },
   'drivers/prisma': { may: ['client', 'drivers'], packages: ['@prisma/driver-adapter-utils'] },
   cluster: { may: ['lib', 'lease:types', 'host:types', 'client'] },
@@ -313,7 +313,17 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'sync/cluster/pragmas.ts': ['register'],
   'node/directory/id-file.ts': ['cli'],
   'node/directory/restored-identity.ts': ['point-in-time'],
-  'client/internal.ts': ['register', 'supervisor', 'cli', 'cli/shell', 'cluster', 'drivers/kysely', 'sync', 'admin'],
+  'client/internal.ts': [
+    'register',
+    'supervisor',
+    'cli',
+    'cli/shell',
+    'cluster',
+    'drivers/kysely',
+    'drivers/prisma',
+    'sync',
+    'admin',
+  ],
 };
 
 function isExit(file: string, importer: string): boolean {

@@ -26,6 +26,7 @@ export {
   type Receipt,
   type Tag,
 } from './transport/receipts.ts';
+export { isDate } from './values/dates.ts';
 export { real } from './values/real.ts';
 export { STORED, type LeaderSession } from './transport/session.ts';
 export type { Parameter } from './types.ts';

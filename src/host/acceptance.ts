@@ -2,6 +2,7 @@
 
 import net from 'node:net';
 import { isNumber, parseAddress } from './address.ts';
+import { realClock } from './real-clock.ts';
 import { socketTarget } from './socket-address.ts';
 import { codeOf } from './system-text.ts';
 
@@ -17,13 +18,13 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
     let isDialling = !('host' in target) || net.isIP(target.host) !== 0;
     socket.once('lookup', () => (isDialling = true));
     const end = (accepted: boolean): void => {
-      clearTimeout(timer);
+      timer.cancel();
       socket.destroy();
       resolve(accepted);
     };
     // After a pause of this process, timers run before sockets: look whether the connection is there.
-    const late = (): void => void setImmediate(() => setImmediate(() => end(!isDialling)));
-    const timer = setTimeout(late, timeoutMs);
+    const late = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
+    const timer = realClock.setTimer(timeoutMs, late, true);
     socket.once('connect', () => end(true));
     socket.on('error', error => end(!GONE.includes(codeOf(error))));
   });

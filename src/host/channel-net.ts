@@ -10,6 +10,7 @@ import { PairedConnection } from './connection-pair.ts';
 import { NodeConnection } from './node-connection.ts';
 import { KEEP_ALIVE_MS } from './node-net.ts';
 import { Outbox } from './outbox.ts';
+import { nextTick } from './real-clock.ts';
 import { BorrowedStream } from './shared-stream.ts';
 import { peerOf } from './socket-address.ts';
 import { systemText } from './system-text.ts';
@@ -67,7 +68,7 @@ export class ChannelNet implements Net {
     }
     const connection = this.#connection(stream, prepareStream(stream), kind);
     // The stream starts flowing one tick after `start`, so `head` is delivered first.
-    if (head.length > 0) process.nextTick(() => connection.received(head));
+    if (head.length > 0) nextTick(() => connection.received(head));
     connection.start(this.#accept(connection));
   }
 

@@ -2,6 +2,7 @@
 
 import { statSync } from 'node:fs';
 import nodeModule from 'node:module';
+import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const cache = nodeModule as {
@@ -20,11 +21,12 @@ const cache = nodeModule as {
 export function enableCompileCache(): void {
   // Cached code makes coverage imprecise.
   if (cache.enableCompileCache === undefined || process.env['NODE_V8_COVERAGE']) return;
-  const dist = new URL('../../', import.meta.url);
+  // Not `new URL`, which bundlers resolve at build time.
+  const dist = path.resolve(fileURLToPath(import.meta.url), '../../..');
   try {
     // After a run with sudo, the owner could not remove the files.
     if (process.geteuid !== undefined && statSync(dist).uid !== process.geteuid()) return;
-    cache.enableCompileCache(fileURLToPath(new URL('.compile-cache', dist)));
+    cache.enableCompileCache(path.join(dist, '.compile-cache'));
   } catch {
     // A permission model may deny these calls. The cache is optional.
   }

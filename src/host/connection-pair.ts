@@ -3,8 +3,8 @@
  * request and its response need no turn of the event loop.
  */
 
-import { performance } from 'node:perf_hooks';
 import { Queue } from '../lib/queue.ts';
+import { nextTick, realClock } from './real-clock.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
 /** After this long, deliveries wait for a turn. Otherwise a loop of requests would starve timers and sockets. */
@@ -17,12 +17,12 @@ class Deliveries {
 
   add(connection: PairedConnection): void {
     if (this.#due.push(connection) > 1) return;
-    if (performance.now() < this.#sliceEndMs) process.nextTick(this.#run);
-    else setImmediate(this.#startSlice);
+    if (realClock.monotonicMs() < this.#sliceEndMs) nextTick(this.#run);
+    else realClock.defer(this.#startSlice);
   }
 
   readonly #startSlice = (): void => {
-    this.#sliceEndMs = performance.now() + SLICE_MS;
+    this.#sliceEndMs = realClock.monotonicMs() + SLICE_MS;
     this.#run();
   };
 

@@ -6,10 +6,11 @@
 
 import { spawnSync } from 'node:child_process';
 import { close, constants, open } from 'node:fs';
-import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { DqliteError } from '../lib/errors.ts';
+import { realClock } from './real-clock.ts';
 import { codeOf, systemText } from './system-text.ts';
+import { sleep } from './timers.ts';
 
 /** `unavailable`: the program is missing, this process may not start it, or the file system has no such locks. */
 export type FlockResult = 'taken' | 'refused' | 'unavailable';
@@ -72,7 +73,7 @@ export async function openLocked(
       if (WITHOUT_LOCKS.has(code)) return { descriptor: await opening(file, flags, MODE), result: 'unavailable' };
       if (code !== locking.refusal) throw error;
       if (attempt === locking.attempts) return { descriptor: undefined, result: 'refused' };
-      await setTimeout(ATTEMPT_MS);
+      await sleep(realClock, ATTEMPT_MS, true);
     }
   }
 }

@@ -6,6 +6,7 @@ import { FolderObjects } from './folder-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { NodeFiles } from './node-files.ts';
 import { failureOf, perform, type Failure, type Request } from './object-requests.ts';
+import { realClock } from './real-clock.ts';
 import type { ListedObject } from './types.ts';
 
 /** The first argument of a helper process. The second is the directory. */
@@ -38,8 +39,8 @@ export function serveFolder(folder: string): void {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
   let heartbeatMs = -Infinity;
   const heartbeat = (): void => {
-    if (performance.now() - heartbeatMs < HEARTBEAT_MS) return;
-    heartbeatMs = performance.now();
+    if (realClock.monotonicMs() - heartbeatMs < HEARTBEAT_MS) return;
+    heartbeatMs = realClock.monotonicMs();
     writeFrame(stdout, {});
   };
   const objects = openFolder(folder, heartbeat);
@@ -48,7 +49,7 @@ export function serveFolder(folder: string): void {
     garbageBytes += bytes;
     if (garbageBytes < COLLECT_BYTES) return;
     garbageBytes = 0;
-    setImmediate(() => globalThis.gc?.());
+    realClock.defer(() => globalThis.gc?.());
   };
   const respond = async (id: number, request: Request, body: Uint8Array): Promise<void> => {
     try {

@@ -4,6 +4,7 @@ import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
 import { RESERVED_SHARE, reservedBytes, type Space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
+import { realClock } from './real-clock.ts';
 import { codeOf } from './system-text.ts';
 import {
   FileError,
@@ -195,7 +196,7 @@ export class FolderObjects implements Objects {
     const abandoned: string[] = [];
     for (const name of seen) {
       const stats = await stat(this.#path(name)).catch(() => undefined);
-      if (stats !== undefined && Date.now() - stats.mtimeMs > ABANDONED_MS) abandoned.push(name);
+      if (stats !== undefined && realClock.wallMs() - stats.mtimeMs > ABANDONED_MS) abandoned.push(name);
     }
     return abandoned;
   }

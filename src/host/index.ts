@@ -12,7 +12,8 @@ export {
 export { parseRestorePoint, parseTime, timeText } from './time-text.ts';
 export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemText } from './system-text.ts';
-export { sleep, within } from './timers.ts';
+export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
+export { every, sleep, within } from './timers.ts';
 export { absolutePath } from './node-files.ts';
 export { readExactly, readSmallFile, type Readable } from './read-file.ts';
 export { nodeHost, sameBytes } from './node.ts';

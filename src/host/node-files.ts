@@ -7,6 +7,7 @@ import { NodeBlockingFile } from './blocking-file.ts';
 import { space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
+import { realClock } from './real-clock.ts';
 import { FileError, type DirectoryLock, type File, type Files, type FileStamp, type OpenOptions } from './types.ts';
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
@@ -47,10 +48,10 @@ class BlockingWrites {
 
   /** Returns the number of bytes written, which is 0 if the write must not block now. Throws the errors of node:fs. */
   write(descriptor: number, pieces: readonly Uint8Array[], size: number, offset: number): number {
-    const startMs = performance.now();
+    const startMs = realClock.monotonicMs();
     if (startMs < this.#notBeforeMs || pieces.length > MAX_PIECES || size > MAX_BLOCKING_BYTES) return 0;
     const written = fs.writevSync(descriptor, pieces, offset);
-    const endMs = performance.now();
+    const endMs = realClock.monotonicMs();
     const tookMs = endMs - startMs;
     if (tookMs > QUICK_MS) this.#notBeforeMs = endMs + PAUSE_FACTOR * tookMs;
     return written;

@@ -16,13 +16,14 @@ import { constants, fstat } from 'node:fs';
 import fs from 'node:fs/promises';
 import os from 'node:os';
 import path from 'node:path';
-import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { threadId } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
 import { flockedBy, writerOf } from './c-node.ts';
 import { closeFile, openFile, openLocked, type FlockResult } from './flock.ts';
+import { realClock } from './real-clock.ts';
 import { codeOf } from './system-text.ts';
+import { sleep } from './timers.ts';
 import type { DirectoryLock } from './types.ts';
 
 const LOCK_NAME = 'dqlite-node-lock';
@@ -120,7 +121,7 @@ class NodeLock implements DirectoryLock {
 
   async check(): Promise<void> {
     if (await this.#isInPlace()) return;
-    await setTimeout(ASIDE_MS);
+    await sleep(realClock, ASIDE_MS, true);
     if (await this.#isInPlace()) return;
     throw new DqliteError('IO', `${this.#directory} was deleted or replaced while the node was using it`, {
       hint: `stop the node before you move, restore or delete its directory, and before you remove ${LOCK_NAME}`,
@@ -292,7 +293,7 @@ async function isOnLocalDisk(file: string): Promise<boolean> {
 
 /** Whether a file was written before this machine was started: for macOS and Windows, where a boot has no id. */
 async function isOlderThanBoot(file: string): Promise<boolean> {
-  const bootMs = Date.now() - os.uptime() * 1000;
+  const bootMs = realClock.wallMs() - os.uptime() * 1000;
   const { mtimeMs } = await fs.stat(file);
   return mtimeMs < bootMs - CLOCK_STEP_MS;
 }

@@ -5,6 +5,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { parseAddress, parseServer } from './address.ts';
 import { NodeConnection } from './node-connection.ts';
 import { Outbox } from './outbox.ts';
+import { nextTurn } from './real-clock.ts';
 import { boundAddress, connectHint, listenError, peerOf, socketTarget } from './socket-address.ts';
 import { oneBufferReader, type SocketReader } from './socket-reader.ts';
 import { directWriteTo } from './socket-writer.ts';
@@ -27,7 +28,7 @@ export function listenOn(server: net.Server, target: net.ListenOptions, address:
   const close = (): Promise<void> => {
     // `close` calls back only when all connections have ended, but the port is free immediately.
     server.close();
-    return new Promise(done => setImmediate(done));
+    return nextTurn();
   };
   return new Promise((resolve, reject) => {
     server.once('error', error => reject(listenError(address, error)));

@@ -1,7 +1,6 @@
 /** The real host: this process and its operating system. */
 
 import { randomFillSync } from 'node:crypto';
-import { performance } from 'node:perf_hooks';
 import { accepts } from './acceptance.ts';
 import { NodeMemory } from './memory.ts';
 import { serversAt } from './names.ts';
@@ -10,31 +9,11 @@ import { NodeNet } from './node-net.ts';
 import { ownNumber, processorMs } from './processor-time.ts';
 import { objectsAt } from './objects.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
+import { realClock } from './real-clock.ts';
 import { NodeTemporaryFile } from './temporary-file.ts';
 import { NodeThreads } from './threads.ts';
 import { TlsNet } from './tls/tls-net.ts';
-import type { Clock, Host, Random, SameBytes, Timer } from './types.ts';
-
-class NodeClock implements Clock {
-  monotonicMs(): number {
-    return performance.now();
-  }
-
-  wallMs(): number {
-    return Date.now();
-  }
-
-  setTimer(delayMs: number, callback: () => void, keepsProcess = false): Timer {
-    const timer = setTimeout(callback, delayMs);
-    // By default a timer, such as a deadline of a client, must not keep the process alive. Open sockets do that.
-    if (!keepsProcess) timer.unref();
-    return { cancel: () => clearTimeout(timer) };
-  }
-
-  defer(callback: () => void): void {
-    setImmediate(callback);
-  }
-}
+import type { Host, Random, SameBytes } from './types.ts';
 
 class NodeRandom implements Random {
   fill(bytes: Uint8Array): void {
@@ -52,7 +31,7 @@ export const sameBytes: SameBytes = (a, aOffset, b, bOffset, size) =>
   Buffer.prototype.compare.call(a, b, bOffset, bOffset + size, aOffset, aOffset + size) === 0;
 
 export function nodeHost(): Host {
-  const own = { clock: new NodeClock(), random: new NodeRandom(), files: new NodeFiles() };
+  const own = { clock: realClock, random: new NodeRandom(), files: new NodeFiles() };
   return {
     ...own,
     encrypted: options => new TlsNet(options),

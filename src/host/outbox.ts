@@ -6,6 +6,7 @@
  */
 
 import { Queue } from '../lib/queue.ts';
+import { realClock } from './real-clock.ts';
 
 /** A connection that uses the outbox. */
 export interface OutboxMember {
@@ -60,7 +61,7 @@ export class Outbox {
     while (this.#used + bytes.length > CAPACITY) this.flush();
     if (!this.#isScheduled) {
       this.#isScheduled = true;
-      setImmediate(this.#endTurn);
+      realClock.defer(this.#endTurn);
     }
     this.#memory ??= new Uint8Array(Buffer.allocUnsafeSlow(CAPACITY).buffer);
     const start = this.#used;

@@ -9,6 +9,7 @@
 import { EventEmitter } from 'node:events';
 import net from 'node:net';
 import { Queue } from '../lib/queue.ts';
+import { nextTick } from './real-clock.ts';
 import type { ByteStream, ThreadPort } from './types.ts';
 
 /** Limit of bytes that one side has sent and the other has not taken yet. The last message may exceed it. */
@@ -77,7 +78,7 @@ export class LentStream {
       port.post({ kind: 'closed', stream: id, reason: failure?.message });
     };
     stream.on('close', end);
-    if (stream.destroyed) process.nextTick(end);
+    if (stream.destroyed) nextTick(end);
     // The application may have paused it.
     else stream.resume();
   }
@@ -182,7 +183,7 @@ export class BorrowedStream implements ByteStream {
     if (this.destroyed) return;
     this.#ahead += bytes.length;
     if (this.writableLength > 0) this.#writes.push(taken);
-    else process.nextTick(taken);
+    else nextTick(taken);
     sendBytes(this.#port, this.#id, bytes);
   }
 
@@ -196,7 +197,7 @@ export class BorrowedStream implements ByteStream {
     this.#isFlowing = true;
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    process.nextTick(() => {
+    nextTick(() => {
       this.#isScheduled = false;
       this.#deliver();
     });
@@ -209,7 +210,7 @@ export class BorrowedStream implements ByteStream {
   destroy(): void {
     if (this.destroyed) return;
     this.#port.post({ kind: 'closed', stream: this.#id, reason: undefined });
-    process.nextTick(() => this.#close(undefined));
+    nextTick(() => this.#close(undefined));
     this.destroyed = true;
   }
 

@@ -1,16 +1,17 @@
 /** Describes errors of the operating system for people. */
 
 import { getSystemErrorMap } from 'node:util';
+import { isError } from '../lib/errors.ts';
 
 export function codeOf(error: unknown): string {
-  return error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
+  return isError(error) && 'code' in error && typeof error.code === 'string' ? error.code : '';
 }
 
 /**
  * Returns the system's text and code, without the call and the paths that Node adds. Callers name those where it helps.
  */
 export function systemText(error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
+  if (!isError(error)) return String(error);
   // A host name with several addresses, none of which could be connected to.
   if (error instanceof AggregateError) return [...new Set(error.errors.map(systemText))].join(', ');
   const code = codeOf(error);

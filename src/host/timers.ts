@@ -1,4 +1,4 @@
-/** Promise-based timers built on a `Clock`. */
+/** Timers built on a `Clock`. */
 
 import type { Clock, Timer } from './types.ts';
 
@@ -12,4 +12,14 @@ export function within<T>(clock: Clock, limitMs: number, work: Promise<T>): Prom
   let timer: Timer;
   const late = new Promise<undefined>(resolve => (timer = clock.setTimer(limitMs, () => resolve(undefined), true)));
   return Promise.race([work, late]).finally(() => timer.cancel());
+}
+
+/** Calls back repeatedly until the timer is canceled. Keeps the process alive meanwhile. */
+export function every(clock: Clock, intervalMs: number, callback: () => void): Timer {
+  const tick = (): void => {
+    timer = clock.setTimer(intervalMs, tick, true);
+    callback();
+  };
+  let timer = clock.setTimer(intervalMs, tick, true);
+  return { cancel: () => timer.cancel() };
 }

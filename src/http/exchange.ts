@@ -2,6 +2,7 @@
 
 import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
+import { realClock } from '../host/index.ts';
 import type { Writer } from '../lib/bytes.ts';
 import type { UnreadAnswer } from '../engine/index.ts';
 import { Failure } from './failure.ts';
@@ -64,8 +65,8 @@ export function endResponse({ request, response }: Pick<Exchange, 'request' | 'r
   const end = (): void => void response.end();
   if (request.complete) return end();
   // The client is still sending. Closing the connection now could discard the response.
-  const timer = setTimeout(end, LINGER_MS);
-  response.once('close', () => clearTimeout(timer));
+  const timer = realClock.setTimer(LINGER_MS, end, true);
+  response.once('close', () => timer.cancel());
   request.unpipe();
   request.once('end', end).resume();
 }

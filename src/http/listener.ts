@@ -4,7 +4,7 @@ import http, { type IncomingMessage, type OutgoingHttpHeaders, type ServerRespon
 import https from 'node:https';
 import net, { type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { CLIENT_CERTIFICATES, isLoopback, parseAddress } from '../host/index.ts';
+import { CLIENT_CERTIFICATES, every, isLoopback, nextTurn, parseAddress, realClock, sleep } from '../host/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import { EVERYBODY } from '../engine/index.ts';
 import { Access } from './access.ts';
@@ -170,9 +170,9 @@ export class HttpListener {
     for (const response of this.#responses.values()) {
       if (!response.headersSent) response.setHeader('connection', 'close');
     }
-    const endMs = performance.now() + DRAIN_MS;
-    while (this.#responses.size > 0 && performance.now() < endMs) {
-      await new Promise(resolve => setTimeout(resolve, POLL_MS));
+    const endMs = realClock.monotonicMs() + DRAIN_MS;
+    while (this.#responses.size > 0 && realClock.monotonicMs() < endMs) {
+      await sleep(realClock, POLL_MS, true);
     }
   }
 
@@ -182,10 +182,10 @@ export class HttpListener {
    */
   async #acceptAll(): Promise<void> {
     this.#held = [];
-    const endMs = performance.now() + ACCEPT_MS;
-    for (let accepted = -1; accepted !== this.#accepted && performance.now() < endMs;) {
+    const endMs = realClock.monotonicMs() + ACCEPT_MS;
+    for (let accepted = -1; accepted !== this.#accepted && realClock.monotonicMs() < endMs;) {
       accepted = this.#accepted;
-      await new Promise(resolve => setImmediate(resolve));
+      await nextTurn();
     }
   }
 
@@ -199,21 +199,22 @@ export class HttpListener {
     const held = this.#held ?? [];
     this.#held = undefined;
     for (const serve of held) serve();
-    const firstRequestsMs = performance.now() + FIRST_REQUEST_MS;
+    const firstRequestsMs = realClock.monotonicMs() + FIRST_REQUEST_MS;
     const closeIdle = (): void => {
-      if (performance.now() > firstRequestsMs) server.closeIdleConnections();
+      if (realClock.monotonicMs() > firstRequestsMs) server.closeIdleConnections();
       // Node counts WebSockets as connections of the server, but does not close them.
       this.#service.sockets.closeIdle();
     };
-    const idle = setInterval(() => setImmediate(closeIdle), POLL_MS);
-    const limit = setTimeout(() => {
+    const idle = every(realClock, POLL_MS, () => realClock.defer(closeIdle));
+    const closeAll = (): void => {
       server.closeAllConnections();
       this.#service.sockets.close();
-    }, CLOSING_MS);
+    };
+    const limit = realClock.setTimer(CLOSING_MS, closeAll, true);
     closeIdle();
     await closed;
-    clearInterval(idle);
-    clearTimeout(limit);
+    idle.cancel();
+    limit.cancel();
     server.close(); // ends its checks of connections
   }
 }

@@ -109,7 +109,12 @@ export function sqliteCodeName(code: number): string | undefined {
   return NAMES.get(code) ?? (code <= 0xffff ? NAMES.get(code & 0xff) : undefined);
 }
 
+/** Like `instanceof Error`, but also true for the errors of another realm. Jest runs each test file in its own realm. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]';
+}
+
 /** Returns an error's message, or any other thrown value as a string. */
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  return isError(error) ? error.message : String(error);
 }

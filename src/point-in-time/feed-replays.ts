@@ -10,6 +10,7 @@ import {
   type ReplayBatch,
   type ReplayEnd,
 } from '../feed/index.ts';
+import { realClock } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 import type { FeedTask } from '../lib/past-question.ts';
 import { PageHints } from '../row-diff/index.ts';
@@ -30,12 +31,12 @@ export class FeedReplays {
     const replay = this.#open.get(task.id) ?? replayOf(options, task);
     this.#open.delete(task.id);
     const parts: ArchivedPart[] = [];
-    const endMs = performance.now() + BATCH_MS;
+    const endMs = realClock.monotonicMs() + BATCH_MS;
     for (let bytes = 0; bytes < BATCH_BYTES && parts.length < BATCH_PARTS; bytes += parts.at(-1)!.bytes) {
       const { done, value } = await replay.next();
       if (done === true) return { parts, end: value };
       parts.push(value);
-      if (performance.now() > endMs) break;
+      if (realClock.monotonicMs() > endMs) break;
     }
     this.#open.set(task.id, replay);
     for (const [id, oldest] of this.#open) {

@@ -4,6 +4,7 @@
  * correct even if the renewing thread is busy or the process has just resumed from suspension.
  */
 
+import { sharedNanoseconds } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
 
 /** The part of an AbortSignal that works without an event loop. */
@@ -17,18 +18,18 @@ export interface LockSignal {
 /** For databases that no other instance can use. */
 export const NEVER_LOST: LockSignal = { aborted: false, throwIfAborted() {} };
 
-/** The lease's expiry time according to `process.hrtime`, a clock that all threads share. */
+/** The lease's expiry time according to `sharedNanoseconds`. */
 export type Expiry = BigInt64Array;
 
 export const newExpiry = (): Expiry => new BigInt64Array(new SharedArrayBuffer(8));
 
 export function setExpiry(expiry: Expiry, leftMs: number): void {
-  Atomics.store(expiry, 0, process.hrtime.bigint() + BigInt(Math.floor(leftMs * 1e6)));
+  Atomics.store(expiry, 0, sharedNanoseconds() + BigInt(Math.floor(leftMs * 1e6)));
 }
 
 export function lockSignal(name: string, expiry: Expiry): LockSignal {
   let isLost = false;
-  const check = (): boolean => (isLost ||= process.hrtime.bigint() >= Atomics.load(expiry, 0));
+  const check = (): boolean => (isLost ||= sharedNanoseconds() >= Atomics.load(expiry, 0));
   return {
     get aborted() {
       return check();

@@ -1,6 +1,6 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError, isError } from '../../lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
@@ -104,7 +104,7 @@ const isConflict = (error: unknown): boolean =>
 /** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
 function hadNoEffect(thrown: unknown): boolean {
   // An ORM that runs inside the transaction wraps the client's error in its own.
-  const error = thrown instanceof Error && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
+  const error = isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
   if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
   return isBusy(error) || mayRunElsewhere(error) || isConflict(error) || error.code === 'NO_LEADER';
 }

@@ -87,3 +87,8 @@ function isNever(value: number): boolean {
   const isDistant = value >= LARGE && value < END_OF_9999;
   return isDistant && value % HALF_HOUR_MS !== 0 && /-(?:12-31|01-01)T/.test(new Date(value * 1000).toISOString());
 }
+
+/** Unlike `instanceof`, this also recognizes the dates of another realm, and real dates while a test replaces the class. */
+export function isDate(value: unknown): value is Date {
+  return typeof value === 'object' && Object.prototype.toString.call(value) === '[object Date]';
+}

@@ -4,7 +4,7 @@ import { encodeUtf8, type Writer } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { valueType, writeBlob } from '../../protocol/client/index.ts';
 import type { StatementText } from '../../lib/sql/statements.ts';
-import { sqliteText } from './dates.ts';
+import { isDate, sqliteText } from './dates.ts';
 import { Real } from './real.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
 
@@ -62,7 +62,7 @@ export function checkParameters(parameters: readonly Parameter[], dates: DatePar
   }
   for (let i = 0; i < parameters.length; i++) {
     const value = parameters[i];
-    const defect = defectOf(value) ?? (value instanceof Date && dates === 'sqlite' ? defectOfDate(value) : undefined);
+    const defect = defectOf(value) ?? (isDate(value) && dates === 'sqlite' ? defectOfDate(value) : undefined);
     if (defect !== undefined) throw new DqliteError('USAGE', `parameter ${i + 1} ${defect}`);
   }
 }
@@ -81,7 +81,7 @@ function defectOf(value: unknown): string | undefined {
     case 'object':
       if (value === null || value instanceof Uint8Array) return undefined;
       if (value instanceof Real) return defectOfReal(value.value);
-      if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
+      if (isDate(value)) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
       return (
         `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; ` +
         'SQLite accepts strings, numbers and Uint8Array'
@@ -147,7 +147,7 @@ function typeOf(value: Parameter): number {
     case 'object':
       if (value === null) return valueType.null;
       if (value instanceof Uint8Array) return valueType.blob;
-      return value instanceof Date ? valueType.iso8601 : valueType.float;
+      return isDate(value) ? valueType.iso8601 : valueType.float;
   }
 }
 
@@ -176,7 +176,7 @@ function writeValue(writer: Writer, value: Parameter, type: number, dates: DateP
     case 'object':
       if (value === null) writer.safeUint64(0);
       else if (value instanceof Uint8Array) writeBlob(writer, value);
-      else if (value instanceof Date) writeText(writer, dates === 'iso' ? value.toISOString() : sqliteText(value));
+      else if (isDate(value)) writeText(writer, dates === 'iso' ? value.toISOString() : sqliteText(value));
       else writer.double(value.value);
   }
 }

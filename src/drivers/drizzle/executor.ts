@@ -2,6 +2,7 @@
 
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
 import type { Client, Parameter, Query, Transaction, TransactionOptions } from '../../client/index.ts';
+import { isError } from '../../lib/errors.ts';
 
 export interface Executor {
   readonly query: Client['query'];
@@ -33,7 +34,7 @@ export async function transact<T>(
       return await work(transaction);
     } catch (error) {
       // A DrizzleQueryError. Not every version exports that class.
-      if (!(error instanceof Error && 'query' in error && error.cause instanceof Error)) throw error;
+      if (!(isError(error) && 'query' in error && isError(error.cause))) throw error;
       failure = error;
       throw error.cause; // lets the client decide whether to retry
     }

@@ -2,12 +2,13 @@
 
 import { ColumnTypeEnum, type ArgScalarType, type ColumnType } from '@prisma/driver-adapter-utils';
 import { real, type Column, type Parameter, type Value } from '../../client/index.ts';
+import { isDate } from '../../client/internal.ts';
 
 export type TimestampFormat = 'iso8601' | 'unixepoch-ms';
 
 /** Converts a Prisma argument to a SQLite parameter. */
 export function parameterOf(arg: unknown, type: ArgScalarType | undefined, format: TimestampFormat): Parameter {
-  if (arg instanceof Date || (type === 'datetime' && typeof arg === 'string')) {
+  if (isDate(arg) || (type === 'datetime' && typeof arg === 'string')) {
     const date = new Date(arg);
     return format === 'iso8601' ? date.toISOString().replace('Z', '+00:00') : date.getTime();
   }

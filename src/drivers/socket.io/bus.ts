@@ -5,9 +5,9 @@
  */
 
 import { randomUUID } from 'node:crypto';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
 import { isTransient } from '../../coordination/index.ts';
+import { realClock, sleep } from '../../host/index.ts';
 import { decode, encode } from './encoding.ts';
 
 /** A batch takes no more packets once it has this many characters. */
@@ -90,9 +90,9 @@ export class Bus {
     if (this.#receivers.size > 0) return;
     const open = this.#open;
     this.#listening = undefined;
-    const timer = setTimeout(() => open.abort(), CLOSE_MS);
+    const timer = realClock.setTimer(CLOSE_MS, () => open.abort(), true);
     await this.#sending;
-    clearTimeout(timer);
+    timer.cancel();
     open.abort();
   }
 
@@ -142,7 +142,8 @@ export class Bus {
         return await this.#db.notify(this.#channel, batch, { signal });
       } catch (error) {
         if (!mayPass(error)) throw error;
-        await sleep(RETRY_MS, undefined, { signal });
+        await sleep(realClock, RETRY_MS, true);
+        signal.throwIfAborted();
       }
     }
   }
@@ -159,7 +160,8 @@ export class Bus {
         return;
       } catch (error) {
         if (!mayPass(error)) throw error;
-        await sleep(RETRY_MS, undefined, { signal });
+        await sleep(realClock, RETRY_MS, true);
+        signal.throwIfAborted();
         subscription = this.#db.listen(this.#channel, { after: subscription.position, signal });
       }
     }

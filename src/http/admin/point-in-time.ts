@@ -1,7 +1,7 @@
 /** Historical queries and undo. Reading the archive is slow, so the response starts with progress lines. */
 
 import type { Engine } from '../../engine/index.ts';
-import { parseRestorePoint, timeText } from '../../host/index.ts';
+import { parseRestorePoint, realClock, timeText } from '../../host/index.ts';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { PastMoment, PastProgress, PastTask } from '../../lib/past-question.ts';
 import type { Exchange } from '../exchange.ts';
@@ -95,7 +95,7 @@ function momentOf(fields: Fields, name: string): PastMoment {
     throw new Failure('REQUEST_INVALID', `"${name}" must be a time such as "2026-12-24T09:30:00Z", or a log index`);
   }
   try {
-    const moment = parseRestorePoint(at, `"${name}"`, Date.now(), CLOCK_SKEW_MS);
+    const moment = parseRestorePoint(at, `"${name}"`, realClock.wallMs(), CLOCK_SKEW_MS);
     return typeof moment === 'number' ? moment : moment.toISOString();
   } catch (error) {
     throw new Failure('REQUEST_INVALID', messageOf(error));

@@ -1,5 +1,7 @@
 /** Process metrics. */
 
+import { performance } from 'node:perf_hooks';
+
 export interface ProcessFigures {
   readonly residentBytes: number;
   readonly cpuSeconds: number;

@@ -2,6 +2,7 @@
 
 import { SqliteError, UnreadAnswer, type Engine } from '../../engine/index.ts';
 import type { Feeds, FeedSink } from '../../feed/index.ts';
+import { realClock } from '../../host/index.ts';
 import { feedOptionsDefect, type FeedOptions } from '../../lib/feed-position.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
 import type { Exchange } from '../exchange.ts';
@@ -58,7 +59,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
     response.on('drain', () => {
       unread.set(0);
       // A fast reader must not keep the event loop from its other work.
-      setImmediate(() => {
+      realClock.defer(() => {
         if (response.destroyed) return;
         pump();
         if (!sink.isFull) subscription.drained();

@@ -1,5 +1,6 @@
 /** The part of a C library that SQLite's WebAssembly module imports: memory growth, clocks and local time. */
 
+import { realClock } from '../../host/index.ts';
 import type { Heap } from './heap.ts';
 import { wasm, type Memory, type Pointer } from './wasm.ts';
 
@@ -21,12 +22,16 @@ const RANDOM = 100;
 export function systemCalls(module: object, memory: Memory, heap: Heap): object {
   const implemented: Readonly<Record<string, unknown>> = {
     memory,
-    emscripten_date_now: () => Date.now(),
-    emscripten_get_now: () => performance.now(),
+    emscripten_date_now: () => realClock.wallMs(),
+    emscripten_get_now: () => realClock.monotonicMs(),
     emscripten_get_heap_max: () => MAX_PAGES * PAGE,
     emscripten_resize_heap: (size: number) => grow(memory, size >>> 0),
     clock_time_get: (clock: number, _precision: bigint, out: Pointer) => {
-      heap.view.setBigInt64(out, BigInt(Math.round((clock === 0 ? Date.now() : performance.now()) * 1e6)), true);
+      heap.view.setBigInt64(
+        out,
+        BigInt(Math.round((clock === 0 ? realClock.wallMs() : realClock.monotonicMs()) * 1e6)),
+        true,
+      );
       return 0;
     },
     environ_sizes_get: (count: Pointer, size: Pointer) => heap.setUint32(count, 0) + heap.setUint32(size, 0),

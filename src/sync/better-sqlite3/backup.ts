@@ -2,7 +2,7 @@
 
 import { access, open } from 'node:fs/promises';
 import path from 'node:path';
-import { setImmediate } from 'node:timers/promises';
+import { nextTurn } from '../../host/index.ts';
 import { SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
 import { pageCountOf, sqliteFailure, writeBackup } from '../connection.ts';
 import { translatedError } from './error.ts';
@@ -60,7 +60,7 @@ async function checkTarget(target: string): Promise<void> {
 async function report(state: State, schema: string, progress: Progress): Promise<void> {
   let pages = PAGES_PER_STEP;
   for (let copied = 0; ; copied += pages) {
-    await setImmediate();
+    await nextTurn();
     checkOpen(state);
     const totalPages = pageCountOf(state.connection, schema);
     if (copied >= totalPages) return;

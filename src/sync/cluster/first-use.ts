@@ -6,6 +6,7 @@
 
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { realClock } from '../../host/index.ts';
 import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlFailure } from '../connection.ts';
 import type { ClusterConnection, ClusterOpening } from './connection.ts';
@@ -61,12 +62,12 @@ export function createDatabase(connection: ClusterConnection, file: string, opti
   const notes = notesOf(options);
   notes.run(OPEN, database, address, isFull ? path.resolve(file) : null);
   if (isFull) throw importFirst(database, file);
-  const startMs = performance.now();
+  const startMs = realClock.monotonicMs();
   const isNew = notes.rows(IS_NEW)[0]![0] !== 0;
   for (let isReported = false; !connection.exists; Atomics.wait(clock, 0, 0, PAUSE_MS)) {
     const openings = new Map(notes.rows(OPENINGS, database) as [string, string | null][]);
     const full = [...openings].find(([, file]) => file !== null);
-    const waitedMs = performance.now() - startMs;
+    const waitedMs = realClock.monotonicMs() - startMs;
     if (full !== undefined) {
       const reason = `${database} must first be imported from ${full[1]} on the machine at ${full[0]}`;
       if (waitedMs >= START_MS)

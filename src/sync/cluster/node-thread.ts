@@ -1,7 +1,7 @@
 /** The application's interface to the node's thread. `exchange` blocks until the response, and `request` does not. */
 
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
-import { NodeThreads, type Thread } from '../../host/index.ts';
+import { every, NodeThreads, realClock, type Thread, type Timer } from '../../host/index.ts';
 import { SqlFailure } from '../connection.ts';
 import {
   ANSWERS,
@@ -40,7 +40,7 @@ export class NodeThread {
   #lastRequest = 0;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
-  #timer: NodeJS.Timeout | undefined = undefined;
+  #timer: Timer | undefined = undefined;
   /**
    * For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`.
    */
@@ -85,7 +85,7 @@ export class NodeThread {
     if (this.#hasExited) throw exited();
     const number = ++this.#lastRequest;
     this.#thread.post({ kind: 'call', method, values, number });
-    (this.#timer ??= setInterval(() => this.#receive(), STEP_MS)).ref();
+    this.#timer ??= every(realClock, STEP_MS, () => this.#receive());
     const answer = await new Promise<Answer | undefined>(resolve => this.#requests.set(number, resolve));
     if (answer === undefined) throw exited();
     return answer;
@@ -94,7 +94,10 @@ export class NodeThread {
   #settle(number: number, answer: Answer | undefined): void {
     this.#requests.get(number)?.(answer);
     this.#requests.delete(number);
-    if (this.#requests.size === 0) this.#timer?.unref();
+    if (this.#requests.size === 0) {
+      this.#timer?.cancel();
+      this.#timer = undefined;
+    }
   }
 
   /** Returns the response to `exchange`, if it has arrived. */
@@ -130,8 +133,8 @@ export class NodeThread {
   end(): void {
     if (Atomics.load(this.#signs, ENDED) === 1) return;
     this.#thread.post({ kind: 'call', method: 'end', values: [] });
-    const endMs = performance.now() + END_MS;
-    while (this.#receive() === undefined && performance.now() < endMs) {
+    const endMs = realClock.monotonicMs() + END_MS;
+    while (this.#receive() === undefined && realClock.monotonicMs() < endMs) {
       Atomics.wait(this.#signs, ANSWERS, Atomics.load(this.#signs, ANSWERS), STEP_MS / 10);
     }
   }

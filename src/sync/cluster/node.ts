@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
+import { nextTick } from '../../host/index.ts';
 import { NodeThread } from './node-thread.ts';
 import { completed, directoryOf, type ThreadNodeOptions } from './options.ts';
 
@@ -40,7 +41,7 @@ export function nodeThread(given: Partial<ThreadNodeOptions>): NodeThread {
     running = { options, thread };
     // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
     // the first turn of the event loop.
-    process.nextTick(() => thread.started());
+    nextTick(() => thread.started());
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());
     return thread;

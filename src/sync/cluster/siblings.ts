@@ -8,6 +8,7 @@ import { randomFillSync } from 'node:crypto';
 import fs from 'node:fs';
 import path from 'node:path';
 import { isMainThread } from 'node:worker_threads';
+import { realClock } from '../../host/index.ts';
 
 /** A process trusts that it is alone for this long, so a new one waits as long before its first statement. */
 const TRUST_MS = 20;
@@ -57,7 +58,7 @@ export class Siblings {
   }
 
   #isAlone(): boolean {
-    const nowMs = performance.now();
+    const nowMs = realClock.monotonicMs();
     if (nowMs - this.#checkedMs < TRUST_MS && nowMs >= this.#checkedMs) return this.#wasAlone;
     this.#checkedMs = nowMs;
     this.#wasAlone = isMainThread;

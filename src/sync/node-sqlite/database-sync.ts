@@ -1,9 +1,9 @@
 /** A database with the interface of node:sqlite. */
 
 import path from 'node:path';
-import { setImmediate } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { Row } from '../../client/index.ts';
+import { nextTurn } from '../../host/index.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
 import { NO_STATEMENT, pageCountOf, writeBackup, type SqlValue, type SyncConnection } from '../connection.ts';
@@ -227,7 +227,7 @@ export async function backup(
     if (typeof progress === 'function' && rate >= 1) {
       const totalPages = pageCountOf(connection(), schema);
       for (let remainingPages = totalPages - rate; remainingPages > 0; remainingPages -= rate) {
-        await setImmediate();
+        await nextTurn();
         progress({ totalPages, remainingPages });
       }
     }

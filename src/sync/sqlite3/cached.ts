@@ -1,6 +1,7 @@
 /** `cached` of the `sqlite3` package. */
 
 import path from 'node:path';
+import { nextTick } from '../../host/index.ts';
 import type { Database } from './database.ts';
 
 export interface Cached {
@@ -19,7 +20,7 @@ export function cacheOf(databaseClass: () => typeof Database): Cached {
     if (database === undefined) return (cached.objects[file] = create(file));
     const callback = rest.find(value => typeof value === 'function') as ((error: null) => void) | undefined;
     const opened = (): void => callback?.call(database, null);
-    if (database.open) process.nextTick(opened);
+    if (database.open) nextTick(opened);
     else database.once('open', opened);
     return database;
   }

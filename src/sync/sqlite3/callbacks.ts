@@ -2,6 +2,7 @@
 
 import { AsyncResource } from 'node:async_hooks';
 import type { EventEmitter } from 'node:events';
+import { nextTick } from '../../host/index.ts';
 import { messageOf, sqliteCodeName } from '../../lib/errors.ts';
 import { SQLITE_IOERR, SQLITE_MISUSE } from '../../lib/sqlite-codes.ts';
 import { SqlFailure } from '../connection.ts';
@@ -35,7 +36,7 @@ export function isolated(work: () => unknown): void {
   try {
     work();
   } catch (error) {
-    process.nextTick(() => {
+    nextTick(() => {
       throw error;
     });
   }

@@ -2,6 +2,7 @@
 
 import { EventEmitter } from 'node:events';
 import { inspect } from 'node:util';
+import { realClock } from '../../host/index.ts';
 import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
@@ -57,7 +58,7 @@ export class Database extends EventEmitter {
     void open(filename, mode, options).then(
       connection => scheduler.setConnection(connection, announce),
       // The calls on a database that cannot be opened never run, so the application gets one error.
-      (error: unknown) => setImmediate(() => reply.fail(error)),
+      (error: unknown) => realClock.defer(() => reply.fail(error)),
     );
     this.on('newListener', event => {
       if (event === 'change') throw new TypeError('the change event is not supported: see docs/guides/changes.md');
@@ -149,9 +150,9 @@ export class Database extends EventEmitter {
       const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
       for (const { text } of isObserved ? statementsOf(sql) : [{ text: sql }]) {
         isolated(() => this.emit('trace', text));
-        const startMs = performance.now();
+        const startMs = realClock.monotonicMs();
         await connection.exec(text);
-        isolated(() => this.emit('profile', text, Math.round(performance.now() - startMs)));
+        isolated(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
       }
     });
   }

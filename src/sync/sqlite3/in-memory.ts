@@ -1,6 +1,6 @@
 /** An in-memory database, which runs in the application's thread. */
 
-import { setImmediate } from 'node:timers/promises';
+import { nextTurn } from '../../host/index.ts';
 import type { Piece } from '../cluster/script.ts';
 import type { Changes, Compiled, Rows, SqlValue } from '../connection.ts';
 import type { PlainConnection } from '../plain/connection.ts';
@@ -17,7 +17,7 @@ export class InMemoryConnection implements AsyncConnection {
   }
 
   #with<T>({ text }: Piece, work: (statement: Compiled) => T): Promise<T> {
-    return setImmediate().then(() => {
+    return nextTurn().then(() => {
       const statement = this.#plain.compile(text);
       try {
         return work(statement);
@@ -40,7 +40,7 @@ export class InMemoryConnection implements AsyncConnection {
   }
 
   async cursor({ text }: Piece, values: readonly SqlValue[]): Promise<AsyncCursor> {
-    await setImmediate();
+    await nextTurn();
     const statement = this.#plain.compile(text);
     const cursor = this.#plain.cursor(statement, values, false);
     let count = 0;
@@ -49,7 +49,7 @@ export class InMemoryConnection implements AsyncConnection {
         return cursor.names;
       },
       async next() {
-        if (++count % ROWS_PER_TURN === 0) await setImmediate();
+        if (++count % ROWS_PER_TURN === 0) await nextTurn();
         return cursor.next();
       },
       close: () => {
@@ -60,14 +60,14 @@ export class InMemoryConnection implements AsyncConnection {
   }
 
   exec(sql: string): Promise<void> {
-    return setImmediate().then(() => this.#plain.exec(sql));
+    return nextTurn().then(() => this.#plain.exec(sql));
   }
 
   serialize(): Promise<Uint8Array> {
-    return setImmediate().then(() => this.#plain.serialize('main'));
+    return nextTurn().then(() => this.#plain.serialize('main'));
   }
 
   close(): Promise<void> {
-    return setImmediate().then(() => this.#plain.close());
+    return nextTurn().then(() => this.#plain.close());
   }
 }

@@ -3,6 +3,7 @@
  * other calls start at once, so a statement that a callback starts still runs before a `close` that is already waiting.
  */
 
+import { nextTick } from '../../host/index.ts';
 import { Queue } from '../../lib/queue.ts';
 import type { SqlFailure } from '../connection.ts';
 import { closed, type AsyncConnection } from './connection.ts';
@@ -42,7 +43,7 @@ export class CallScheduler {
     const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
     // As in the `sqlite3` package, the statements of the running call's callback must not end up behind a `close`.
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
-    if (connection === 'closed') process.nextTick(() => call.refuse(closed()));
+    if (connection === 'closed') nextTick(() => call.refuse(closed()));
     else if (connection !== 'opening' && isNested) call.start(connection);
     else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
     else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);

@@ -2,6 +2,7 @@
 
 import { EventEmitter } from 'node:events';
 import { inspect } from 'node:util';
+import { realClock } from '../../host/index.ts';
 import { Queue } from '../../lib/queue.ts';
 import { SQLITE_INTERRUPT, SQLITE_MISUSE } from '../../lib/sqlite-codes.ts';
 import { statementsOf, type Piece } from '../cluster/script.ts';
@@ -134,9 +135,9 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     if (piece === undefined) return undefined;
     if (database.listenerCount('trace') > 0)
       isolated(() => database.emit('trace', withValues(piece.text, this.#parameters, this.#values, literalOf)));
-    const startMs = performance.now();
+    const startMs = realClock.monotonicMs();
     const result = await work(piece, this.#values);
-    isolated(() => database.emit('profile', piece.text, Math.round(performance.now() - startMs)));
+    isolated(() => database.emit('profile', piece.text, Math.round(realClock.monotonicMs() - startMs)));
     return result;
   }
 

@@ -1,0 +1,62 @@
+/**
+ * The real time, also under the fake timers of node:test, Vitest and Jest. Those replace the global functions with ones
+ * that run only when a test advances the clock, so a request that waited for one would never be sent.
+ *
+ * Code that can run in an application's thread must take its timers from here. `.oxlintrc.json` enforces that.
+ */
+
+import net from 'node:net';
+import { performance } from 'node:perf_hooks';
+import timers from 'node:timers';
+import { scheduler } from 'node:timers/promises';
+import { runInNewContext } from 'node:vm';
+import { MessageChannel } from 'node:worker_threads';
+import type { Clock, Timer } from './types.ts';
+
+// These references are safe from fakes that are installed later. Fakes that are installed already need the fallbacks.
+const { setTimeout, clearTimeout, setImmediate } = timers;
+
+/** Vitest and Jest attach their clock or mark a mock. node:test marks its Date, and binds its timers. */
+const isFake = (given: { readonly name: string }): boolean =>
+  'clock' in given || '_isMockFunction' in given || 'isMock' in given || /^(?:bound |MockDate)/.test(given.name);
+
+function nativeTimer(delayMs: number, callback: () => void, keepsProcess = false): Timer {
+  const timer = setTimeout(callback, delayMs);
+  // By default a timer, such as a deadline of a client, must not keep the process alive. Open sockets do that.
+  if (!keepsProcess) timer.unref();
+  return { cancel: () => clearTimeout(timer) };
+}
+
+/** The idle timeout of a socket is a real timer. It never keeps the process alive, but an open message port does. */
+function socketTimer(delayMs: number, callback: () => void, keepsProcess = false): Timer {
+  const port = keepsProcess ? new MessageChannel().port1 : undefined;
+  port?.ref();
+  const cancel = (): void => {
+    socket.removeAllListeners('timeout').setTimeout(0);
+    port?.close();
+  };
+  const socket = new net.Socket().setTimeout(Math.max(1, delayMs), () => {
+    cancel();
+    callback();
+  });
+  return { cancel };
+}
+
+export const realClock: Clock = {
+  monotonicMs: () => performance.now(),
+  wallMs: (isFake(Date) ? (runInNewContext('Date') as DateConstructor) : Date).now,
+  setTimer: isFake(setTimeout) || isFake(clearTimeout) ? socketTimer : nativeTimer,
+  defer: isFake(setImmediate)
+    ? callback => void scheduler.yield().then(callback)
+    : callback => void setImmediate(callback),
+};
+
+export const nextTick: (callback: () => void) => void = isFake(process.nextTick)
+  ? callback => void Promise.resolve().then(callback)
+  : process.nextTick;
+
+/** Resolves after the I/O events that are ready now. */
+export const nextTurn = (): Promise<void> => new Promise(resolve => realClock.defer(resolve));
+
+/** Nanoseconds on a clock that all threads share. */
+export const sharedNanoseconds: () => bigint = process.hrtime.bigint;
