@@ -144,6 +144,7 @@ export class Client extends Executor implements AsyncDisposable {
     };
     this.#streams = { host, finder, settings, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
+    host.watch?.(this);
   }
 
   /** Rejects with DqliteError USAGE, NO_LEADER, or SQLITE if the database cannot be opened. @internal */
@@ -166,6 +167,16 @@ export class Client extends Executor implements AsyncDisposable {
   /** The current state of the connection pool. */
   get pool(): PoolState {
     return this.#pool.state;
+  }
+
+  /** Whether a call, a reserved connection or a subscription may be waiting for a server. @internal */
+  get isBusy(): boolean {
+    return this.#pool.state.busy > 0 || this.#streams.streams.size > 0;
+  }
+
+  /** See `hot-reload.ts`. @internal */
+  releaseIdle(): void {
+    this.#pool.releaseIdle();
   }
 
   /**

@@ -9,6 +9,8 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
   readonly nearest?: string;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */
   readonly sameThread?: string | undefined;
+  /** Called for each client that uses this host, including the internal ones of locks and migrations. */
+  readonly watch?: (client: { readonly isBusy: boolean }) => void;
 };
 
 /** Expands DNS names and returns the addresses of all servers. */

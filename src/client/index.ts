@@ -9,6 +9,7 @@
 import { hostOfClient, nodeHost, type Dial, type Protection } from '../host/index.ts';
 import { Client } from './client.ts';
 import { Cluster } from './admin/cluster.ts';
+import { replacePrevious } from './pool/hot-reload.ts';
 import { clientChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import { checkServers } from './options.ts';
@@ -77,7 +78,9 @@ export type {
  * no leader is found within `acquireTimeoutMs`. A NO_LEADER message lists each server's response.
  */
 export async function connect(options: ConnectOptions): Promise<Client> {
-  return Client.connect(options, hostOfClient(nodeHost(), options));
+  const client = await Client.connect(options, hostOfClient(nodeHost(), options));
+  replacePrevious(options, client);
+  return client;
 }
 
 /** Returns the cluster administration API without opening a database. It keeps no connection open. */

@@ -51,7 +51,7 @@ const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 const FRESH_MS = 100;
 
 export class Pool {
-  readonly #settings: PoolSettings;
+  #settings: PoolSettings;
   readonly #finder: Finder;
   readonly #connector: Pick<Finder, 'connect'>;
   readonly #channels: Channels;
@@ -263,6 +263,15 @@ export class Pool {
    */
   #isHome(session: LeaderSession | undefined): boolean {
     return session !== undefined && this.#settings.soleCaller?.isHome(session) === true;
+  }
+
+  /** Closes the idle connections that have no state, and keeps no minimum from now on. */
+  releaseIdle(): void {
+    if (this.hasConnectionState) return;
+    this.#settings = { ...this.#settings, minConnections: 0 };
+    const idle = this.#idle;
+    this.#idle = idle.filter(session => this.#isHome(session));
+    for (const session of idle) if (!this.#isHome(session)) this.#remove(session);
   }
 
   /** Closes the idle connections to a server that is no longer the leader. */

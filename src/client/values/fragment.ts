@@ -5,6 +5,7 @@
 
 import { DqliteError } from '../../lib/errors.ts';
 import type { Parameter } from '../types.ts';
+import { shareAcrossCopies } from './brand.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;
@@ -19,6 +20,7 @@ export class Fragment {
     this.parameters = parameters;
   }
 }
+shareAcrossCopies(Fragment, 'Fragment');
 
 export interface SqlHelpers {
   /** Quotes a table or column name. Several parts form a qualified name: `identifier('main', 'user')`. */
