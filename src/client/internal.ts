@@ -9,7 +9,7 @@ export { withEffect } from './transport/failure.ts';
 export { fencingOptions, requireFencing, stateEpoch } from './transport/fencing.ts';
 export { allServersAt, sleep, within, type ClientHost } from './host.ts';
 export { clusterOf, leaderNamedBy, leads, membersOf } from './transport/leader.ts';
-export { askReport } from './admin/report.ts';
+export { answersReport, askReport } from './admin/report.ts';
 export { LeaderAccess } from './transport/leader-access.ts';
 export { Plan, Plans } from './query/plan.ts';
 export { openBatches } from './query/row-batches.ts';

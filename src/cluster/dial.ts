@@ -3,6 +3,7 @@
 import type { Server } from '../client/index.ts';
 import {
   allServersAt,
+  answersReport,
   hasFeeds,
   leaderNamedBy,
   membersOf,
@@ -60,6 +61,20 @@ export function commitIndexAt(
     if (!(await hasFeeds(connection))) return 'unsupported';
     const answer = await connection.call({ kind: 'readIndex', id });
     return answer.kind === 'readIndex' ? answer.index : undefined;
+  });
+}
+
+/** Sends WITNESSSYNC to a member. Resolves with its JSON, with `unsupported`, or with undefined if it does not respond. */
+export function askWitness(host: ClientHost, address: string, json: string): Promise<string | undefined> {
+  return tryDial(host, address, async connection => {
+    if (!(await answersReport(connection))) return 'unsupported';
+    try {
+      const answer = await connection.call({ kind: 'witnessSync', json });
+      return answer.kind === 'report' ? answer.json : undefined;
+    } catch (error) {
+      if (error instanceof DqliteError && error.message.startsWith('unrecognized request')) return 'unsupported';
+      throw error;
+    }
   });
 }
 

@@ -6,4 +6,5 @@ export { membershipFailure } from './membership.ts';
 export { RefusingHandler } from './refusing.ts';
 export { ALWAYS_FREE, RequestMemory, SMALL_REQUEST_BYTES, type Sender } from './request-memory.ts';
 export type { Successor } from './stream.ts';
+export { setWitness } from './witness-requests.ts';
 export { Leases } from './leases.ts';

@@ -12,6 +12,7 @@ import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { answerLog } from './log-request.ts';
 import { membershipFailure } from './membership.ts';
 import { answerRights } from './rights-requests.ts';
+import { answerWitnessSync, setWitness } from './witness-requests.ts';
 
 /** The roles, in the order of their numbers in the client protocol. */
 const ROLES = ['voter', 'standby', 'spare'] as const;
@@ -32,6 +33,8 @@ type NodeRequestKind =
   | 'prove'
   | 'readIndex'
   | 'lease'
+  | 'witness'
+  | 'witnessSync'
   | 'rights';
 
 /** Returns whether a request changes the cluster, or lists all clients' permissions. */
@@ -44,6 +47,7 @@ function isAdministration(request: NodeRequest): boolean {
     case 'weight':
     case 'rights':
     case 'lease':
+    case 'witness':
       return true;
     case 'found':
       return request.isQuestion === 0;
@@ -153,6 +157,10 @@ function answer(
       });
     case 'lease':
       return answerLease(request, node, requester, respond);
+    case 'witness':
+      return setWitness(node, request.location, error => respond(error ?? { kind: 'report', json: '{}' }));
+    case 'witnessSync':
+      return answerWitnessSync(node, request.json, requester, respond);
     default:
       return unreachable(request);
   }

@@ -85,6 +85,8 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('describe', { format: word }),
   message('weight', { weight: uint64 }),
   message('epoch', { epoch: text }),
+  message('witness', { location: text }),
+  message('witnessSync', { json: text }),
   message('lease', { json: text }),
   message('multiplex', {}),
   message('log', { cluster: text, index: word, term: word, name: textBytes }),

@@ -34,6 +34,9 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
+  /** These two only in dqlite-node. */
+  witness: 228,
+  witnessSync: 229,
   /** These two only in dqlite-node, for servers that have granted the feature `fencing`. */
   epoch: 230,
   lease: 231,

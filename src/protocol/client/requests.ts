@@ -35,6 +35,10 @@ const requestFields = {
   transfer: { id: 'uint64' },
   describe: { format: 'word' },
   weight: { weight: 'uint64' },
+  /** Sets the cluster's witness, or turns it off if `location` is empty. */
+  witness: { location: 'text' },
+  /** Members exchange what they know about the witness. */
+  witnessSync: { json: 'text' },
   /** States the epoch of the application that this connection belongs to, such as `app:7`. */
   epoch: { epoch: 'text' },
   /** Renews the lease of an application, or moves it. `json`: `LeaseRequest`. */

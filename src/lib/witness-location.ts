@@ -1,0 +1,16 @@
+/** Validates the location of a witness, which every member opens on its own machine. */
+
+const MAX_LENGTH = 1000;
+
+/** Returns why a text is not the location of a witness, or undefined if it is one. */
+export function witnessLocationError(location: string): string | undefined {
+  if (location.length > MAX_LENGTH || /\p{Cc}|^\s|\s$/u.test(location)) {
+    return `invalid witness location: expected one line of at most ${MAX_LENGTH} characters, without surrounding spaces`;
+  }
+  // The location appears in logs and in the status, so this message does not repeat it.
+  if (/^\w+:\/\/[^/]*:.*@|^\w+:\/\/[^/]*@|endpoint=[^&]*@/.test(location)) {
+    return 'the witness location contains credentials: give them to each node instead (docs/operations/s3.md)';
+  }
+  if (/^(?:s3:\/\/[^/]|\/|[a-zA-Z]:[\\/]|\\\\)/.test(location)) return undefined;
+  return `invalid witness location "${location}": expected s3://bucket/path, or the absolute path of a shared directory`;
+}
