@@ -35,6 +35,30 @@ groups:
           summary: 'A restart of {{ $labels.instance }} is not safe ({{ $labels.kind }}).'
           description: 'Do not stop this node. Run `dqlite-node status` to see what to do.'
 
+      - alert: DqliteNoFailover
+        expr: dqlite_witness_state{state="no-failover"} == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} could not take over if the other node failed.'
+          description: 'Usually the witness is unreachable. Run `dqlite-node status` to see why.'
+
+      - alert: DqliteOneCopy
+        expr: dqlite_witness_state{state="one-copy"} == 1 and on (job, instance) dqlite_leader == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'New commits of {{ $labels.job }} are stored only on {{ $labels.instance }}.'
+          description: 'Start or replace the other node. Until then, the loss of this disk loses everything that is not archived.'
+
+      - alert: DqliteWaitingForPeer
+        expr: dqlite_witness_state{state="waiting"} == 1 unless on (job) max by (job) (dqlite_leader) == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} is waiting for the other node, and accepts no writes.'
+          description: 'Run `dqlite-node status` to see why it cannot continue alone, and what overriding that would lose.'
+
       - alert: DqliteCutOff
         expr: dqlite_leader_known == 0 and on (job) max by (job) (dqlite_leader) == 1
         for: 1m

@@ -51,9 +51,11 @@ test('all files name the same minimum of memory, which has room for the page cac
   assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [16, 410]);
 });
 
-test('deploy/compose-run.yaml has only options that `run` has', async t => {
+test('the Compose files for applications have only options that `run` has', async t => {
   const { stdout: help } = await run(t, process.execPath, [MAIN, 'run', '--help']);
-  const options = [...readFileSync(path.join(ROOT, 'deploy/compose-run.yaml'), 'utf8').matchAll(/^ +- (--[a-z-]+)=/gm)];
-  assert.ok(options.length >= 5);
-  for (const [, option] of options) assert.match(help, new RegExp(`${option}\\b`));
+  for (const file of ['deploy/compose-run.yaml', 'deploy/compose-two-machines.yaml']) {
+    const options = [...readFileSync(path.join(ROOT, file), 'utf8').matchAll(/^ +- (--[a-z-]+)=/gm)];
+    assert.ok(options.length >= 5);
+    for (const [, option] of options) assert.match(help, new RegExp(`${option}\\b`));
+  }
 });

@@ -1,4 +1,4 @@
-/** The archive location options, for `serve` and for the commands that read an archive. */
+/** The options for the locations of the archive and the witness, for `serve` and for the commands that read an archive. */
 
 import type { S3Options } from '../host/index.ts';
 import { optional } from '../lib/environment.ts';
@@ -35,12 +35,18 @@ export const ARCHIVE_OPTIONS = {
   'archive-ignore': { type: 'string' },
 } as const;
 
+export const WITNESS_OPTIONS = { witness: { type: 'string' } } as const;
+
 export const ARCHIVE_USAGE: string = `Backup (use the same options on all nodes; see docs/operations/backup.md):
   --archive LOCATION       archive every commit to a directory or s3://bucket/path, for point-in-time recovery
   --archive-days DURATION  how long to keep restore points (default: 30d)
   --auto-restore           if all nodes are empty and the archive holds their data, restore it. Without this option,
                            the nodes refuse to bootstrap in that case (docs/operations/disaster-recovery.md)
   --archive-ignore ID,...  archived clusters to ignore: they do not block a bootstrap and are not restored
+
+Two machines (see docs/guides/two-machines.md):
+  --witness LOCATION       s3://bucket/path or a shared directory that decides which of two voters continues when the
+                           other is lost. Used only if the cluster has never had a witness; "cluster witness" changes it
 
 ${S3_USAGE}`;
 
@@ -76,7 +82,9 @@ export function placeOf<To extends string | undefined>(to: To, values: S3Values)
 }
 
 /** Throws UsageError. */
-export function archiveOf(values: S3Values & Values<typeof ARCHIVE_OPTIONS>): NodeOptions['archive'] {
+export function archiveOf(
+  values: S3Values & Values<typeof ARCHIVE_OPTIONS & typeof WITNESS_OPTIONS>,
+): NodeOptions['archive'] {
   const { archive, 'archive-days': days } = values;
   if (archive !== undefined && archive !== '') {
     const ignore = values['archive-ignore']?.split(',').map(id => id.trim().toLowerCase());
@@ -90,7 +98,7 @@ export function archiveOf(values: S3Values & Values<typeof ARCHIVE_OPTIONS>): No
       ignore,
     };
   }
-  const stray = Object.keys({ ...ARCHIVE_OPTIONS, ...S3_OPTIONS }).find(
+  const stray = Object.keys({ ...ARCHIVE_OPTIONS, ...(values.witness === undefined && S3_OPTIONS) }).find(
     name => values[name as keyof S3Values] !== undefined,
   );
   if (stray !== undefined)
@@ -98,4 +106,10 @@ export function archiveOf(values: S3Values & Values<typeof ARCHIVE_OPTIONS>): No
       stray === 'archive' ? '--archive requires a directory or an s3:// URL' : `--${stray} requires --archive`,
     );
   return undefined;
+}
+
+/** Throws UsageError. */
+export function witnessOf(values: S3Values & Values<typeof WITNESS_OPTIONS>): NodeOptions['witness'] {
+  if (values.witness === '') throw new UsageError('--witness requires a shared directory or an s3:// URL');
+  return values.witness === undefined ? undefined : placeOf(values.witness, values);
 }

@@ -8,7 +8,7 @@ import { leaseTimes } from '../lease/index.ts';
 import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
-import { archiveOf, timingOf } from '../node/options.ts';
+import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { shareSettings } from './exec.ts';
@@ -35,6 +35,7 @@ Node:
   --secret-file FILE       cluster secret (or DQLITE_SECRET_FILE; DQLITE_SECRET holds the contents instead of a path)
 
 The other options of "dqlite-node serve" work too, such as --bind, --http and --archive, but --tls-cert does not.
+With only two machines, add --witness (docs/guides/two-machines.md).
 
 SIGTERM and SIGINT stop the application and hand it over to another machine. The exit code is then the application's,
 or 0 if the signal ended it. SIGHUP, SIGQUIT and SIGUSR2 are passed on to the application.`;
@@ -62,7 +63,7 @@ export async function run(args: string[]): Promise<number> {
     thread: true,
   };
   const protection = protectionOf(values);
-  const nodeFiles = [options.directory, protection.secretFile, archiveOf(options)?.to];
+  const nodeFiles = [options.directory, protection.secretFile, archiveOf(options)?.to, witnessOf(options)?.to];
   const files = await RunFiles.open(
     values,
     nodeFiles.filter(file => file !== undefined),

@@ -22,7 +22,14 @@ import {
   protectionOf,
   serversOption,
 } from './connection-options.ts';
-import { ARCHIVE_OPTIONS, ARCHIVE_USAGE, archiveOf, S3_OPTIONS } from './archive-options.ts';
+import {
+  ARCHIVE_OPTIONS,
+  ARCHIVE_USAGE,
+  archiveOf,
+  S3_OPTIONS,
+  WITNESS_OPTIONS,
+  witnessOf,
+} from './archive-options.ts';
 import { HTTP_OPTIONS, HTTP_USAGE, httpOf } from './http-options.ts';
 import { LIMIT_OPTIONS, LIMIT_USAGE, limitsOf } from './limit-options.ts';
 import { ROLE_OPTIONS, ROLE_USAGE, rolesOf } from './role-options.ts';
@@ -131,6 +138,7 @@ export const OPTIONS: typeof OWN_OPTIONS &
   typeof PROTECTION_OPTIONS &
   typeof HTTP_OPTIONS &
   typeof ARCHIVE_OPTIONS &
+  typeof WITNESS_OPTIONS &
   typeof S3_OPTIONS &
   typeof ROLE_OPTIONS &
   typeof LIMIT_OPTIONS = {
@@ -138,6 +146,7 @@ export const OPTIONS: typeof OWN_OPTIONS &
   ...PROTECTION_OPTIONS,
   ...HTTP_OPTIONS,
   ...ARCHIVE_OPTIONS,
+  ...WITNESS_OPTIONS,
   ...S3_OPTIONS,
   ...ROLE_OPTIONS,
   ...LIMIT_OPTIONS,
@@ -231,6 +240,7 @@ export function optionsOf(values: ServeValues, logger: Logger): NodeOptions {
     bind,
     http: httpOf(values),
     archive: archiveOf(values),
+    witness: witnessOf(values),
     slowStatementMs: durationOption('slow-query-ms', values['slow-query-ms'], [0, MAX_MS]),
     logger,
     latencyMs: durationOption('latency-ms', values['latency-ms'], [1, MAX_MS]),

@@ -1,6 +1,12 @@
 /** Prints the status of a cluster. */
 
-import { REPLACE_AFTER_MS, type ArchiveReport, type ClusterStatus, type MemberStatus } from '../cluster/index.ts';
+import {
+  REPLACE_AFTER_MS,
+  type ArchiveReport,
+  type ClusterStatus,
+  type MemberStatus,
+  type WitnessStatus,
+} from '../cluster/index.ts';
 import type { ApplicationStatus } from '../lease/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { counted } from '../lib/counted.ts';
@@ -14,6 +20,16 @@ const STATES: Readonly<Record<MemberStatus['state'], string>> = {
   reachable: 'reachable',
   gone: 'down',
 };
+
+const WITNESS_STATES: Readonly<Record<WitnessStatus['state'], string>> = {
+  protected: 'protected: either node continues if the other is lost',
+  noFailover: 'NO FAILOVER: the loss of a node can stop writes',
+  oneCopy: 'ONE COPY: new commits are stored on one disk only',
+  waiting: 'waiting: no node has taken over',
+  majority: 'not in use with three or more voters',
+};
+
+export const witnessText = ({ location, state }: WitnessStatus): string => `${location}, ${WITNESS_STATES[state]}`;
 
 /** Rewords `writes` and `problems` for the text report. Their values cannot change, because `--json` prints them. */
 const PHRASES: readonly (readonly [value: RegExp, text: string])[] = [
@@ -60,6 +76,7 @@ export function statusText(status: ClusterStatus): string {
   if (members.some(({ state, version }) => state === 'leader' && version !== undefined)) {
     facts.push(['roles', rolesText(status)]);
   }
+  if (status.witness !== undefined) facts.push(['witness', witnessText(status.witness)]);
   if (status.archive !== undefined) facts.push(['archive', archiveText(status.archive)]);
   lines.push(...aligned(facts), '');
   lines.push(...aligned([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
@@ -138,7 +155,7 @@ function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }
   return parts.join('; ');
 }
 
-function rolesText({ roles, members }: ClusterStatus): string {
+function rolesText({ roles, members, witness }: ClusterStatus): string {
   if (roles === undefined) return 'managed manually';
   const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs } = roles;
   const voters = members.filter(({ role }) => role === 'voter').length;
@@ -152,7 +169,8 @@ function rolesText({ roles, members }: ClusterStatus): string {
       : 'automatic, but no spare is available to replace a member',
   ];
   if (removeAfterMs !== undefined) parts.push(`a member is removed after ${durationText(removeAfterMs)} of downtime`);
-  if (members.length === 2 && voters === 1) parts.push('a two-member cluster has one voter and one standby');
+  if (members.length === 2 && voters === 1 && witness === undefined)
+    parts.push('a two-member cluster has one voter and one standby');
   return parts.join('; ');
 }
 

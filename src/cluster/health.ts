@@ -9,7 +9,7 @@ import type { Answer } from './survey.ts';
 
 interface Evidence extends Pick<
   ClusterStatus,
-  'members' | 'others' | 'writes' | 'rights' | 'archive' | 'applications'
+  'members' | 'others' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
 > {
   readonly answers: readonly Answer[];
   /** The leader's answer. */
@@ -33,6 +33,7 @@ export function healthOf(evidence: Evidence): Health {
         ? withoutLeader(answers, members, writes)
         : [...members.flatMap(problemOf), ...dueChange(members, leading)],
     ),
+    ...rated('unsafe-restart', unprotected(evidence)),
     ...members.flatMap(member => selfReported(member, answers)),
     ...rated(
       'problem',
@@ -119,6 +120,12 @@ function dueChange(members: readonly MemberStatus[], { report, leader }: Answer)
   const member = members.find(({ id }) => id === change?.id);
   if (change?.role === undefined || member === undefined) return [];
   return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
+}
+
+/** A witness promises two copies and a failover. Without them, stopping a node can stop the cluster. */
+function unprotected({ witness }: Evidence): string[] {
+  if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
+  return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
 }
 
 function archiveProblems(archive: ArchiveReport | undefined): string[] {

@@ -1,8 +1,8 @@
 export type { BootstrapArchive } from './bootstrap.ts';
-export { commitIndexAt, haveLeader, membersAt } from './dial.ts';
+export { askWitness, commitIndexAt, haveLeader, membersAt } from './dial.ts';
 export { runsAt, survey } from './survey.ts';
 export { clusterStatus } from './status.ts';
-export type { ClusterStatus, MemberStatus, RightsStatus, ServerStatus } from './status-report.ts';
+export type { ClusterStatus, MemberStatus, RightsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 export type {
   ArchiveReport,
   EncryptionReport,

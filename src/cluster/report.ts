@@ -34,6 +34,8 @@ export interface NodeReport {
   readonly archive?: ArchiveReport | undefined;
   /** The newest archive format that the node can read and write. Undefined means 1 or older. */
   readonly archiveFormat?: number | undefined;
+  /** Undefined if the node knows of no witness. */
+  readonly witness?: WitnessReport | undefined;
   /** What is wrong with the node's page file, and what to do. Undefined if no damage is known. */
   readonly pageDamage?: string | undefined;
   /** The applications that `dqlite-node run` supervises. Only the leader reports them, and only if there are any. */
@@ -72,6 +74,15 @@ export interface ArchiveReport {
   readonly gap?: { readonly first: number; readonly last: number } | undefined;
   /** When this node has last compared the archive with its databases; undefined: not since its start. */
   readonly proof?: ArchiveProof | undefined;
+}
+
+/** The part of the replica's `WitnessState` that other nodes read. */
+export interface WitnessReport {
+  readonly location: string;
+  readonly protection: 'protected' | 'no-failover' | 'one-copy' | 'majority' | 'waiting';
+  readonly problem?: string | undefined;
+  /** How often the node has continued alone since its start. */
+  readonly takeovers: number;
 }
 
 export interface MemberReport extends Server {

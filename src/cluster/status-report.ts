@@ -32,6 +32,8 @@ export interface ClusterStatus {
   readonly roles: RoleOptions | undefined;
   /** The archive status from the leader, or else from the best-informed member. Undefined if there is no archive. */
   readonly archive: ArchiveReport | undefined;
+  /** Undefined if the cluster has no witness. */
+  readonly witness?: WitnessStatus | undefined;
   /** Whether permissions are enforced and effective. */
   readonly rights: RightsStatus;
   /** The applications that `dqlite-node run` supervises. Undefined if there are none, or if there is no leader. */
@@ -39,6 +41,21 @@ export interface ClusterStatus {
   readonly members: readonly MemberStatus[];
   /** Servers that were queried but are not members. */
   readonly others: readonly ServerStatus[];
+}
+
+export interface WitnessStatus {
+  /** A shared directory, or `s3://bucket/path`. */
+  readonly location: string;
+  /**
+   * - `protected`: two voters store every commit, and either continues if the other is lost.
+   * - `noFailover`: two voters store every commit, but the loss of one can stop writes.
+   * - `oneCopy`: one voter is left, so new commits are on one disk only.
+   * - `waiting`: there is no leader. `problems` names the machine that a node is waiting for.
+   * - `majority`: there are three or more voters, so the witness is not in use.
+   */
+  readonly state: 'protected' | 'noFailover' | 'oneCopy' | 'waiting' | 'majority';
+  /** The cause of `noFailover` or `oneCopy`. */
+  readonly reason?: string | undefined;
 }
 
 export interface RightsStatus {

@@ -283,3 +283,25 @@ test('a member with an empty log is not up to date, whatever the leader remember
   const { restartBlockers } = statusOf([checkingLeader(), checking(2, { metrics }), checking(3)]);
   assert.deepEqual(restartBlockers, ['n2:1 is behind: its log is empty']);
 });
+
+test('a pair is protected only if both voters report that they could take over', () => {
+  const witness = { location: '/w', protection: 'protected', takeovers: 0 } as const;
+  const pair = members(2, { 2: 'upToDate' });
+  const summary = (leader: Partial<NodeReport>, other: Answer): unknown[] => {
+    const status = statusOf([ours(1, { state: 'leader', members: pair, witness, ...leader }), other]);
+    return [status.witness?.state, status.mayFail, status.restartBlockers.at(-1)];
+  };
+  const follower = ours(2, { witness });
+  assert.deepEqual(summary({}, follower), ['protected', 1, undefined]);
+  const broken = ours(2, { witness: { ...witness, protection: 'no-failover', problem: 'access denied' } });
+  assert.deepEqual(summary({}, broken), ['noFailover', 0, 'no failover: n2:1: access denied']);
+  assert.deepEqual(summary({}, ours(2, {})), ['noFailover', 0, 'no failover: n2:1 does not use this witness']);
+  assert.deepEqual(summary({}, down(2)), ['noFailover', 0, 'no failover: n2:1 is not responding']);
+  assert.deepEqual(summary({ members: [pair[0]!, { ...pair[1]!, role: 'standby' }] }, down(2)), [
+    ...['oneCopy', 0],
+    'one copy: new commits are stored only on n1:1, until n2:1 is back',
+  ]);
+  assert.deepEqual(summary({ witness: undefined }, follower), [undefined, 0, undefined]);
+  assert.equal(summary({ state: 'follower', leader: undefined }, down(2))[0], 'waiting');
+  assert.equal(summary({ members: members(3) }, follower)[0], 'majority');
+});

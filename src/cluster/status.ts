@@ -5,6 +5,9 @@ import { healthOf } from './health.ts';
 import type { ArchiveReport, NodeReport, StorageMetrics } from './report.ts';
 import type { ClusterStatus, MemberStatus, RightsStatus, ServerStatus } from './status-report.ts';
 import { survey, type Answer } from './survey.ts';
+import { witnessStatusOf } from './witness-status.ts';
+
+const PROTECTED_WRITES = { canWrite: true, mayFail: 1, words: 'one more node may fail' };
 
 /**
  * Queries the servers of a cluster. `own` is the caller's report, if it is a node. Does not reject if servers are down.
@@ -26,12 +29,16 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
   const others = answers.flatMap(answer => otherStatus(answer, source));
   const voters = members.filter(({ role }) => role === 'voter');
   const up = voters.filter(({ state }) => state !== 'gone' && state !== 'behind').length;
-  const writes = writesOf(
-    leading !== undefined,
-    up,
-    voters.length,
-    voters.some(({ state }) => state === 'behind'),
-  );
+  const witness = witnessStatusOf(members, answers, leading);
+  const writes =
+    witness?.state === 'protected' && up === 2
+      ? PROTECTED_WRITES
+      : writesOf(
+          leading !== undefined,
+          up,
+          voters.length,
+          voters.some(({ state }) => state === 'behind'),
+        );
   const rights = rightsOf(members, answers);
   const archive = archiveOf(answers, leading);
   const applications = leading?.report?.applications;
@@ -46,6 +53,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
       writes: writes.words,
       rights,
       archive,
+      witness,
       applications,
     }),
     canWrite: writes.canWrite,
@@ -57,6 +65,7 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
     roles: leading?.report?.roles,
     rights,
     archive,
+    ...(witness && { witness }),
     ...(applications && { applications }),
     members,
     others,

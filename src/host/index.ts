@@ -18,6 +18,7 @@ export { absolutePath } from './node-files.ts';
 export { readExactly, readSmallFile, type Readable } from './read-file.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { answerKeys, RemoteKeys, withoutKeySource, type KeysMessage } from './s3-credentials.ts';
+export { parseS3Url } from './s3-address.ts';
 export { keysFrom, s3LocationOf, type S3Options } from './s3-keys.ts';
 export { decrypted, encrypted, freeBuffers, largeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';

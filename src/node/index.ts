@@ -25,6 +25,7 @@ export type {
   RightsStatus,
   RoleOptions,
   ServerStatus,
+  WitnessStatus,
 } from '../cluster/index.ts';
 export type { Finding } from '../lib/finding.ts';
 export type { ApplicationStatus, MachineState, MachineStatus } from '../lease/index.ts';

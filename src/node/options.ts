@@ -1,9 +1,10 @@
 /** The options of `Node.start` and their checks. The error for a wrong name or value lists what is allowed. */
 
-import type { ArchiveOptions } from '../archive/index.ts';
+import type { ArchiveOptions, PlaceOptions } from '../archive/index.ts';
 import type { RoleOptions } from '../cluster/index.ts';
 import { bufferBytesOf, defaultEngineOptions, type EngineOptions } from '../engine/options.ts';
 import {
+  absolutePath,
   LOG_LEVELS,
   parseAddress,
   serverAddresses,
@@ -16,6 +17,7 @@ import {
 } from '../host/index.ts';
 import type { HttpOptions } from '../http/options.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { witnessLocationError } from '../lib/witness-location.ts';
 
 /** Engine limits. Omitted limits keep their defaults (docs/operations/running-a-cluster.md). */
 export type PartialEngineOptions = Limits<Omit<EngineOptions, 'sqlite'>> & {
@@ -43,6 +45,12 @@ export interface NodeOptions extends Protection {
    * (docs/operations/backup.md). Set it on all nodes.
    */
   readonly archive?: string | ArchiveOptions | undefined;
+  /**
+   * Gives a cluster of two nodes automatic failover (docs/guides/two-machines.md). Pass `s3://bucket/path`, a shared
+   * directory or an options object. Without S3 options, those of `archive` apply. The location is used only if the
+   * cluster has never had a witness; `Cluster.setWitness` changes it.
+   */
+  readonly witness?: string | PlaceOptions | undefined;
   /** Enables the HTTP API, health checks and Prometheus metrics (docs/reference/http-api.md). */
   readonly http?: HttpOptions | undefined;
   /** Receives all log records. Without it, warnings and errors go to stderr. */
@@ -221,6 +229,7 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   secretFile: ofType('string'),
   tls: ofType('object'),
   archive: (_name, value) => checkArchive(value),
+  witness: (_name, value) => checkWitness(value),
   http: (_name, value) => checkHttp(value),
   logger: ofType('object'),
   stderrLevel: (name, value) => {
@@ -327,50 +336,65 @@ export function rolesOf({ roles, join }: NodeOptions): RoleOptions | undefined {
   return roles === false ? undefined : (roles ?? (join && {}));
 }
 
-export function archiveOf({ archive }: NodeOptions): ArchiveOptions | undefined {
+export function archiveOf({ archive }: Pick<NodeOptions, 'archive'>): ArchiveOptions | undefined {
   return typeof archive === 'string' ? { to: archive } : archive;
+}
+
+export function witnessOf({ witness }: Pick<NodeOptions, 'witness'>): PlaceOptions | undefined {
+  return typeof witness === 'string' ? { to: witness } : witness;
 }
 
 const isClusterPrefix = (id: unknown): boolean => typeof id === 'string' && /^[\da-f]{8,32}$/.test(id);
 
-function checkArchive(value: unknown): void {
+const S3_NAMES = [
+  'endpoint',
+  'region',
+  'addressing',
+  'keys',
+  'keysFile',
+  'profile',
+  'tokenFile',
+  'role',
+  'stsEndpoint',
+];
+
+/** Checks a location and its S3 options. The caller checks the options in `others`. */
+function checkPlace(option: string, value: unknown, others: readonly string[] = []): void {
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
-    refuse('archive must be a directory path, s3://bucket/path, or an options object');
-  const { days, keys, autoRestore, ignore, ...texts } = value as ArchiveOptions;
-  checkNames(
-    value,
-    [
-      'to',
-      'days',
-      'autoRestore',
-      'ignore',
-      'endpoint',
-      'region',
-      'addressing',
-      'keys',
-      'keysFile',
-      'profile',
-      'tokenFile',
-      'role',
-      'stsEndpoint',
-    ],
-    'archive.',
-  );
-  for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`archive.${name}`, text);
-  if (texts.to === undefined || texts.to === '') refuse('archive.to must be a directory path or s3://bucket/path');
-  if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
-  if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
-    refuse('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
+    refuse(`${option} must be a directory path, s3://bucket/path, or an options object`);
+  checkNames(value, ['to', ...others, ...S3_NAMES], `${option}.`);
+  const { keys, ...texts } = value as PlaceOptions;
+  for (const [name, text] of Object.entries(texts)) {
+    if (text !== undefined && !others.includes(name)) ofType('string')(`${option}.${name}`, text);
   }
-  if (days !== undefined) range(1, 36_500)('archive.days', days);
+  if (texts.to === undefined || texts.to === '') refuse(`${option}.to must be a directory path or s3://bucket/path`);
   if (
     keys !== undefined &&
     typeof keys !== 'function' &&
     !(typeof keys?.id === 'string' && typeof keys.secret === 'string')
   ) {
-    refuse('archive.keys must have an id and a secret, or be a function that returns them');
+    refuse(`${option}.keys must have an id and a secret, or be a function that returns them`);
   }
+}
+
+function checkArchive(value: unknown): void {
+  checkPlace('archive', value, ['days', 'autoRestore', 'ignore']);
+  if (typeof value === 'string') return;
+  const { days, autoRestore, ignore } = value as ArchiveOptions;
+  if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
+  if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
+    refuse('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
+  }
+  if (days !== undefined) range(1, 36_500)('archive.days', days);
+}
+
+function checkWitness(value: unknown): void {
+  checkPlace('witness', value);
+  const { to } = witnessOf({ witness: value as NodeOptions['witness'] })!;
+  // A relative path is resolved at the start, but a mistyped URL must not become a local directory.
+  const error = witnessLocationError(/^\w{2,}:/.test(to) ? to : absolutePath(to));
+  if (error !== undefined) refuse(error);
 }
 
 /** Throws DqliteError USAGE. */

@@ -1,15 +1,15 @@
-/** Membership changes and leadership transfers, for the console and for scripts. */
+/** Membership changes, leadership transfers and the witness, for the console and for scripts. */
 
 import { lacksRight, SqliteError } from '../../engine/index.ts';
 import { clientRole, type Request } from '../../protocol/client/index.ts';
-import { membershipFailure, type GatewayNode } from '../../server/index.ts';
+import { membershipFailure, setWitness, type GatewayNode } from '../../server/index.ts';
 import { peerOf } from '../access.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
 /** The dqlite protocol requests that these routes correspond to. */
-type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' }>;
+type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' | 'witness' }>;
 
 export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer' | 'leases'>;
 
@@ -29,7 +29,11 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
       const { code, message } = membershipFailure(error);
       reject(new SqliteError(code, message));
     };
-    if (change.kind === 'transfer') node.transfer(change.id, finished);
+    if (change.kind === 'witness')
+      setWitness(node, change.location, error =>
+        error ? reject(new SqliteError(error.code, error.message)) : resolve(),
+      );
+    else if (change.kind === 'transfer') node.transfer(change.id, finished);
     else if (change.kind === 'remove') node.change({ kind: 'remove', id: change.id }, finished);
     else
       node.change({ kind: 'assign', id: change.id, role: text(fields, 'role') as keyof typeof clientRole }, finished);
@@ -39,9 +43,13 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
 
 /** Throws Failure. */
 function changeOf(fields: Fields): MemberChange {
+  if (fields['witness'] !== undefined) return { kind: 'witness', location: text(fields, 'witness') };
   const kind = (['assign', 'remove', 'transfer'] as const).find(name => fields[name] !== undefined);
   if (kind === undefined)
-    throw new Failure('REQUEST_INVALID', 'the request must contain "transfer", "assign" or "remove" with a member id');
+    throw new Failure(
+      'REQUEST_INVALID',
+      'the request must contain "transfer", "assign" or "remove" with a member id, or "witness"',
+    );
   const id = text(fields, kind);
   if (!/^\d{1,20}$/.test(id))
     throw new Failure('REQUEST_INVALID', `"${kind}" must be a member id, as a string of digits`);

@@ -87,6 +87,7 @@ export function exposition(
   writeStorage(to, report);
   writeDeltas(to, report);
   writeArchive(to, report.archive);
+  writeWitness(to, report.witness);
   const { statements, lockWaits, commits, logWrites } = observed;
   to.histogram(
     'dqlite_statement_duration_seconds',
@@ -140,6 +141,17 @@ function writeDeltas(to: Exposition, { metrics }: NodeReport): void {
   ]);
   to.metric('dqlite_delta_mismatches_total', 'counter', 'Page deltas that failed verification on this node.', [
     [metrics.deltaMismatches],
+  ]);
+}
+
+const PROTECTIONS = ['protected', 'no-failover', 'one-copy', 'waiting', 'majority'] as const;
+
+function writeWitness(to: Exposition, witness: NodeReport['witness']): void {
+  if (witness === undefined) return;
+  const states = PROTECTIONS.map(state => [state === witness.protection ? 1 : 0, { state }] as const);
+  to.metric('dqlite_witness_state', 'gauge', 'The protection that the witness gives, as this node sees it.', states);
+  to.metric('dqlite_witness_takeovers_total', 'counter', 'Times that this node continued without the other voter.', [
+    [witness.takeovers],
   ]);
 }
 

@@ -13,12 +13,17 @@ import type { NodeSelf, NodeState } from '../running-node.ts';
 /** Options that are functions. They cannot be sent to another thread. */
 type Functions = 'logger' | 'dial' | 'onFailure' | 'host';
 
+/** The options that can have a credentials callback. */
+export const STORES = ['archive', 'witness'] as const;
+export type Store = (typeof STORES)[number];
+type StoreKeysMessage = KeysMessage & { readonly store: Store };
+
 /** The first message. */
 export interface Start {
   readonly kind: 'start';
   readonly options: Omit<NodeOptions, Functions>;
   /** Which of the functions the application has set. */
-  readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: boolean };
+  readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly Store[] };
   readonly shared: SharedFigures;
 }
 
@@ -51,7 +56,7 @@ export type ToNode =
   | { readonly kind: 'share'; readonly database: string; readonly port: MessagePort }
   /** The answer to `dial`: a connection, or an error. */
   | { readonly kind: 'dialled'; readonly stream: number; readonly error: PackedError | undefined }
-  | KeysMessage
+  | StoreKeysMessage
   | StreamMessage;
 
 export interface LogLine {
@@ -77,7 +82,7 @@ export type ToApplication =
   | { readonly kind: 'dial'; readonly stream: number; readonly address: string }
   /** The time limit of a `dial` has passed. */
   | { readonly kind: 'hangUp'; readonly stream: number }
-  | KeysMessage
+  | StoreKeysMessage
   | StreamMessage;
 
 const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {

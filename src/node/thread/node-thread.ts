@@ -40,7 +40,10 @@ class HostedNode {
   readonly #port: ThreadPort;
   readonly #clock: Clock;
   readonly #streams = new Map<number, BorrowedStream>();
-  readonly #keys = new RemoteKeys(message => this.#post(message));
+  readonly #keys = {
+    archive: new RemoteKeys(message => this.#post({ ...message, store: 'archive' })),
+    witness: new RemoteKeys(message => this.#post({ ...message, store: 'witness' })),
+  };
   readonly #dialling = new Map<number, Dialling>();
   /** The numbers of streams that this thread has asked for are negative. */
   #lastStream = 0;
@@ -81,7 +84,7 @@ class HostedNode {
         this.#node!.share(message.database, message.port);
         return;
       case 'keys':
-        this.#keys.answered(message);
+        this.#keys[message.store].answered(message);
         return;
       case 'dialled': {
         const { stream, error } = message;
@@ -102,9 +105,9 @@ class HostedNode {
         dedicatedThread: true,
         ...options,
         ...(has.logger ? { logger: this.#logger(shared.linesTaken) } : {}),
-        ...(has.keys && typeof options.archive === 'object'
-          ? { archive: { ...options.archive, keys: this.#keys.source } }
-          : {}),
+        ...Object.fromEntries(
+          has.keys.map(store => [store, { ...(options[store] as object), keys: this.#keys[store].source }]),
+        ),
         ...(has.dial ? { dial: this.#dial } : {}),
         onFailure: error => {
           this.#post({ kind: 'failed', error: packError(error) });

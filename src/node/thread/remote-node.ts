@@ -30,7 +30,15 @@ import type { NodeOptions } from '../options.ts';
 import type { ReplicaEvent } from '../../replica/index.ts';
 import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
 import { ask } from './answer.ts';
-import { METRICS, type Calls, type SharedFigures, type ToApplication, type ToNode } from './messages.ts';
+import {
+  METRICS,
+  STORES,
+  type Calls,
+  type SharedFigures,
+  type ToApplication,
+  type ToNode,
+  type Store,
+} from './messages.ts';
 
 interface Call {
   readonly resolve: (value: never) => void;
@@ -43,7 +51,7 @@ export class RemoteNode implements RunningNode {
   state!: NodeState;
   readonly #options: NodeOptions;
   readonly #thread: Thread;
-  readonly #keys: S3KeySource | undefined;
+  readonly #keys = new Map<Store, S3KeySource>();
   readonly #shared: SharedFigures = {
     metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
     linesTaken: new Int32Array(new SharedArrayBuffer(4)),
@@ -90,11 +98,15 @@ export class RemoteNode implements RunningNode {
       },
     );
     const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = options;
-    const [archive, keys] = typeof plain.archive === 'object' ? withoutKeySource(plain.archive) : [plain.archive];
-    this.#keys = keys;
-    const has = { logger: logger !== undefined, dial: dial !== undefined, keys: keys !== undefined };
+    for (const store of STORES) {
+      const place = plain[store];
+      const [rest, keys] = typeof place === 'object' ? withoutKeySource(place) : [place];
+      plain[store] = rest;
+      if (keys !== undefined) this.#keys.set(store, keys);
+    }
+    const has = { logger: logger !== undefined, dial: dial !== undefined, keys: [...this.#keys.keys()] };
     try {
-      this.#post({ kind: 'start', options: { ...plain, archive }, has, shared: this.#shared });
+      this.#post({ kind: 'start', options: plain, has, shared: this.#shared });
     } catch (error) {
       this.#thread.stop();
       throw new DqliteError('USAGE', `an option cannot be sent to the node's thread: ${messageOf(error)}`, {
@@ -226,7 +238,9 @@ export class RemoteNode implements RunningNode {
         void this.#dial(message.stream, message.address);
         return;
       case 'keys':
-        void answerKeys(this.#keys!, message).then(answer => this.#post(answer));
+        void answerKeys(this.#keys.get(message.store)!, message).then(answer =>
+          this.#post({ ...answer, store: message.store }),
+        );
         return;
       case 'hangUp':
         this.#dialling.get(message.stream)?.abort();

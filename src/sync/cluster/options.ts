@@ -49,9 +49,11 @@ export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOption
     const meant = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
     if (meant !== undefined) throw new TypeError(`unknown option "${name}": did you mean ${meant}?`);
   }
-  if (typeof options.archive === 'object' && typeof options.archive?.keys === 'function') {
+  for (const name of ['archive', 'witness'] as const) {
+    const place = options[name];
+    if (typeof place !== 'object' || typeof place?.keys !== 'function') continue;
     throw new TypeError(
-      `the synchronous driver does not support a callback as archive.keys: ${REFUSED['logger']}. Use archive.keysFile`,
+      `the synchronous driver does not support a callback as ${name}.keys: ${REFUSED['logger']}. Use ${name}.keysFile`,
     );
   }
   return Object.fromEntries(Object.entries(options).filter(([name]) => OPTION_NAMES.includes(name)));

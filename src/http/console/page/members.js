@@ -4,7 +4,7 @@ import { applications } from './applications.js';
 import { longWrites, slowDisks, waiting } from './blockers.js';
 import { factList, h, smallButton } from './dom.js';
 import { latestEvents } from './events.js';
-import { changeRole, lead, remove } from './membership.js';
+import { changeRole, changeWitness, lead, remove } from './membership.js';
 import { ask } from './node.js';
 import { figures } from './rates.js';
 import { bytes, counted, duration, sentence } from './words.js';
@@ -15,6 +15,14 @@ const STATES = {
   reachable: ['reachable', 'plain'],
   behind: ['behind', 'warn'],
   gone: ['down', 'bad'],
+};
+
+const WITNESS_STATES = {
+  protected: ['protected', 'good'],
+  noFailover: ['no failover', 'warn'],
+  oneCopy: ['one copy', 'bad'],
+  waiting: ['waiting', 'bad'],
+  majority: ['not in use', 'plain'],
 };
 
 /** Lag below this threshold only means that entries are in flight. */
@@ -41,7 +49,7 @@ function view(status, page) {
       ),
     ...applications(status, page),
     latestEvents(status, page),
-    facts(status),
+    facts(status, page),
   ];
 }
 
@@ -61,13 +69,17 @@ function headline(status, brakes, isBlocked) {
     { 'aria-label': 'Cluster status' },
     h('h1', {}, canWrite ? (isBlocked ? 'The cluster is up' : 'Accepting writes') : 'Not accepting writes'),
     h('p.lead', {}, consequence(status)),
-    voters(status.members),
+    // With a witness, two voters are not the quorum that the dots would show.
+    status.witness?.state !== 'protected' && voters(status.members),
     others.length > 0 &&
       h('ul.problems', {}, ...others.map(problem => h('li', {}, sentence(problem.replace(' is gone:', ' is down:'))))),
   );
 }
 
-function consequence({ canWrite, mayFail, members: all }) {
+function consequence({ canWrite, mayFail, members: all, witness }) {
+  if (witness?.state === 'protected') return 'Protected: either node continues if the other is lost.';
+  if (witness?.state === 'oneCopy') return 'One copy: new commits are stored on one disk only.';
+  if (witness?.state === 'noFailover' && canWrite) return 'No failover: the loss of a node can stop writes.';
   if (canWrite && mayFail === 0) return 'If one more node fails, writes stop.';
   if (canWrite) return `The cluster can tolerate ${counted(mayFail, 'node failure')}.`;
   const { up, needed } = majority(all);
@@ -140,13 +152,25 @@ function lag({ state, lag: missing, silentMs }) {
   return silence === '' ? behind : `${silence}, ${behind}`;
 }
 
-function facts({ cluster, rights, members: all, others }) {
+function witnessFact(status, page) {
+  const { witness, leader } = status;
+  const change =
+    leader !== undefined &&
+    smallButton(witness ? 'Change witness …' : 'Add a witness …', () => changeWitness(status, page));
+  if (witness === undefined) return h('span', {}, 'none: two machines need one for failover ', change);
+  const [word, level] = WITNESS_STATES[witness.state];
+  return h('span', {}, h(`span.badge.${level}`, {}, word), ` ${witness.location} `, change);
+}
+
+function facts(status, page) {
+  const { cluster, rights, members: all, others, witness } = status;
   const isEncrypted = all.every(({ encryption }) => encryption?.isOn !== false);
   const versions = new Set(all.flatMap(({ version }) => version ?? []));
   const rows = [
     ...(versions.size === 1 ? [['Version', ...versions]] : []),
     ['Encryption', isEncrypted ? 'on' : 'off'],
     ['Permissions', rights.isOn ? 'enforced' : 'not enforced: all clients have full access'],
+    ...(witness !== undefined || all.length === 2 ? [['Witness', witnessFact(status, page)]] : []),
     ['Cluster', cluster ?? 'no ID'],
     ...others.map(({ address, reason }) => [address, reason]),
   ];

@@ -1,4 +1,4 @@
-/** Dialogs for leadership transfers, role changes and removals. Each one explains the consequences. */
+/** Dialogs for leadership transfers, role changes, removals and the witness. Each one explains the consequences. */
 
 import { choices, confirm } from './dialog.js';
 import { h } from './dom.js';
@@ -61,9 +61,9 @@ export function changeRole({ id, address, role }, { roles }, page) {
   });
 }
 
-export function remove({ id, address, role }, { members }, page) {
+export function remove({ id, address, role }, { members, witness }, page) {
   const left = members.filter(other => other.role === 'voter' && other.id !== id).length;
-  const mayFail = left - Math.floor(left / 2) - 1;
+  const mayFail = witness !== undefined && left === 2 ? 1 : left - Math.floor(left / 2) - 1;
   confirm({
     title: `Remove ${address} from the cluster?`,
     content: [
@@ -79,5 +79,38 @@ export function remove({ id, address, role }, { members }, page) {
     action: 'Remove',
     isDanger: true,
     perform: () => change({ remove: id }, `${address} was removed from the cluster. Stop its process.`, page),
+  });
+}
+
+export function changeWitness({ witness }, page) {
+  const field = h('input', {
+    name: 'location',
+    value: witness?.location ?? '',
+    placeholder: 's3://bucket/witness',
+    required: witness === undefined,
+    autocomplete: 'off',
+  });
+  confirm({
+    title: witness === undefined ? 'Add a witness?' : 'Move the witness, or turn it off?',
+    content: [
+      h('p', {}, 'The witness decides which of two voters continues when the other is lost. It stores no data.'),
+      h('label.field', {}, 'S3 location, or the absolute path of a directory that both machines share', field),
+      h(
+        'p.quiet',
+        {},
+        'Each node uses its own S3 credentials. It must not depend on either machine to reach the location.',
+      ),
+      witness !== undefined &&
+        h('p', {}, 'An empty location turns the witness off. Two machines then have no failover.'),
+    ],
+    action: 'Save',
+    perform: values => {
+      const location = /** @type {string} */ (values.get('location')).trim();
+      return change(
+        { witness: location },
+        location === '' ? 'The witness is off.' : `The witness is ${location}.`,
+        page,
+      );
+    },
   });
 }
