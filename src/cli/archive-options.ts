@@ -46,7 +46,7 @@ export const ARCHIVE_USAGE: string = `Backup (use the same options on all nodes;
 
 Two machines (see docs/guides/two-machines.md):
   --witness LOCATION       s3://bucket/path or a shared directory that decides which of two voters continues when the
-                           other is lost. Used only if the cluster has never had a witness; "cluster witness" changes it
+                           other is lost. Use it on both nodes. A setting made with "cluster witness" overrides it
 
 ${S3_USAGE}`;
 

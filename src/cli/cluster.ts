@@ -19,6 +19,7 @@ import { formatter, type Mode } from './shell/modes.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { clientNamed, rightNamed, rightsTable, rightsText } from './rights.ts';
 import { asUsage, closestOf, readArguments, UsageError } from './usage.ts';
+import { runWitness } from './witness.ts';
 
 export const USAGE: string = `dqlite-node cluster -s <host:port,...> <command> [--json]
 
@@ -28,6 +29,8 @@ Commands:
   assign SERVER ROLE       set the role of a server: voter, standby or spare
   remove SERVER            remove a server
   transfer [SERVER]        transfer leadership to a voter (default: the leader chooses one)
+  witness [LOCATION|off]   show, set, move or turn off the witness that gives two machines failover: s3://bucket/path,
+                           or the absolute path of a shared directory (docs/guides/two-machines.md)
   describe [ADDRESS]       show the failure domain and weight of one server, or of all
   databases                list the databases and their sizes
   rights [on|off]          list client permissions, or turn their enforcement on or off
@@ -56,6 +59,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
   assign: 'SERVER ROLE',
   remove: 'SERVER',
   transfer: '[SERVER]',
+  witness: '[LOCATION|off]',
   describe: '[ADDRESS]',
   databases: '',
   rights: '[on|off]',
@@ -68,7 +72,8 @@ export async function run(args: string[]): Promise<number> {
   const words = checkedWords(positionals);
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
-  await runStep(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
+  if (words[0] === 'witness') await runWitness(words[1], { cluster, host, servers }, values.json === true);
+  else await runStep(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
   return 0;
 }
 

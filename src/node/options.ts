@@ -47,8 +47,8 @@ export interface NodeOptions extends Protection {
   readonly archive?: string | ArchiveOptions | undefined;
   /**
    * Gives a cluster of two nodes automatic failover (docs/guides/two-machines.md). Pass `s3://bucket/path`, a shared
-   * directory or an options object. Without S3 options, those of `archive` apply. The location is used only if the
-   * cluster has never had a witness; `Cluster.setWitness` changes it.
+   * directory or an options object. Without S3 options, those of `archive` apply. Set it on both nodes. Once
+   * `Cluster.setWitness` has been used, its setting overrides this location.
    */
   readonly witness?: string | PlaceOptions | undefined;
   /** Enables the HTTP API, health checks and Prometheus metrics (docs/reference/http-api.md). */

@@ -174,6 +174,16 @@ export class Cluster {
     this.#finder.forgetLeader();
   }
 
+  /**
+   * Sets or moves the witness of two voters (docs/guides/two-machines.md): `s3://bucket/path`, or the absolute path of a
+   * shared directory. Undefined turns it off. Rejects unless all voters and standbys see the same store, and the store
+   * can create an object only once.
+   */
+  async setWitness(location: string | undefined, options?: CallOptions): Promise<void> {
+    if (location === '') throw new DqliteError('USAGE', 'the witness location is empty: pass undefined to turn it off');
+    await this.#askForJson({ kind: 'witness', location: location ?? '' }, 'does not support a witness', options);
+  }
+
   /** Returns a server's failure domain and weight. Defaults to the leader. */
   async describe(address?: string, options?: CallOptions): Promise<ServerDescription> {
     const { failureDomain, weight } = await this.#ask(address, { kind: 'describe', format: 0 }, 'metadata', options);

@@ -1,0 +1,50 @@
+/** `dqlite-node cluster witness`: shows, sets, moves or turns off the witness. */
+
+import type { Cluster } from '../client/index.ts';
+import type { ClientHost } from '../client/internal.ts';
+import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
+import { sleep } from '../host/index.ts';
+import { DqliteError } from '../lib/errors.ts';
+import { toJson } from '../lib/json.ts';
+import { witnessLocationError } from '../lib/witness-location.ts';
+import { witnessText } from './status-text.ts';
+import { UsageError } from './usage.ts';
+
+/** A standby that is up to date becomes a voter within this time. */
+const PROTECTED_MS = 15_000;
+const POLL_MS = 200;
+
+interface Target {
+  readonly cluster: Cluster;
+  readonly host: ClientHost;
+  readonly servers: readonly string[];
+}
+
+/** `argument` is a location, `off`, or undefined to change nothing. */
+export async function runWitness(argument: string | undefined, target: Target, isJson: boolean): Promise<void> {
+  if (argument !== undefined) {
+    const error = argument === 'off' ? undefined : witnessLocationError(argument);
+    if (error !== undefined) throw new UsageError(error);
+    await target.cluster.setWitness(argument === 'off' ? undefined : argument);
+  }
+  const { witness, members, problems } = await (argument === undefined
+    ? clusterStatus(target.host, target.servers)
+    : settledStatus(target));
+  if (members.length === 0) throw new DqliteError('CONNECTION', problems.join('; '));
+  if (isJson) return console.log(toJson(witness ?? null));
+  console.log(witness === undefined ? 'the cluster has no witness' : witnessText(witness));
+  if (witness?.reason !== undefined) console.log(witness.reason);
+  if (witness?.state === 'waiting') console.log(problems.join('\n'));
+}
+
+/** Waits for the promotion that follows a new witness, so that the command shows the outcome. */
+async function settledStatus({ host, servers }: Target): Promise<ClusterStatus> {
+  const { clock } = host;
+  for (const endMs = clock.monotonicMs() + PROTECTED_MS; ; await sleep(clock, POLL_MS, true)) {
+    const current = await clusterStatus(host, servers);
+    const { witness, members } = current;
+    const isChanging = witness !== undefined && witness.state !== 'protected' && witness.state !== 'majority';
+    const hasPair = members.filter(({ hasAnswered }) => hasAnswered).length > 1;
+    if (!isChanging || !hasPair || clock.monotonicMs() > endMs) return current;
+  }
+}
