@@ -52,6 +52,7 @@ const LONG = [
   'test/readme',
   'test/sync/starts',
   'test/raft/simulation',
+  'test/raft/search',
   'test/cli/',
   'test/cluster/',
   'test/simulation/',

@@ -1,0 +1,131 @@
+/** The first states and the bounds of the exhaustive search. */
+
+import type { Budget, Scenario } from './search.ts';
+
+export interface Bounded extends Scenario {
+  /** Replaces parts of `budget` in a long search. */
+  readonly large: Budget;
+}
+
+const TWO = ['voter', 'voter'] as const;
+const THREE = ['voter', 'voter', 'voter'] as const;
+const ELECTED = ['1 times out', 'settle'];
+/** The write tells the follower that it has every committed entry, so it may claim. */
+const ARMING = ['1 starts arming', '1 writes', 'settle'];
+const ARMED = [...ELECTED, ...ARMING];
+const DEMOTIONS = [
+  [1, 'standby'],
+  [2, 'standby'],
+] as const;
+/** Restarted nodes have forgotten that they voted a moment ago, so they may campaign. */
+const LONG_ELECTED = [...ELECTED, '2 crashes', '3 crashes', '1 times out', 'settle'];
+/** With a shared clock all nodes time out together. Only the requests of node 1 arrive. */
+const leased = (...links: string[]): string[] => [
+  'time passes',
+  ...links.map(link => `the next message from ${link} is lost`),
+  'settle',
+  '1 reads',
+  'settle',
+];
+const LOST_ENTRY = [...ELECTED, '1 writes', 'settle', '3 loses its last entry'];
+const HEARTBEAT = ['1 times out', 'settle'];
+
+export const SCENARIOS: Record<string, Bounded> = {
+  'witness: an armed pair': {
+    roles: TWO,
+    setup: ARMED,
+    budget: { crashes: 1, slowWrites: 1, writes: 1, networkFaults: 1 },
+    large: { timeouts: 1 },
+  },
+  'witness: changes to an armed pair': {
+    roles: TWO,
+    setup: ARMED,
+    changes: [...DEMOTIONS, 'renew'],
+    budget: { crashes: 1, slowWrites: 1, changes: 1 },
+    large: { timeouts: 1 },
+  },
+  'witness: arming races with a change': {
+    roles: TWO,
+    setup: [...ELECTED, '1 writes', 'settle'],
+    changes: [...DEMOTIONS, 'renew'],
+    budget: { armings: 1, changes: 1, crashes: 1, slowWrites: 1 },
+    large: { timeouts: 1 },
+  },
+  'witness: a renewed configuration': {
+    roles: TWO,
+    setup: ARMED,
+    changes: [...DEMOTIONS, 'renew'],
+    budget: { changes: 2, armings: 1, crashes: 1 },
+    large: { slowWrites: 1 },
+  },
+  'witness: the peer returns after a takeover': {
+    roles: TWO,
+    setup: [...ARMED, '2 suspects its peer', 'settle'],
+    changes: [[1, 'voter'], ...DEMOTIONS],
+    budget: { changes: 2, armings: 1, crashes: 1, slowWrites: 1 },
+    large: { timeouts: 1 },
+  },
+  'witness: growing to three voters': {
+    roles: ['voter', 'voter', 'standby'],
+    setup: ARMED,
+    changes: [[3, 'voter']],
+    budget: { changes: 1, crashes: 1 },
+    large: { slowWrites: 1, timeouts: 1 },
+  },
+  'witness: a leadership transfer': {
+    roles: TWO,
+    setup: ARMED,
+    budget: { transfers: 1, crashes: 1, slowWrites: 1 },
+    large: { timeouts: 1 },
+  },
+  'witness: leases': {
+    roles: TWO,
+    leases: true,
+    setup: [...leased('2 to 1'), ...ARMING],
+    budget: { timeouts: 1, crashes: 1 },
+    large: { reads: 1, transfers: 1 },
+  },
+  'witness: an old copy of a directory': {
+    roles: TWO,
+    setup: [...ARMED, '2 loses its last entry'],
+    budget: { timeouts: 2, crashes: 1, networkFaults: 1 },
+    large: { timeouts: 3 },
+  },
+  'competing elections': {
+    roles: THREE,
+    setup: [],
+    budget: { timeouts: 2 },
+    large: { crashes: 1 },
+  },
+  'fast failover': {
+    roles: THREE,
+    setup: LONG_ELECTED,
+    budget: { suspicions: 2, campaigns: 1, writes: 1, crashes: 1 },
+    large: { slowWrites: 1 },
+  },
+  'leadership transfer': {
+    roles: THREE,
+    setup: ELECTED,
+    budget: { transfers: 1, writes: 1, crashes: 1, slowWrites: 1 },
+    large: { networkFaults: 1 },
+  },
+  'leadership transfer with leases': {
+    roles: THREE,
+    leases: true,
+    setup: leased('2 to 1', '2 to 3', '3 to 1', '3 to 2'),
+    budget: { transfers: 1, reads: 1, crashes: 1, campaigns: 1 },
+    large: { timeouts: 1, campaigns: 0, crashes: 0 },
+  },
+  'a voter has lost an entry': {
+    roles: THREE,
+    setup: LOST_ENTRY,
+    budget: { timeouts: 1, writes: 1, crashes: 1 },
+    large: { timeouts: 2, crashes: 0 },
+  },
+  'a voter that lost an entry is demoted and promoted': {
+    roles: THREE,
+    setup: [...LOST_ENTRY, ...Array.from({ length: 5 }, () => HEARTBEAT).flat()],
+    budget: { timeouts: 2, crashes: 1 },
+    large: { timeouts: 3 },
+  },
+};
