@@ -116,8 +116,9 @@ export class PageFile {
     const checksum = found[1]!;
     if (this.#readCached(slot, checksum, target, at)) return false;
     const isScan = this.#ahead.isScanning(page);
-    let content = isScan ? this.#ahead.read(version, page, slot, checksum) : undefined;
-    const hasWaited = content === undefined || this.#ahead.hasWaited;
+    const hasAdvanced = isScan && this.#ahead.advance(version, page, slot);
+    let content = isScan ? this.#ahead.read(slot, checksum) : undefined;
+    const hasWaited = content === undefined || hasAdvanced;
     if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);
     // The cache never shrinks, so data that is scanned only once stays out of it.

@@ -28,8 +28,6 @@ export class ReadAhead {
   #firstSlot = 0;
   #slotCount = 0;
   #buffer: Uint8Array | undefined = undefined;
-  /** Whether the last `read` has started a window, and so may have read the disk. */
-  hasWaited = false;
 
   constructor(file: BlockingFile, slotOf: (version: StoredVersion, page: number) => number) {
     this.#file = file;
@@ -46,10 +44,15 @@ export class ReadAhead {
     return isNext && this.#streak >= SCAN_PAGES;
   }
 
-  /** Returns a view of a verified page, valid until the next call, or undefined if the caller must read the slot. */
-  read(version: StoredVersion, page: number, slot: number, checksum: number): Uint8Array | undefined {
-    this.hasWaited = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
-    if (this.hasWaited) this.#open(version, page, slot);
+  /** Starts a new window unless the current one covers the page. Returns whether it did, and so may have read the disk. */
+  advance(version: StoredVersion, page: number, slot: number): boolean {
+    const isOutside = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
+    if (isOutside) this.#open(version, page, slot);
+    return isOutside;
+  }
+
+  /** Returns a view of a verified page, valid until `advance`, or undefined if the caller must read the slot. */
+  read(slot: number, checksum: number): Uint8Array | undefined {
     const index = slot - this.#firstSlot;
     if (index < 0 || index >= this.#slotCount) return undefined;
     const content = this.#buffer!.subarray(index * PAGE_SIZE, (index + 1) * PAGE_SIZE);
