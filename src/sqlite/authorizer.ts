@@ -76,6 +76,9 @@ export const FACT_KEY_ACTION = 4096;
 /** The statement updates definitions in `sqlite_schema` (design rules, "Schema edits"). */
 export const FACT_EDITS_SCHEMA = 8192;
 
+/** The statement reads `sqlite_stmt` or a pragma table, whose rows can differ between connections. */
+export const FACT_INTROSPECTS = 16_384;
+
 /** Allows such statements on a connection. SQLite ignores this pragma, as it does all unknown ones. */
 const SCHEMA_EDITS = 'dqlite_writable_schema';
 
@@ -178,6 +181,7 @@ export interface Verdict {
 const ALLOWED: Verdict = { answer: SQLITE_OK, facts: 0 };
 const DENIED: Verdict = { answer: AUTHORIZER_DENY, facts: 0 };
 const SESSION: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION };
+const INTROSPECTS: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_INTROSPECTS };
 const PRAGMA: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_PRAGMA };
 const MAY_WRITE: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_PRAGMA | FACT_MAY_WRITE };
 const DEFINES: Verdict = { answer: SQLITE_OK, facts: FACT_DEFINES };
@@ -287,7 +291,7 @@ function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Verdict): 
     if (text === 'sqlite_dbpage') return DENIED;
     if (text === 'pragma_optimize') return MAY_WRITE;
     if (text.startsWith('pragma_') && CHECKS.has(text.slice('pragma_'.length))) return CHECK;
-    if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return SESSION;
+    if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return INTROSPECTS;
     // ALTER TABLE ... RENAME reads it to find temporary views and triggers that it must change.
     if (text === 'sqlite_temp_master') return SESSION;
   }

@@ -20,6 +20,7 @@ import {
   SQLITE_ROW,
   SQLITE_TOOBIG,
 } from '../lib/sqlite-codes.ts';
+import { fingerprint } from '../lib/fingerprint.ts';
 import { fold } from '../lib/sql/quote.ts';
 import type { SqlitePages } from '../pages/index.ts';
 import {
@@ -98,6 +99,8 @@ const SAVEPOINT = {
   release: 'RELEASE dqlite_statement',
 } as const;
 
+const STATISTICS = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
+
 export type Statement = CompiledStatement<Connection>;
 
 export class Connection implements OpenConnection, StatementOwner {
@@ -117,6 +120,8 @@ export class Connection implements OpenConnection, StatementOwner {
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
   #schemaCookie = -1;
   #schemaGeneration: number | undefined = undefined;
+  /** A digest of the ANALYZE statistics when the schema was first read, or read after `forgetSchema`. */
+  #statistics: string | undefined = undefined;
   #schemaProbe: Statement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
   #virtualTablesProbe: Statement | undefined = undefined;
@@ -313,7 +318,7 @@ export class Connection implements OpenConnection, StatementOwner {
     const end = sqlite.heap.uint32(sqlite.out + 4);
     if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.dropText();
     if (code !== SQLITE_OK) throw this.error(code);
-    const statement = pointer === 0 ? undefined : new CompiledStatement<Connection>(this, pointer, this.facts);
+    const statement = pointer === 0 ? undefined : new CompiledStatement<Connection>(this, pointer, this.#findings);
     if (statement !== undefined) this.statements.add(statement);
     if ((this.facts & FACT_CHECK) !== 0) this.#renewFullText();
     return { statement, tail: offset + end - text };
@@ -519,11 +524,31 @@ export class Connection implements OpenConnection, StatementOwner {
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
     this.#schemaCookie = cookie;
     this.#findVirtualTables();
+    if (this.role === 'session') this.#statistics ??= this.#readStatistics();
     this.flags |= deferred;
+  }
+
+  /** Whether a new connection could choose other query plans. SQLite does not notice another connection's ANALYZE. */
+  get mayHaveOldStatistics(): boolean {
+    return this.#statistics !== this.#readStatistics();
+  }
+
+  /** Like SQLite, treats statistics that cannot be read as missing. */
+  #readStatistics(): string {
+    try {
+      const probe = this.prepareOwn(STATISTICS);
+      const text = probe.step() === SQLITE_ROW ? probe.text(0) : '';
+      probe.finalize();
+      return text && fingerprint(encodeUtf8(text));
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return '';
+    }
   }
 
   /** Makes SQLite parse the schema again, although its cookie may be the same. Compiled statements stay valid. */
   forgetSchema(): void {
+    this.#statistics = undefined;
     this.#schemaCookie = -1;
     const { flags } = this;
     this.execute('PRAGMA writable_schema=RESET');

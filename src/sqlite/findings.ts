@@ -8,7 +8,7 @@ import {
   writesDatabase,
   type Verdict,
 } from './authorizer.ts';
-import { AUTHORIZER_DENY } from './constants.ts';
+import { ACTION_DELETE, ACTION_INSERT, ACTION_SELECT, ACTION_UPDATE, AUTHORIZER_DENY } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 import type { VirtualTables } from './virtual-tables.ts';
@@ -19,6 +19,9 @@ import type { VirtualTables } from './virtual-tables.ts';
  */
 const MAX_CHAIN = 250;
 const MAX_NESTED_BYTES = 1000 * MAX_CHAIN;
+
+/** SQLite also reports several rows of VALUES as a SELECT. */
+const DATA_ACTIONS = (1 << ACTION_INSERT) | (1 << ACTION_SELECT) | (1 << ACTION_UPDATE) | (1 << ACTION_DELETE);
 
 export class Findings {
   readonly #sqlite: Sqlite;
@@ -32,6 +35,8 @@ export class Findings {
   #changeCount = 0;
   /** The name of the table that the statement changes. */
   #changedTable: Pointer = 0;
+  /** One bit for each action (ACTION_*) that the statement has outside of triggers and views. */
+  #actions = 0;
   /** The error message if the statement has too many triggers. */
   refusal: string | undefined = undefined;
 
@@ -46,10 +51,15 @@ export class Findings {
     return this.#writesDatabase ? this.#facts & ~FACT_ONLY_TEMPORARY : this.#facts;
   }
 
+  get insertsOneRow(): boolean {
+    return (this.#actions & DATA_ACTIONS) === 1 << ACTION_INSERT;
+  }
+
   /** Resets the findings for the next statement. */
   clear(): void {
     this.#facts = 0;
     this.#writesDatabase = false;
+    this.#actions = 0;
     this.#changeCount = 0;
     this.#changedTable = 0;
     this.refusal = undefined;
@@ -58,6 +68,7 @@ export class Findings {
   /** Records the statement's next action. Returns the authorizer's decision. */
   add(verdict: Verdict, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
     this.#facts |= verdict.facts;
+    if (trigger === 0 && action < 32) this.#actions |= 1 << action;
     if (isChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#noteChange(first);

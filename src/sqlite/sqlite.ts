@@ -183,7 +183,15 @@ export class Sqlite {
       this.vfs.defect = error;
     };
     const mayGoOn = (): boolean => this.#progress() === 0;
-    this.stringFunctions = new StringFunctions(instance, limits.maxValueBytes, environment, failed, mayGoOn);
+    const isReplayable = (): boolean => this.vfs.moment !== undefined;
+    this.stringFunctions = new StringFunctions(
+      instance,
+      limits.maxValueBytes,
+      environment,
+      failed,
+      mayGoOn,
+      isReplayable,
+    );
     new BoundedFunctions(instance, { maxPatternLength: MAX_PATTERN_LENGTH, mayGoOn, failed }).install();
     this.authorizerCallback = instance.install(
       (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>

@@ -2,6 +2,7 @@
 
 import { FACT_MAY_WRITE, FACT_ONLY_TEMPORARY } from './authorizer.ts';
 import { STMTSTATUS_MEMUSED, STMTSTATUS_REPREPARE, TRANSIENT } from './constants.ts';
+import type { Findings } from './findings.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
@@ -29,12 +30,19 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** The statement may write to the database, and not only to temporary tables. */
   readonly needsLock: boolean;
   readonly parameterCount: number;
+  /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
+  readonly insertsOneRow: boolean;
 
-  constructor(connection: Owner, pointer: Pointer, facts: number) {
+  constructor(
+    connection: Owner,
+    pointer: Pointer,
+    { facts, insertsOneRow }: Pick<Findings, 'facts' | 'insertsOneRow'>,
+  ) {
     const { exports } = connection.sqlite;
     this.connection = connection;
     this.pointer = pointer;
     this.facts = facts;
+    this.insertsOneRow = insertsOneRow;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
     const isOnlyTemporary = (facts & FACT_ONLY_TEMPORARY) !== 0;
     this.needsLock = (!this.isReadOnly && !isOnlyTemporary) || (facts & FACT_MAY_WRITE) !== 0;

@@ -38,6 +38,7 @@ export class StringFunctions {
     environment: Environment,
     failed: (error: unknown) => void,
     mayGoOn: () => boolean,
+    isReplayable: () => boolean,
   ) {
     this.#instance = instance;
     this.#exports = instance.exports;
@@ -69,8 +70,8 @@ export class StringFunctions {
       define('randomblob', 1, (context, [value]) => {
         const size = Math.max(1, Number(this.#exports.sqlite3_value_int64(value!)));
         this.#give(context, size, false, bytes => {
-          // SQLite's own random numbers can be replayed (`Moment`), but take too long for large values.
-          if (size <= MAX_REPEATED_BYTES) this.#exports.sqlite3_randomness(size, bytes.byteOffset);
+          // SQLite's own random numbers can be replayed (`Moment`), but are slow for large values.
+          if (size <= MAX_REPEATED_BYTES || isReplayable()) this.#exports.sqlite3_randomness(size, bytes.byteOffset);
           else environment.fillRandom(bytes);
         });
       }),

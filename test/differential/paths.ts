@@ -75,7 +75,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read that is replayed on a runner': path(
     'moved-transactions',
     'engine/runners/replay',
-    'read',
+    'repeatQuery',
     'transaction on a runner',
   ),
   'optimistic transaction that is replayed on a runner': path(
@@ -84,6 +84,8 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'replay',
     'transaction on a runner',
   ),
+  'failed write that a replay skips': path('moved-transactions', 'engine/runners/replay', 'openJournal'),
+  'large result that a replay verifies': path('moved-transactions', 'engine/session/transaction-record', 'amend'),
   'transaction that returns from a runner': path('moved-transactions', 'engine/session/moved-transaction', '#return'),
   'optimistic transaction, replayed in a group': path(
     'optimistic',

@@ -155,6 +155,8 @@ export class Workload {
     );
     // A write that is stopped halfway must not cost the transaction its earlier writes.
     if (random.chance(0.1)) steps.push(this.#slowWrite(), this.#read(), this.#read());
+    // A replay verifies a result of many chunks, and skips a write that has failed for its size.
+    if (random.chance(0.1)) steps.push(this.#write(), this.#write(), this.#oversized(), this.#write(), this.#read());
     const begin = this.#pick('BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT outermost');
     const rival = random.chance(0.5)
       ? this.#write()
@@ -183,6 +185,12 @@ export class Workload {
   readonly #text = (): string => `${this.#random.pick(WORDS)} ${this.#random.pick(WORDS)}`;
 
   readonly #slowWrite = (): Step => plain(`UPDATE a SET x = x + iif(id < ?, 1, ${SLOW})`, this.#n());
+
+  readonly #oversized = (): Step =>
+    this.#pick(
+      special('SELECT id, x, zeroblob(40000) AS filler FROM a ORDER BY id LIMIT 5'),
+      special("INSERT INTO pair VALUES ('too big', zeroblob(2000000000))"),
+    );
 
   readonly #write = (): Step => {
     const [n, table] = [this.#n, this.#table];

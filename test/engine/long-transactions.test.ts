@@ -38,13 +38,22 @@ class Caller {
     return this.#session.client.long !== undefined;
   }
 
-  answer(): Outcome {
-    for (let round = 0; this.client.answers.length === 0; round++) {
+  #waitFor(count: number): void {
+    for (let round = 0; this.client.answers.length < count; round++) {
       assert.ok(round < 10_000, 'the request is answered');
       if (round > 0) this.world.clock.pass(20);
       this.world.settle();
     }
+  }
+
+  answer(): Outcome {
+    this.#waitFor(1);
     return this.client.take();
+  }
+
+  answers(count: number): Outcome[] {
+    this.#waitFor(count);
+    return this.client.answers.splice(0);
   }
 
   exec(sql: string, ...values: Bound[]): Outcome {
@@ -185,32 +194,37 @@ test('a transaction that has read an old version does not start again on the new
   db.close();
 });
 
-test('a replay that differs from what the client has seen returns the transaction, and the next one can move', async () => {
-  const db = await Caller.create();
-  const other = new Caller(db.world);
-  const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
-  const prefer = (index: string): string =>
-    `UPDATE sqlite_stat1 SET stat = iif(idx = '${index}', '1000 1 1', '1000 1000 1')`;
-  db.run(`CREATE TABLE pairs (id INTEGER PRIMARY KEY, a, b, rank); INSERT INTO pairs VALUES (1, 0, 0, 1), (2, 0, 0, 2);
+for (const change of ['', 'CREATE TABLE IF NOT EXISTS more (x)']) {
+  test(`a replay that differs because of old statistics returns the transaction, ${change ? 'with' : 'without'} a schema change`, async () => {
+    const db = await Caller.create();
+    const other = new Caller(db.world);
+    const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
+    const prefer = (index: string): string =>
+      `UPDATE sqlite_stat1 SET stat = iif(idx = '${index}', '1000 1 1', '1000 1000 1')`;
+    db.run(`CREATE TABLE pairs (id INTEGER PRIMARY KEY, a, b, rank); INSERT INTO pairs VALUES (1, 0, 0, 1), (2, 0, 0, 2);
     CREATE INDEX up ON pairs (a, rank); CREATE INDEX down ON pairs (b, rank DESC); ANALYZE`);
-  db.run(`BEGIN; ${prefer('up')}; ANALYZE sqlite_schema; COMMIT`);
-  // An open connection keeps the statistics that it has read.
-  other.run(prefer('down'));
-  const attempt = (): Outcome => {
-    db.run('BEGIN IMMEDIATE');
-    db.run('INSERT INTO log VALUES (1)');
-    db.rows(FIRST);
-    db.sendSlowly(SLOW_WRITE);
-    return db.answer();
-  };
-  assert.equal(attempt().kind, 'result');
-  assert.ok(!db.isMoved);
-  db.run('COMMIT');
-  assert.equal(attempt().kind, 'result');
-  assert.ok(db.isMoved);
-  db.run('COMMIT');
-  db.close();
-});
+    db.run(`BEGIN; ${prefer('up')}; ANALYZE sqlite_schema; COMMIT`);
+    // An open connection keeps the statistics that it has read.
+    other.run(prefer('down'));
+    const attempt = (): Outcome => {
+      db.run('BEGIN IMMEDIATE');
+      db.run('INSERT INTO log VALUES (1)');
+      db.rows(FIRST);
+      if (change) return db.exec(change);
+      db.sendSlowly(SLOW_WRITE);
+      return db.answer();
+    };
+    assert.equal(attempt().kind, 'result');
+    assert.ok(!db.isMoved);
+    db.run(SLOW_WRITE);
+    db.run('COMMIT');
+    assert.equal(attempt().kind, 'result');
+    assert.equal(db.isMoved, !change, 'with current statistics, only a slow statement moves a transaction');
+    if (change) db.move();
+    db.run('COMMIT');
+    db.close();
+  });
+}
 
 test('a setting outlives a moved transaction', async () => {
   const db = await Caller.create();
@@ -323,15 +337,21 @@ test('an interrupted read leaves a moved transaction open', async () => {
   db.close();
 });
 
-test('ROLLBACK succeeds right after a write was interrupted', async () => {
-  const db = await Caller.create();
-  db.run('BEGIN');
-  db.move();
-  db.client.exec(SLOW_WRITE);
-  db.client.send(requests.interrupt);
-  assert.equal(db.client.take().kind, 'other');
-  db.run('ROLLBACK');
-  assert.deepEqual(db.rows('SELECT n FROM log'), []);
+test('an interrupted write finishes, as on the main thread, unless it exceeds maxStepMs', async () => {
+  const db = await Caller.create({ maxStepMs: 200 });
+  for (const isSlow of [false, true]) {
+    db.run('BEGIN');
+    db.move();
+    db.world.threads.lookMs = () => (isSlow ? 10 : 0);
+    db.client.exec(SLOW_WRITE);
+    db.client.send(requests.interrupt);
+    const [outcome, acknowledgment] = db.answers(2);
+    if (isSlow) assertFails(outcome!, 9, /interrupted/);
+    else assert.equal(outcome!.kind, 'result');
+    assert.equal(acknowledgment!.kind, 'other');
+    db.run(isSlow ? 'ROLLBACK' : 'COMMIT');
+    assert.deepEqual(db.rows('SELECT count(*) FROM log'), [[2]]);
+  }
   db.close();
 });
 
@@ -363,14 +383,75 @@ test('a transaction returns before its record overflows', async () => {
   db.close();
 });
 
-test('a transaction does not return after a write that a replay could not reproduce', async () => {
-  const db = await Caller.create({ maxFastWriteMs: 0 });
+const TOO_BIG = 'INSERT INTO log SELECT 1 UNION ALL SELECT zeroblob(2000000000)';
+/** Reading its rows takes longer than `maxStepMs`, although each of them is quick. */
+const SLOW_ROWS = `${series(40_000)} SELECT i, zeroblob(100) FROM s`;
+const RETURNS_AFTER: Readonly<Record<string, (db: Caller) => void>> = {
+  'a write that failed for its size': db => assertFails(db.exec(TOO_BIG), 18),
+  'a large result': db => db.rows(`${series(2000)} SELECT i, zeroblob(1000) FROM s`),
+  'a large random result': db => db.rows(`${series(2000)} SELECT random(), zeroblob(1000) FROM s`),
+  'a result that failed halfway': db => {
+    db.client.query(`${series(300)} SELECT zeroblob(1000), abs(iif(i < 300, i, -9223372036854775808)) FROM s`);
+    assertFails(db.answer(), 1, /overflow/);
+  },
+  'a slow result': db => {
+    db.world.threads.lookMs = () => 1;
+    db.rows(SLOW_ROWS);
+    db.world.threads.lookMs = () => 0;
+  },
+  'a view of connection state': db => db.rows('SELECT * FROM state'),
+};
+
+for (const [name, run] of Object.entries(RETURNS_AFTER)) {
+  test(`a transaction returns with the same random values after ${name}`, async () => {
+    const db = await Caller.create({ maxFastWriteMs: 0, maxStepMs: 200 });
+    const READ = 'SELECT id, hex(substr(value, -8)) FROM t';
+    db.run('CREATE VIEW state AS SELECT * FROM pragma_cache_size');
+    db.run('BEGIN IMMEDIATE');
+    db.run('UPDATE t SET value = 0');
+    run(db);
+    db.run(`${series(3)} INSERT INTO t SELECT i, randomblob(i * 50000) FROM s`);
+    const before = db.rows(READ);
+    assert.ok(db.isMoved);
+    db.run('CREATE TEMP TABLE kept (x)');
+    db.run('COMMIT');
+    assert.deepEqual([db.rows(READ), db.rows('SELECT * FROM kept')], [before, []]);
+    db.close();
+  });
+}
+
+test('a transaction moves with the same random values after a write that failed for its size', async () => {
+  const db = await Caller.create();
   db.run('BEGIN');
-  assertFails(db.exec('INSERT INTO log SELECT 1 UNION ALL SELECT zeroblob(2000000000)'), 18);
+  assertFails(db.exec(TOO_BIG), 18);
   db.run(`${series(3)} INSERT INTO t SELECT i, random() FROM s`);
   const before = db.rows('SELECT * FROM t');
-  db.run('CREATE TEMP TABLE scratch (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE scratch; COMMIT');
-  assert.deepEqual(db.rows('SELECT * FROM t'), before);
+  db.move();
+  db.run('COMMIT');
+  assert.deepEqual([db.rows('SELECT * FROM t'), db.rows('PRAGMA user_version')], [before, [[0]]]);
+  db.close();
+});
+
+test('a transaction does not return with other rows than the client has read in a large result', async () => {
+  const db = await Caller.create();
+  db.run('BEGIN');
+  db.move();
+  // The two threads have different cache sizes.
+  db.run('INSERT INTO t SELECT 1, cache_size FROM pragma_cache_size');
+  db.rows(`${series(2000)} SELECT zeroblob(1000), iif(i = 2000, value, 0) FROM s, t`);
+  assertFails(db.exec('CREATE TEMP TABLE kept (x)'), 517);
+  db.run('ROLLBACK');
+  db.close();
+});
+
+test('a transaction can return after a move by a statement that is larger than the record', async () => {
+  const db = await Caller.create();
+  db.run('BEGIN IMMEDIATE');
+  db.run(`INSERT INTO log VALUES (length('${'x'.repeat(MAX_RECORD_BYTES)}'))`);
+  db.run('INSERT INTO log VALUES (1)');
+  assert.ok(db.isMoved);
+  db.run('CREATE TEMP TABLE kept (x); COMMIT');
+  assert.deepEqual(db.rows('SELECT sum(n) FROM log'), [[MAX_RECORD_BYTES + 1]]);
   db.close();
 });
 
@@ -390,7 +471,10 @@ test('large results and random column names neither move a transaction nor preve
 });
 
 const ENDS: Readonly<Record<string, (db: Caller) => void>> = {
-  'an INTERRUPT': ({ client }) => client.send(requests.interrupt),
+  'an INTERRUPT and a thread that is too slow': ({ client, world }) => {
+    client.send(requests.interrupt);
+    world.clock.pass(defaultEngineOptions.maxStepMs);
+  },
   'a client that has gone': ({ client }) => client.close(),
   'a disk that fails': ({ world }) => world.engine.writeFailed(() => new SqliteError(13, 'database or disk is full')),
   'a lost permission': ({ world: { engine } }) => {

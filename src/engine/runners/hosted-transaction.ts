@@ -12,34 +12,36 @@ import {
   FACT_DELETE_DATABASE,
   FACT_JOURNAL_MODE,
   FACT_MAY_WRITE,
+  FACT_RANDOM,
   SqliteError,
   type Connection,
   type Sqlite,
   type Statement,
 } from '../../sqlite/index.ts';
 import { SchemaSize } from '../database/schema-size.ts';
-import { FAST_BYTES } from '../options.ts';
 import { refuseTail } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
-import { rowWriter } from '../rows/row-writer.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { rightRefusal } from '../text/refusal.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
-import type { ReadJob } from './read-messages.ts';
-import { isComparable, replay, requestOf, runInTransaction, type Limits } from './replay.ts';
+import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
+import {
+  isComparable,
+  replay,
+  requestOf,
+  runInTransaction,
+  settleFailedWrite,
+  VerifiableQuery,
+  type Limits,
+} from './replay.ts';
 import { failureOf, type RunnerClock } from './runner-clock.ts';
 import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
 import { isMaintenance, timeLimitOf } from './time-limit.ts';
 import type { RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
-import { beginStatement } from './write-meter.ts';
+import { beginStatement, setQuerying } from './write-meter.ts';
 
-/** About how many bytes of rows are sent at a time. */
-const PIECE_SIZE = 64 * 1024;
-/** The same for the first chunk. A result that fits can be recorded. */
-const FIRST_PIECE_SIZE = FAST_BYTES / 2;
 /** SQLite's default. Only the first transaction on a thread gets the large cache, so that all of them fit in its heap. */
 const SMALL_CACHE_KIB = 2000;
 
@@ -53,6 +55,15 @@ interface TransactionHost {
   readonly settings: WriteSettings;
 }
 
+/** A query whose rows the client is reading. */
+interface OpenQuery {
+  readonly rows: VerifiableQuery;
+  readonly maxMs: number;
+  readonly wallMs: number;
+  /** The CPU time of its chunks so far. */
+  computedMs: number;
+}
+
 type Reply = { -readonly [Key in keyof StepResult]?: StepResult[Key] };
 
 export class HostedTransaction {
@@ -64,8 +75,7 @@ export class HostedTransaction {
   #connection: Connection | undefined = undefined;
   /** The request of the latest statement. */
   #job: ReadJob | undefined = undefined;
-  /** The query whose rows the client is reading. */
-  #query: { readonly cursor: Cursor; readonly maxMs: number } | undefined = undefined;
+  #query: OpenQuery | undefined = undefined;
   /** The time limit of each statement in the current step; 0 means none. */
   #maxMs = 0;
   /** A maintenance statement has lifted the time limit. */
@@ -124,7 +134,8 @@ export class HostedTransaction {
       case 'run':
         return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
-        return this.#fill(reply);
+        // Other connections have drawn random numbers since the previous chunk.
+        return this.#fill(reply, (this.#query!.rows.cursor.statement.facts & FACT_RANDOM) === 0);
       case 'close':
         this.#isDoomed = true;
     }
@@ -218,6 +229,7 @@ export class HostedTransaction {
     // SQLite may have continued after the time limit made an allocation or a page read fail.
     this.#isDoomed = connection.sqlite.wasLate && (limits.refusal === 'pages' || kind !== 'pragma');
     if (this.#isDoomed) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    reply.hasNoEffect = settleFailedWrite(statement, error);
     if (error !== undefined) throw error;
     if (connection.autocommit && this.#usesTemporaryObjects) this.#refuseTemporaryObjects(connection);
   }
@@ -235,45 +247,35 @@ export class HostedTransaction {
 
   #beginQuery(statement: Statement, { moment, mode }: RunAction, job: ReadJob, reply: Reply): void {
     const maxMs = this.#maxMs === 0 ? 0 : timeLimitOf(job.sql, this.#maxMs);
-    const encoder = rowWriter(statement, this.#host.settings.maxRowBytes, job.form);
-    this.#query = { cursor: new Cursor(statement, encoder, maxMs, job.storedValues), maxMs };
-    this.#job = { ...job, wallMs: moment.wallMs };
-    const { cursor } = this.#query;
-    cursor.cutsByTime = false;
+    const rows = new VerifiableQuery(statement, job, { ...this.#limits, maxStepMs: maxMs });
+    this.#query = { rows, maxMs, wallMs: moment.wallMs, computedMs: 0 };
+    setQuerying(this.#meter, true);
     bindParameters(statement, requestOf(job, mode));
-    const rows = new Writer(512);
-    const { sqlite } = this.#host;
-    const fill = (): void => {
-      do reply.hasMore = !cursor.fill(rows, FIRST_PIECE_SIZE);
-      while (reply.hasMore && rows.offset < FIRST_PIECE_SIZE && sqlite.lookedAtMs < endMs);
-    };
-    const endMs = this.#host.clock.monotonicMs() + (maxMs || Infinity);
-    try {
-      sqlite.at(moment, () => sqlite.limited({ maxStepMs: maxMs, refusal: 'nothing' }, fill));
-    } catch (error) {
-      reply.hasMore = false;
-      throw error;
-    } finally {
-      reply.rows = rows.copy();
-    }
-    reply.isComparable = !reply.hasMore && isComparable(statement, job);
+    this.#host.sqlite.at(moment, () => this.#fill(reply, true));
   }
 
-  #fill(reply: Reply): void {
-    const { sqlite, clock } = this.#host;
-    const { cursor, maxMs } = this.#query!;
-    const rows = new Writer(512);
-    clock.wallMs = this.#job!.wallMs;
+  #fill(reply: Reply, isRepeatable: boolean): void {
+    const { sqlite, clock, settings } = this.#host;
+    const query = this.#query!;
+    const { cursor } = query.rows;
+    const chunk = new Writer(512);
+    const startMs = clock.monotonicMs();
+    clock.wallMs = query.wallMs;
     try {
       // A failed allocation or page read would roll back the transaction.
-      reply.hasMore = !sqlite.limited({ maxStepMs: maxMs, refusal: 'nothing' }, () => cursor.fill(rows, PIECE_SIZE));
+      const limits = { maxStepMs: query.maxMs, refusal: 'nothing' } as const;
+      reply.hasMore = !sqlite.limited(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
-      reply.rows = rows.copy();
+      reply.rows = chunk.copy();
     }
+    query.computedMs += clock.monotonicMs() - startMs;
+    // A replay may run on the main thread, so it verifies only the rows that take well below its time limit.
+    const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
+    if (isRepeatable && isFast && isComparable(cursor.statement)) reply.read = query.rows.answer(!reply.hasMore);
   }
 
   #endQuery(): void {
-    this.#query?.cursor.statement.finalize();
+    this.#query?.rows.cursor.statement.finalize();
     this.#query = undefined;
   }
 }

@@ -4,6 +4,9 @@ import type { Dependencies, SqliteLimits } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonForm } from '../rows/form.ts';
 
+/** About how many bytes of rows a runner sends at a time. */
+export const CHUNK_SIZE: number = 64 * 1024;
+
 /** A read that runs on a runner, from its first row to its last. */
 export interface ReadJob {
   readonly sql: Uint8Array;

@@ -26,10 +26,8 @@ import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { MORE_TIME } from './time-limit.ts';
+import { CHUNK_SIZE } from './read-messages.ts';
 import type { Broken, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
-
-/** About how many bytes of rows are sent at a time. */
-const PIECE_SIZE = 64 * 1024;
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -56,7 +54,7 @@ class ReadProgram {
   readonly #maxRowBytes: number;
   readonly #clock: RunnerClock;
   readonly #jobs = new Map<number, RunningRead>();
-  readonly #writer = new Writer(PIECE_SIZE);
+  readonly #writer = new Writer(CHUNK_SIZE);
 
   constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
     this.#port = port;
@@ -101,11 +99,11 @@ class ReadProgram {
     const writer = this.#writer;
     writer.clear();
     const limits = { maxStepMs: maxMs, refusal: refusalOf(cursor.statement) };
-    const isLast = this.#sqlite.limited(limits, () => cursor.fill(writer, PIECE_SIZE, maxMs));
+    const isLast = this.#sqlite.limited(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
     const { rows } = cursor;
     if (isLast) this.#end(number);
     const bytes = writer.copy();
-    if (writer.bytes.length > 16 * PIECE_SIZE) writer.renew();
+    if (writer.bytes.length > 16 * CHUNK_SIZE) writer.renew();
     const computedMs = this.#clock.monotonicMs() - startMs;
     const dependencies = isLast ? readSet?.dependencies : undefined;
     const piece = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies } as const;

@@ -80,6 +80,14 @@ export interface RecordedStatement extends TransactionStatement {
   readonly answer: string;
   /** `last_insert_rowid()` after the statement. Undefined if it failed. */
   readonly rowid: bigint | undefined;
+  /** Set for a query. `answer` covers its rows up to this number. */
+  readonly maxRows?: number | undefined;
+}
+
+/** What a replay must find in the rows of a query. */
+export interface ReadAnswer {
+  readonly answer: string;
+  readonly maxRows: number;
 }
 
 export interface RunAction extends Omit<TransactionStatement, 'job'> {
@@ -131,8 +139,10 @@ export interface StepResult extends WriteResult {
   readonly traits?: StatementTraits | undefined;
   /** The statement was executed, and is not a query. */
   readonly hasRun?: boolean;
-  /** `rows` is the complete result of a query, and a replay must return the same. */
-  readonly isComparable?: boolean;
+  /** Covers the rows of a query so far. Undefined if a replay cannot verify them. */
+  readonly read?: ReadAnswer | undefined;
+  /** The statement is a failed write that a replay can skip (`settleFailedWrite`). */
+  readonly hasNoEffect?: boolean;
   /** Set for `prepare` over HTTP. */
   readonly description?: StatementDescription | undefined;
   /** `rows` is a chunk, and more follow. */
@@ -145,6 +155,8 @@ export interface WriteSettings {
   readonly maxSpoolBytes: number;
   readonly maxRowBytes: number;
   readonly maxSchemaBytes: number;
+  /** The time limit on the main thread, where a transaction may be replayed. */
+  readonly maxStepMs: number;
   /** Whether VACUUM and schema changes may exceed the time limit. */
   readonly exemptsMaintenance: boolean;
   readonly control: Int32Array;

@@ -17,9 +17,11 @@ export interface WriteReport {
 
 /** The slot after those of `TRAFFIC`: the offset of the current statement in the SQL string. */
 const OFFSET = TRAFFIC.size;
+/** Set by the runner if the current step of a transaction is a query. The node clears it before each step. */
+const QUERYING = OFFSET + 1;
 
 export function newMeter(offset: number): Uint32Array {
-  const meter = new Uint32Array(new SharedArrayBuffer(4 * (OFFSET + 1)));
+  const meter = new Uint32Array(new SharedArrayBuffer(4 * (QUERYING + 1)));
   beginStatement(meter, offset);
   return meter;
 }
@@ -27,6 +29,12 @@ export function newMeter(offset: number): Uint32Array {
 export function beginStatement(meter: Uint32Array, offset: number): void {
   Atomics.store(meter, OFFSET, offset);
 }
+
+export function setQuerying(meter: Uint32Array, isOn: boolean): void {
+  Atomics.store(meter, QUERYING, Number(isOn));
+}
+
+export const isQuerying = (meter: Uint32Array): boolean => Atomics.load(meter, QUERYING) === 1;
 
 /** `usedPages` is the size of the database without its free pages. */
 export function readMeter(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {

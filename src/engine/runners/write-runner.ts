@@ -44,9 +44,9 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
     this.#place = place;
-    const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs } = owner.options;
+    const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs, maxStepMs } = owner.options;
     const { limits, spill, tempUsed } = owner;
-    const options = { limits, spill, maxSpoolBytes, maxRowBytes, maxSchemaBytes };
+    const options = { limits, spill, maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStepMs };
     const exemptsMaintenance = isGenerous(maxStatementMs);
     this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, place });
   }

@@ -13,6 +13,7 @@ import { SQLITE_CONSTRAINT } from '../../lib/sqlite-codes.ts';
 import {
   FACT_CHECK,
   FACT_DEFINES,
+  FACT_INTROSPECTS,
   FACT_SESSION,
   FACT_SETTING,
   FACT_STICKY,
@@ -37,7 +38,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 /** The size of each client's statement cache. */
 const CACHED_STATEMENTS = 64;
 /** Integrity checks cannot be cached, because they start during compilation (`Connection.prepare`). */
-const CACHEABLE_FACTS = (FACT_SESSION | FACT_DEFINES | HARMLESS_FACTS) & ~FACT_CHECK;
+const CACHEABLE_FACTS = (FACT_SESSION | FACT_INTROSPECTS | FACT_DEFINES | HARMLESS_FACTS) & ~FACT_CHECK;
 
 export class ClientState implements ClientCounters {
   readonly engine: SessionEngine;

@@ -16,6 +16,7 @@ import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
 import {
   FACT_KEY_ACTION,
   FACT_RANDOM,
+  FACT_INTROSPECTS,
   FACT_SESSION,
   SqliteError,
   type ClientCounters,
@@ -81,7 +82,7 @@ interface Recorded {
 type Outcome = StatementOutcome<Writer | undefined>;
 
 /** Statements with any other flag are not recorded. */
-const PRIVATE_FACTS = FACT_SESSION | FACT_RANDOM | FACT_KEY_ACTION;
+const PRIVATE_FACTS = FACT_SESSION | FACT_INTROSPECTS | FACT_RANDOM | FACT_KEY_ACTION;
 const PRIVATE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
 /** The memory for one recorded statement, in addition to its text and parameters. */

@@ -107,6 +107,11 @@ export class DedicatedStatements implements LockedWork {
     this.#lock.stop();
   }
 
+  /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
+  interrupt(): boolean {
+    return this.#moved.interrupt();
+  }
+
   #runOne(): Progress {
     const client = this.#client;
     const response = this.#response;

@@ -4,10 +4,8 @@
  * whether its response waits.
  */
 
-import { decodeUtf8, type Writer } from '../../lib/bytes.ts';
-import { fold } from '../../lib/sql/quote.ts';
+import type { Writer } from '../../lib/bytes.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
 import { FACT_KEY_ACTION, FACT_RANDOM, type ClientCounters, type Statement } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shadow.ts';
@@ -21,8 +19,6 @@ const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
 /** A larger gap would reveal a rowid that an uncommitted transaction has chosen itself. */
 const MAX_SKIPPED_ROWIDS = 256;
-/** A write without these keywords is an INSERT whose values cannot come from a table. */
-const READING_KEYWORDS: ReadonlySet<string> = new Set(['select', 'in', 'update', 'delete']);
 
 /** The lock holder. */
 interface Client extends ShadowClient {
@@ -80,7 +76,8 @@ export class EarlyAnswers {
     // SQLite has skipped rowids that are unused in the committed version too, as a sequence would.
     this.#hasDiverged = true;
     const skipped = client.lastInsertId - other.lastInsertId;
-    return rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS && insertsOneRow(request);
+    // Only then has SQLite chosen the rowid for certain. Among several rows, a conflict could decide which is the last.
+    return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
   }
 
   #passesPageTest({ connection }: Statement): boolean {
@@ -115,20 +112,4 @@ export class EarlyAnswers {
     const { engine, database } = this.#client;
     if (this.#repeated !== undefined) engine.guard(() => database.committedShadow.rollBack());
   }
-}
-
-/**
- * Whether a write inserts at most one row, with values that do not depend on the data. If its rowid differs between two
- * versions, SQLite has chosen it. Among several rows, a conflict could decide which one is the last.
- */
-function insertsOneRow({ sql }: ExecutionRequest): boolean {
-  const text = decodeUtf8(sql);
-  let depth = 0;
-  for (const { kind, start, end } of tokensOf(text)) {
-    const token = text.slice(start, end);
-    if (token === '(') depth++;
-    else if (token === ')') depth--;
-    else if (kind === 'word' ? READING_KEYWORDS.has(fold(token)) : token === ',' && depth === 0) return false;
-  }
-  return true;
 }

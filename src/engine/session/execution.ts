@@ -140,10 +140,16 @@ export class Execution {
    * is too late to stop it.
    */
   interrupt(): 'stopped' | 'executed' {
+    if (!this.cancelsNow()) return 'executed';
     if (this.#isStoppable) this.#own!.stop();
     else if (this.response.state !== 'waitingToRetry') return 'executed';
     this.response.end();
     return 'stopped';
+  }
+
+  /** Returns false if a moved transaction's write gets time to finish. It is canceled later if it does not. */
+  cancelsNow(): boolean {
+    return !this.isInLongWrite || this.#own!.interrupt();
   }
 
   /**

@@ -9,7 +9,7 @@ import { cannotShrink } from '../failure.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import { lacksRight } from '../rights.ts';
 import type { PagesStart, WriteResult } from '../runners/write-messages.ts';
-import { newMeter, readMeter, type WriteReport } from '../runners/write-meter.ts';
+import { isQuerying, newMeter, readMeter, setQuerying, type WriteReport } from '../runners/write-meter.ts';
 
 /** The client that a runner writes for. */
 export interface Lender {
@@ -56,6 +56,14 @@ export class LentPages {
     if (this.#meter === undefined) return undefined;
     const { store } = this.#client.database;
     return readMeter(this.#meter, sql, store.size - freePages(store.firstPage(store.newest)));
+  }
+
+  stepStarts(): void {
+    if (this.#meter !== undefined) setQuerying(this.#meter, false);
+  }
+
+  get isQuerying(): boolean {
+    return this.#meter !== undefined && isQuerying(this.#meter);
   }
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */

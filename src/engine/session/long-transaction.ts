@@ -101,6 +101,11 @@ export class LongTransaction implements Guest {
     return step;
   }
 
+  /** Whether the runner is executing this step, and it is a query. */
+  isQuerying(step: Step): boolean {
+    return this.#current?.step === step && this.pages.isQuerying;
+  }
+
   /** Stops a step. That aborts the transaction, unless the step turns out to have had no effect. */
   cancel(step: Step): void {
     step.callback = undefined;
@@ -180,6 +185,7 @@ export class LongTransaction implements Guest {
       failed: error => this.lost(error),
     };
     this.#current = { step, write };
+    this.pages.stepStarts();
     this.#runners.start(write);
   }
 
@@ -204,8 +210,7 @@ export class LongTransaction implements Guest {
       traits !== undefined &&
       (result.isRefused ||
         (result.hasRun === true && hasEffect(traits, statementKind(action.job!.sql, action.offset), undefined)));
-    if ((hasChanged || result.isComparable === true) && computedMs - this.#computedMs >= (maxStepMs || Infinity))
-      this.#hasSlowStatement = true;
+    if (hasChanged && computedMs - this.#computedMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
     this.#computedMs = computedMs;
     this.#isHosted = isOpen;
     this.#current = undefined;

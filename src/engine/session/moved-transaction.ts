@@ -7,15 +7,15 @@
 import { assert } from '../../lib/assert.ts';
 import { Writer } from '../../lib/bytes.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
-import { SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
+import { SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
 import { FACT_SETTING, SqliteError, type Connection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, transactionAborted } from '../failure.ts';
-import { SLICE_MS } from '../options.ts';
+import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { Failure } from '../runners/read-messages.ts';
 import { RemoteRead } from '../runners/remote-read.ts';
-import { answerOf, replay } from '../runners/replay.ts';
+import { answerOf, isUnrepeatable, NO_EFFECT, replay } from '../runners/replay.ts';
 import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
 import { wantsKeysOff } from '../text/useless-pragma.ts';
 import type { ClientState } from './client-state.ts';
@@ -24,7 +24,7 @@ import { LongTransaction, type Step } from './long-transaction.ts';
 import { RemoteRows } from './moving-rows.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
-import { hasEffect, isUnrepeatable, TransactionRecord } from './transaction-record.ts';
+import { hasEffect, TransactionRecord } from './transaction-record.ts';
 
 const errorOf = ({ code, message, offset }: Failure): SqliteError => new SqliteError(code, message, offset);
 
@@ -37,6 +37,11 @@ export class MovedTransaction {
   readonly #resume: () => void;
   /** Stops what the request is waiting for. */
   #cancel: (() => void) | undefined = undefined;
+  /** The step that the request is waiting for. */
+  #step: Step | undefined = undefined;
+  /** The client has sent an INTERRUPT, which could not stop the request at once. */
+  #isInterrupted = false;
+  #interruptTimer: { cancel(): void } | undefined = undefined;
 
   constructor(
     client: ClientState,
@@ -62,6 +67,7 @@ export class MovedTransaction {
     this.#restart(connection, kind, true);
     connection.flags = flags;
     client.mayHaveWritten = true;
+    record.exempt(record.jobOf(this.#request));
     const long = (client.long = new LongTransaction(client, record));
     this.#send(long, kind);
     long.begin();
@@ -85,6 +91,7 @@ export class MovedTransaction {
   /** Runs the current statement of a transaction that has moved. Throws SqliteError. */
   run(kind: StatementKind): void {
     const { long, record } = this.#client;
+    if (!long!.mayReturn) record!.drop();
     // Without its record, the transaction could never return. So far the main thread was fast enough for it.
     const isEnding = kind === 'commit' || kind === 'rollback';
     if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#return(long!, kind);
@@ -120,18 +127,46 @@ export class MovedTransaction {
         else this.#fail(reply);
       });
     });
+    this.#step = step;
     this.#cancel = () => long.cancel(step);
+    if (this.#isInterrupted) this.#cancelLater();
+  }
+
+  /**
+   * Handles an INTERRUPT. Returns true if the caller may cancel the request now. Canceling a write aborts its transaction,
+   * so a write first gets as much time as on the main thread, where it cannot be interrupted.
+   */
+  interrupt(): boolean {
+    if (this.#cancel === undefined) return true;
+    if (this.#step !== undefined && this.#client.long?.isQuerying(this.#step) === true) return true;
+    this.#isInterrupted = true;
+    if (this.#step !== undefined) this.#cancelLater();
+    return false;
+  }
+
+  #cancelLater(): void {
+    const { clock, options } = this.#client.engine;
+    this.#interruptTimer ??= clock.setTimer(options.maxStepMs || defaultEngineOptions.maxStepMs, () => {
+      this.cancel();
+      if (this.#response.state !== 'ended') this.#response.failNow(new SqliteError(SQLITE_INTERRUPT, 'interrupted'));
+    });
   }
 
   /** The caller must end the request or fail it. */
   cancel(): void {
-    this.#cancel?.();
-    this.#cancel = undefined;
+    const cancel = this.#cancel;
+    this.#stopWaiting();
+    cancel?.();
+  }
+
+  #stopWaiting(): void {
+    this.#interruptTimer?.cancel();
+    this.#cancel = this.#step = this.#interruptTimer = undefined;
   }
 
   #proceed(work: () => void): void {
+    this.#stopWaiting();
     if (this.#response.state === 'ended') return;
-    this.#cancel = undefined;
     this.#response.enter('running');
     this.#response.guard(work);
   }
@@ -187,22 +222,15 @@ export class MovedTransaction {
       // Compiling a setting applies it, and marks the connection as one that must be kept.
       client.finish(key, client.compile(this.#request, statement.offset)!);
     }
-    if (result.isComparable === true) {
-      client.record!.add({
-        ...statement,
-        answer: answerOf({ result: rows, error: undefined }, counters),
-        rowid: undefined,
-      });
-    } else if (result.hasMore === true) {
-      // A replay could not be verified against these rows.
-      client.record!.drop();
-    }
+    const record = client.record!;
+    if (result.read !== undefined) record.addAdmitted({ ...statement, ...result.read, rowid: undefined });
     if (hasRun === true && traits !== undefined) {
       client.takeCounters(counters);
-      if (isUnrepeatable(traits, error)) client.record!.drop();
+      if (result.hasNoEffect === true) record.addAdmitted({ ...statement, answer: NO_EFFECT, rowid: undefined });
+      else if (isUnrepeatable(traits, error)) record.drop();
       if (isOpen && hasEffect(traits, kind, error)) {
         const answer = answerOf(error === undefined ? { result: rows, error } : { result: undefined, error }, counters);
-        client.record!.add({ ...statement, answer, rowid: error === undefined ? counters.lastInsertId : undefined });
+        record.addAdmitted({ ...statement, answer, rowid: error === undefined ? counters.lastInsertId : undefined });
       }
       if (error === undefined && !traits.isReadOnly) client.transactionWrites++;
       if (kind === 'pragma' && client.storedValues) {
@@ -225,13 +253,15 @@ export class MovedTransaction {
 
   /** Returns the result of a query whose first chunk has arrived. */
   #restOfRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RemoteRead<undefined> {
-    const { clock, unread } = this.#client.engine;
+    const { engine, record } = this.#client;
+    const { clock, unread } = engine;
     let step: Step | undefined;
     const receive = (reply: StepResult | SqliteError | 'return'): void => {
       step = undefined;
       assert(reply !== 'return', 'a query needs nothing from the main thread');
       if (reply instanceof SqliteError) return read.failed(reply);
       const { rows, hasMore, failure } = reply;
+      if (reply !== first && reply.read !== undefined) record!.amend(reply.read);
       if (failure === undefined) read.received(rows!, hasMore !== true);
       else read.failedAfter(rows, errorOf(failure));
     };

@@ -108,6 +108,11 @@ export class MovedWrite {
     long.begin();
   }
 
+  /** Handles an INTERRUPT. Returns true if the caller may cancel the request now. */
+  interrupt(): boolean {
+    return this.#interactive?.interrupt() ?? true;
+  }
+
   /** Cancels the write, if any. The caller must end the request or fail it. */
   cancel(): void {
     this.#interactive?.cancel();

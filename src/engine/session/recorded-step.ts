@@ -4,23 +4,33 @@ import { Writer } from '../../lib/bytes.ts';
 import { TOO_SLOW } from '../../lib/errors.ts';
 import type { StatementKind } from '../../lib/sql/statements.ts';
 import { SQLITE_ROW } from '../../lib/sqlite-codes.ts';
-import { FACT_MAY_WRITE, type Connection, type Statement } from '../../sqlite/index.ts';
+import { FACT_EDITS_SCHEMA, FACT_MAY_WRITE, type Connection, type Statement } from '../../sqlite/index.ts';
 import { MAX_RECORD_BYTES, TRANSACTION_PATIENCE } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
-import { rowWriter } from '../rows/row-writer.ts';
 import { countersOf, runStatement } from '../rows/run-statement.ts';
-import { answerOf, isComparable, type RowsOutcome } from '../runners/replay.ts';
+import {
+  answerOf,
+  isComparable,
+  isUnrepeatable,
+  NO_EFFECT,
+  settleFailedWrite,
+  VerifiableQuery,
+  type RowsOutcome,
+} from '../runners/replay.ts';
+import type { RecordedStatement } from '../runners/write-messages.ts';
 import type { ClientState } from './client-state.ts';
 import type { TextPosition } from './text-position.ts';
-import { hasEffect, isUnrepeatable, TransactionRecord } from './transaction-record.ts';
+import { hasEffect, TransactionRecord } from './transaction-record.ts';
 
 interface Running {
   readonly client: ClientState;
   readonly request: ExecutionRequest;
   readonly position: TextPosition;
 }
+
+/** What a replay compares. */
+type Answer = Pick<RecordedStatement, 'answer' | 'rowid' | 'maxRows'>;
 
 /**
  * Returns how long a statement may run on the main thread before its transaction moves to a runner. Returns undefined
@@ -31,9 +41,19 @@ export function moveAfterMs({ client, request }: Running, kind: StatementKind): 
   if (!client.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
-  // Such a statement is slow because of its size, and its transaction could not return.
+  // Such a statement is slow because of its size, and a move would copy it twice.
   if ((request.parameters?.bytes.length ?? 0) > MAX_RECORD_BYTES / 2) return maxStepMs || undefined;
   return Math.min(TRANSACTION_PATIENCE * maxFastWriteMs, maxStepMs || Infinity);
+}
+
+/**
+ * Whether a transaction that may move must do so before this statement. A connection keeps the ANALYZE statistics that it
+ * has read, even outdated ones, until a schema change is rolled back. After that, no thread could plan the earlier
+ * statements the same way.
+ */
+export function mustMoveBefore({ connection, isReadOnly, facts }: Statement, kind: StatementKind): boolean {
+  const changesSchema = (kind === 'other' && !isReadOnly) || (facts & FACT_EDITS_SCHEMA) !== 0;
+  return changesSchema && connection.mayHaveOldStatistics;
 }
 
 export function mayMoveTransaction(client: ClientState): boolean {
@@ -65,17 +85,21 @@ export function runRecorded(
   if (!opens && (kind === 'commit' || !isRecorded(client))) return run();
   const { connection, needsLock } = statement;
   const record = client.record ?? new TransactionRecord(client, !opens);
-  const outcome = runAndRecord(running, record, statement, run, ({ error }) => {
+  const outcome = runAndRecord(running, record, statement, run, done => {
+    const { error } = done;
     if (connection.sqlite.wasLate || (mayMove && error?.message === TOO_SLOW)) {
       // SQLite has continued after a failed allocation, which a replay could not reproduce.
       if (!mayMove && error === undefined) record.drop();
-      return false;
+      return undefined;
     }
+    if (settleFailedWrite(statement, error)) return { answer: NO_EFFECT, rowid: undefined };
     // What `PRAGMA optimize` analyzes depends on the history of its connection.
     const isLocal = isUnrepeatable(statement, error) || (statement.facts & FACT_MAY_WRITE) !== 0;
     if (isLocal && connection.isWriting) record.drop();
     // A write that has failed without getting the lock has done nothing.
-    return !connection.autocommit && (!needsLock || connection.isWriting) && hasEffect(statement, kind, error);
+    if (connection.autocommit || (needsLock && !connection.isWriting) || !hasEffect(statement, kind, error))
+      return undefined;
+    return { answer: answerOf(done, connection), rowid: error === undefined ? connection.lastInsertId : undefined };
   });
   if (!opens || !connection.autocommit) client.record = record;
   return outcome;
@@ -95,21 +119,17 @@ export function readRecorded(
   const maxMs = moveAfterMs(running, kind);
   if (maxMs === undefined) return undefined;
   const { sqlite, clock, pause, options } = client.engine;
-  const { maxRowBytes, maxStepMs } = options;
+  const { maxStepMs } = options;
   if (maxMs === 0) return 'long';
-  const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, client.storedValues);
+  const query = new VerifiableQuery(statement, { form: request.form, storedValues: client.storedValues }, options);
   const rows = new Writer(512);
   const bind = (): void => bindParameters(statement, request, position.parameters);
-  const read = (): Writer | undefined => (cursor.fillAtOnce(rows, maxMs, false) ? rows : undefined);
+  const read = (): Writer | undefined => (query.cursor.fillAtOnce(rows, maxMs, false) ? rows : undefined);
   const run = (): RowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
   const record = (client.record ??= new TransactionRecord(client, true));
   const startMs = clock.monotonicMs();
-  const outcome = runAndRecord(
-    running,
-    record,
-    statement,
-    run,
-    ({ result }) => result !== undefined && isComparable(statement, running.request),
+  const outcome = runAndRecord(running, record, statement, run, ({ result }) =>
+    result !== undefined && isComparable(statement) ? { ...query.answer(true), rowid: undefined } : undefined,
   );
   pause.stepped(startMs);
   if (outcome.result !== undefined) return outcome;
@@ -130,19 +150,21 @@ function hasStatistics(connection: Connection): boolean {
   return isFound;
 }
 
+/** `answerFor` returns undefined if a replay does not need the statement. */
 function runAndRecord(
   { client, request, position: { offset, usedParameters } }: Running,
   record: TransactionRecord,
   { connection }: Statement,
   run: () => RowsOutcome,
-  isNeeded: (outcome: RowsOutcome) => boolean,
+  answerFor: (outcome: RowsOutcome) => Answer | undefined,
 ): RowsOutcome {
   if (record.statements === undefined) return run();
   const { sqlite } = client.engine;
   const moment = sqlite.moment();
   const flags = (record.flags = connection.flags);
   const outcome = sqlite.at(moment, run);
-  if (!isNeeded(outcome)) return outcome;
+  const answer = answerFor(outcome);
+  if (answer === undefined) return outcome;
   record.add({
     job: record.jobOf(request),
     mode: request.mode,
@@ -152,8 +174,9 @@ function runAndRecord(
     counters: countersOf(client),
     flags,
     keepsChildren: client.wantsKeysOff,
-    answer: answerOf(outcome, connection),
-    rowid: outcome.error === undefined ? connection.lastInsertId : undefined,
+    answer: answer.answer,
+    rowid: answer.rowid,
+    maxRows: answer.maxRows,
   });
   return outcome;
 }

@@ -239,7 +239,9 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   /** Cancels the result that is being streamed, or the statement of a moved transaction. */
   endResult(): void {
-    if (this.client.long !== undefined) this.#execution?.endLongWrite(resultUnwanted());
+    const { long, isGone } = this.client;
+    if (long !== undefined && (isGone || this.#execution?.cancelsNow() === true))
+      this.#execution?.endLongWrite(resultUnwanted());
     this.#execution?.response.endStream(resultUnwanted());
   }
 

@@ -29,7 +29,7 @@ import type { ClientState } from './client-state.ts';
 import type { EarlyAnswers } from './early-answers.ts';
 import { isKnownAsLong } from './long-write.ts';
 import type { MovedWrite } from './moved-write.ts';
-import { moveAfterMs, readRecorded, runRecorded } from './recorded-step.ts';
+import { moveAfterMs, mustMoveBefore, readRecorded, runRecorded } from './recorded-step.ts';
 import type { Response } from './response.ts';
 import type { TextPosition } from './text-position.ts';
 import { moveOf } from './transaction-read.ts';
@@ -186,6 +186,11 @@ function runUnlessLong(
   const fastMs = restarts ? maxFastWriteMs : moveAfterMs(running, kind);
   if (fastMs === 0 || (restarts && isKnownAsLong(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
+  if (mayMove && !restarts && mustMoveBefore(statement, kind)) {
+    // Reload the statistics afterwards, so that the next transaction need not move.
+    client.hasNewSchema = true;
+    return 'long';
+  }
   const rules = {
     kind,
     inTransaction,

@@ -11,7 +11,7 @@ import type { ExecutionRequest } from '../request.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { isRepeatable } from '../runners/replay.ts';
-import type { RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
+import type { ReadAnswer, RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const STATEMENT_BYTES = 600;
@@ -54,14 +54,30 @@ export class TransactionRecord {
     return STATEMENT_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
   }
 
+  /** The request that moves a transaction does not count, because the transaction could not return without it. */
+  exempt(job: ReadJob): void {
+    this.#countedJob = job;
+  }
+
+  /** Drops the record if it is full. */
   add(statement: RecordedStatement): void {
+    if (this.hasRoomFor(statement.job)) this.addAdmitted(statement);
+    else this.drop();
+  }
+
+  /** Adds a statement that has run on a runner. Other transactions may have taken its room meanwhile. */
+  addAdmitted(statement: RecordedStatement): void {
     if (this.statements === undefined) return;
-    if (!this.hasRoomFor(statement.job)) return this.drop();
     const bytes = this.#bytesOf(statement.job);
     this.#countedJob = statement.job;
     this.#bytes += bytes;
     this.#engine.recordedBytes += bytes;
     this.statements.push(statement);
+  }
+
+  /** Extends the digest of the latest statement, a query, to further rows. */
+  amend(read: ReadAnswer): void {
+    this.statements?.push({ ...this.statements.pop()!, ...read });
   }
 
   /** Frees the record. The transaction then stays where it is. */
@@ -70,17 +86,6 @@ export class TransactionRecord {
     this.#bytes = 0;
     this.statements = undefined;
   }
-}
-
-/**
- * Whether a replay could not reproduce a statement. A write that fails for lack of memory or space has changed no rows,
- * but may have opened the journal, which takes random numbers from the next write otherwise.
- */
-export function isUnrepeatable(
-  { isReadOnly }: Pick<StatementTraits, 'isReadOnly'>,
-  error: Pick<SqliteError, 'code'> | undefined,
-): boolean {
-  return !isReadOnly && error !== undefined && !isRepeatable(error);
 }
 
 /** Whether a statement that has left its transaction open may have changed it. Under OR FAIL, a failed write does. */
