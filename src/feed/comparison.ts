@@ -1,7 +1,7 @@
 /** The row diff of one step, computed once for all listeners that take this step at about the same time. */
 
 import { Queue } from '../lib/queue.ts';
-import { sizeField } from '../pages/index.ts';
+import { PAGE_SIZE, sizeField } from '../pages/index.ts';
 import { EMPTY, readSchema, type PageHints, type PageView, type Version } from '../row-diff/index.ts';
 import { ChangedPages } from './changed-pages.ts';
 import type { FeedEvent } from './events.ts';
@@ -74,7 +74,7 @@ export class StepComparison {
   /** Returns the event for a filter if the step has a single part, and another listener has already received it. */
   onlyEvent(filter: TableFilter): FeedEvent | undefined {
     const part = this.#parts[0];
-    return this.#first === 0 && part?.isLast === true ? part.events.get(filter) : undefined;
+    return this.#first === 0 && part?.isLast === true && !part.needsPages ? part.events.get(filter) : undefined;
   }
 
   /** Drops older parts, of any comparison, to make room for a new one. */
@@ -163,7 +163,12 @@ function* compare(
     const isDeleted = size === 1 && sizeField(store.firstPage(version)) === 0;
     const page = (number: number): Uint8Array | undefined =>
       slice.takePage() ? store.page(number, version) : undefined;
-    return withSchema(isDeleted ? undefined : { size, page }, schemaSlot);
+    let buffer: Uint8Array | undefined;
+    const stream = {
+      mayRead: () => slice.takePage(),
+      page: (number: number) => store.page(number, version, (buffer ??= new Uint8Array(PAGE_SIZE))),
+    };
+    return withSchema(isDeleted ? undefined : { size, page, stream }, schemaSlot);
   };
   try {
     const changed = changedBetween(from, to);

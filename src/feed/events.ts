@@ -1,13 +1,15 @@
 /** The events of a feed, before they are encoded for a protocol. */
 
-import type { Table, Value } from '../row-diff/index.ts';
+import { LargeValue, type Table, type Value } from '../row-diff/index.ts';
+
+export type FeedValue = Value | LargeValue;
 
 export interface FeedChange {
   readonly kind: 'insert' | 'update' | 'delete';
   readonly key: readonly Value[];
   /** One value for each column of `TableChanges.before`. */
-  readonly before: readonly Value[] | undefined;
-  readonly after: readonly Value[] | undefined;
+  readonly before: readonly FeedValue[] | undefined;
+  readonly after: readonly FeedValue[] | undefined;
 }
 
 export interface TableChanges {
@@ -29,6 +31,20 @@ export interface FeedEvent {
 
 export function emptyEvent(position: string, reset: boolean): FeedEvent {
   return { position, reset, partial: false, merged: false, schema: [], tables: [] };
+}
+
+/** Yields a text or blob in slices of about `size`. Only the last slice of a blob is shorter. */
+export function* slicesOfValue(
+  value: string | Uint8Array | LargeValue,
+  size: number,
+): Generator<string | Uint8Array, void> {
+  if (value instanceof LargeValue) return yield* value.slices(size);
+  for (let from = 0, to; from < value.length; from = to) {
+    to = from + size;
+    // Keep a surrogate pair in one slice.
+    if (typeof value === 'string' && (value.codePointAt(to - 1) ?? 0) > 0xffff) to++;
+    yield typeof value === 'string' ? value.slice(from, to) : value.subarray(from, to);
+  }
 }
 
 /** Returns a function that encodes each object only once, however many listeners receive it. */

@@ -1,10 +1,17 @@
 /** The change feed: turns the committed versions of a database into row changes (design rules, "The change feed"). */
 
-export { oncePer, type FeedChange, type FeedEvent, type TableChanges } from './events.ts';
+export {
+  oncePer,
+  slicesOfValue,
+  type FeedChange,
+  type FeedEvent,
+  type FeedValue,
+  type TableChanges,
+} from './events.ts';
 export { Feeds } from './feeds.ts';
 export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 export type { FeedSubscription } from './subscription.ts';
-export type { Table, Value } from '../row-diff/index.ts';
+export { LargeValue, type Table, type Value } from '../row-diff/index.ts';
 export { partsOf } from './parts.ts';
 export { MAX_REPLAYS, type ArchivedPart, type ReplayBatch, type ReplayEnd } from './replay.ts';
 export { TableFilter } from './table-filter.ts';

@@ -54,7 +54,10 @@ export interface FeedRequest extends FeedOptions {
 export interface FeedSink {
   /** Whether the listener has not read earlier events. The owner calls `FeedSubscription.drained` when it has. */
   readonly isFull: boolean;
-  /** Listeners of the same tables receive the same object, so an encoding can be cached (`oncePer`). */
+  /**
+   * Listeners of the same tables receive the same object, so an encoding can be cached (`oncePer`). A `LargeValue` can be
+   * read only until `isFull` is false or the subscription has ended.
+   */
   send(event: FeedEvent): void;
   /** Called every second. `position` is set if the listener has received everything up to it. */
   beat(position: string | undefined): void;

@@ -6,7 +6,7 @@
 import { PAGE_SIZE } from '../pages/index.ts';
 import { byPrimaryKey, changedTables, diffRows, valuesOf } from '../row-diff/index.ts';
 import type { PageHints, PageNumbers, Row, RowChange, Table, Value, Version } from '../row-diff/index.ts';
-import type { TableChanges } from './events.ts';
+import type { FeedValue, TableChanges } from './events.ts';
 import type { TableFilter } from './table-filter.ts';
 
 /** A step up to this size is a single part. */
@@ -23,6 +23,8 @@ export interface Part {
   readonly isLast: boolean;
   /** Its approximate size. */
   readonly bytes: number;
+  /** It has a `LargeValue`, so both versions must stay readable until it is sent. */
+  readonly needsPages: boolean;
 }
 
 export interface Step {
@@ -43,7 +45,8 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
     diffRows(before, after, changed, { tables, hints });
   const partOf = (changes: readonly RowChange[], isLast: boolean): Part => {
     const bytes = changes.reduce((sum, change) => sum + sizeOf(change), 0);
-    return { tables: grouped(changes, step), schema, isLast, bytes };
+    const needsPages = changes.some(change => (change.before?.large ?? change.after?.large) !== undefined);
+    return { tables: grouped(changes, step), schema, isLast, bytes, needsPages };
   };
 
   // Rows can be paired by primary key only while all of them are in memory.
@@ -68,8 +71,8 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
   yield partOf(rows, true);
 }
 
-const sizeOf = ({ before, after }: RowChange): number =>
-  CHANGE_BYTES + (before?.record.length ?? 0) + (after?.record.length ?? 0);
+const bytesOf = (row: Row | undefined): number => row?.large?.recordBytes ?? row?.record.length ?? 0;
+const sizeOf = ({ before, after }: RowChange): number => CHANGE_BYTES + bytesOf(before) + bytesOf(after);
 
 /** Moves changes to `taken` until they exceed `WHOLE_BYTES`. Returns whether that was all of them. */
 function* takeAll(changes: Iterator<RowChange | undefined, void>, taken: RowChange[]): Generator<undefined, boolean> {
@@ -152,4 +155,5 @@ function grouped(rows: readonly RowChange[], { before, after }: Step): TableChan
 const owned = (value: Value): Value =>
   value instanceof Uint8Array && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
 
-const ownedValues = (row: Row | undefined): Value[] | undefined => row && valuesOf(row).map(owned);
+const ownedValues = (row: Row | undefined): FeedValue[] | undefined =>
+  row && valuesOf(row).map((value, column) => row.large?.values[column] ?? owned(value));

@@ -15,6 +15,8 @@ export class StepReader {
   #comparison: StepComparison;
   /** The number of the next part. */
   #number: number;
+  /** Whether the sink reads this step's pages while it sends the latest event. */
+  needsPages = false;
 
   /** Keeps both versions until `close`. Skips the first `parts` parts. */
   constructor(comparisons: Comparisons, database: WatchedDatabase, key: ComparisonKey, parts = 0) {
@@ -52,6 +54,7 @@ export class StepReader {
     let event = part.events.get(key.filter);
     if (event === undefined) part.events.set(key.filter, (event = this.#eventOf(part, node)));
     this.#number++;
+    this.needsPages = part.needsPages;
     return event;
   }
 

@@ -5,7 +5,7 @@ import { decodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
 import { parsePosition, type FeedPosition } from '../lib/feed-position.ts';
 import { isForeign } from '../lib/read-token.ts';
-import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_IOERR } from '../lib/sqlite-codes.ts';
+import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_IOERR, SQLITE_IOERR_NOT_LEADER } from '../lib/sqlite-codes.ts';
 import { MalformedPageError } from '../row-diff/index.ts';
 import type { AwaitedEntries } from './awaited-entries.ts';
 import type { Comparisons } from './comparison.ts';
@@ -56,6 +56,8 @@ export class FeedSubscription implements Listener {
   #version: RetainedVersion | undefined = undefined;
   #step: StepReader | undefined = undefined;
   #replay: Replay | undefined = undefined;
+  /** The step whose pages the sink is reading for its current event. */
+  #sending: StepReader | undefined = undefined;
   #hasReplayFailed = false;
   /** The last position from a replay. The archive has confirmed its term, which this node may not know. */
   #replayedPosition: string | undefined = undefined;
@@ -84,7 +86,7 @@ export class FeedSubscription implements Listener {
     this.#owner.schedule(this);
   }
 
-  /** Must be called when the sink is no longer full. */
+  /** Must be called when the listener has read what the sink had written, also in the middle of an event. */
   drained(): void {
     if (this.stalledSinceMs === Infinity) return;
     this.stalledSinceMs = Infinity;
@@ -100,6 +102,7 @@ export class FeedSubscription implements Listener {
       this.stalledSinceMs = this.#owner.node.clock.monotonicMs();
       return this.#owner.largeSteps.leave(this);
     }
+    this.#endSending();
     try {
       if (this.#replay !== undefined) this.#continueReplay(this.#replay);
       else if ((this.#version ?? this.#step) === undefined) this.#start();
@@ -236,13 +239,19 @@ export class FeedSubscription implements Listener {
     const event = step.read(node);
     if (event === undefined) return this.wake();
     largeSteps.leave(this);
+    if (step.needsPages) this.#sending = step;
     if (!event.partial) {
       this.#version = step.to.use();
       this.#step = undefined;
-      step.close();
+      if (!step.needsPages) step.close();
     }
-    if (event.partial || step.to.next !== undefined) this.wake();
+    if (event.partial || step.needsPages || step.to.next !== undefined) this.wake();
     this.#send(event);
+  }
+
+  #endSending(): void {
+    if (this.#sending !== this.#step) this.#sending?.close();
+    this.#sending = undefined;
   }
 
   /** Must be called every second. */
@@ -259,11 +268,14 @@ export class FeedSubscription implements Listener {
   }
 
   needs(version: RetainedVersion): boolean {
-    return version === this.#version || this.#step?.needs(version) === true;
+    return version === this.#version || (this.#sending ?? this.#step)?.needs(version) === true;
   }
 
   /** Releases the listener's versions. It then starts again at its position, as after a reconnect. */
   release(): void {
+    if (this.#sending !== undefined && this.#sink.isFull && !this.#isClosed)
+      return this.end(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
+    this.#endSending();
     this.#version?.unuse();
     this.#step?.close();
     this.#owner.largeSteps.leave(this);

@@ -1,8 +1,9 @@
 /** Walks a B-tree in key order. The caller decides whether to enter or skip each subtree. */
 
 import { MAX_DEPTH, type Cell, type DatabaseFile, type TreePage } from './file.ts';
+import { splitRecord, type SplitRecord } from './large-values.ts';
 import { readRecord } from './record.ts';
-import { MalformedPageError, type Paused } from './view.ts';
+import { MalformedPageError, type PageStream, type Paused } from './view.ts';
 
 interface Frame {
   readonly page: TreePage;
@@ -64,6 +65,15 @@ export class TreeCursor {
     const record = yield* readRecord(this.file, cell);
     this.skip();
     return record;
+  }
+
+  /** Like `take`, without the large values. */
+  *takeSplit(stream: PageStream, key: readonly (number | undefined)[]): Paused<SplitRecord> {
+    const cell = this.item as Cell;
+    this.#use(cell.page, this.file.chainLength(cell));
+    const split = yield* splitRecord(this.file, stream, cell, key);
+    this.skip();
+    return split;
   }
 
   #use(page: TreePage, count: number): void {

@@ -7,8 +7,9 @@ import { findAffected, type Affected } from './affected.ts';
 import { TreeCursor } from './cursor.ts';
 import { DatabaseFile, isSameBytes, isSameCell, rowidOf, type Cell } from './file.ts';
 import { PageHints } from './hints.ts';
+import { LARGE_ROW_BYTES } from './large-values.ts';
 import { compareKeys, isKnownOrder, readKey } from './record.ts';
-import type { Row, RowChange } from './rows.ts';
+import { hasSameLargeValues, type Row, type RowChange } from './rows.ts';
 import type { Table, Version } from './schema.ts';
 import type { PageNumbers, Paused } from './view.ts';
 
@@ -33,8 +34,26 @@ class Side extends TreeCursor {
 
   *row(): Paused<Row> {
     const { table } = this;
-    const rowid = table.withoutRowid ? undefined : rowidOf(this.item as Cell);
-    return { table, rowid, record: yield* this.take() };
+    const cell = this.item as Cell;
+    const rowid = table.withoutRowid ? undefined : rowidOf(cell);
+    const { stream } = this.file.view;
+    if (stream === undefined || cell.payloadBytes <= LARGE_ROW_BYTES)
+      return { table, rowid, record: yield* this.take() };
+    const { record, large } = yield* this.takeSplit(
+      stream,
+      table.key.map(column => table.columns[column]!.field),
+    );
+    const values = table.columns.map(({ field }) => (field === undefined ? undefined : large.get(field)));
+    return { table, rowid, record, large: { values, recordBytes: cell.payloadBytes } };
+  }
+}
+
+/** Makes `after` refer to the large values of `before` that it has too. */
+function* shareLargeValues({ large: before }: Row, { large: after }: Row): Paused<void> {
+  if (before === undefined || after === undefined) return;
+  for (const [column, value] of after.values.entries()) {
+    const old = before.values[column];
+    if (old !== undefined && value !== undefined && (yield* old.equals(value))) after.values[column] = old;
   }
 }
 
@@ -69,7 +88,9 @@ function* merge(old: Side, now: Side, affected: Affected): Changes {
       const order = yield* compareRows(old, now);
       const before = order <= 0 ? yield* old.row() : undefined;
       const after = order >= 0 ? yield* now.row() : undefined;
-      if (order !== 0 || !isSameBytes(before!.record, after!.record)) yield { before, after };
+      if (order === 0 && before!.large !== undefined) yield* shareLargeValues(before!, after!);
+      const isSame = order === 0 && isSameBytes(before!.record, after!.record) && hasSameLargeValues(before!, after!);
+      if (!isSame) yield { before, after };
     }
   }
   yield* remainingRows(old, 'before');

@@ -1,5 +1,6 @@
 export { diffRows } from './diff.ts';
 export { PageHints } from './hints.ts';
+export { LargeValue } from './large-values.ts';
 export type { Column } from './layout.ts';
 export type { Value } from './record.ts';
 export { byPrimaryKey, fieldsOf, hasSameValues, valuesOf, type KeyedChange, type Row, type RowChange } from './rows.ts';

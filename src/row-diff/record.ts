@@ -17,7 +17,11 @@ export interface KeyOrder {
 const FIXED_SIZES = [0, 1, 2, 3, 4, 6, 8, 8, 0, 0];
 const REAL = 7;
 const ZERO = 8;
-const FIRST_BLOB = 12;
+export const FIRST_BLOB = 12;
+
+/** Returns undefined for a serial type that does not exist. */
+export const sizeOfField = (type: number): number | undefined =>
+  type >= FIRST_BLOB ? Math.floor((type - FIRST_BLOB) / 2) : FIXED_SIZES[type];
 
 function decodeField(type: number, bytes: Uint8Array): Field {
   if (type >= FIRST_BLOB) return type % 2 === 0 ? bytes : { text: bytes };
@@ -42,7 +46,7 @@ export function decodeRecord(record: Uint8Array, limit: number = Infinity): Fiel
   for (let offset = headerEnd; position < headerEnd && fields.length < limit;) {
     const end = endOfVarint(record, position);
     const type = varint(record, position, end);
-    const size = type >= FIRST_BLOB ? Math.floor((type - FIRST_BLOB) / 2) : FIXED_SIZES[type];
+    const size = sizeOfField(type);
     if (size === undefined || offset + size > record.length) return undefined;
     fields.push(decodeField(type, record.subarray(offset, offset + size)));
     offset += size;

@@ -2,6 +2,7 @@
 
 import { encodeHex } from '../lib/bytes.ts';
 import { isSameBytes } from './file.ts';
+import type { LargeValue } from './large-values.ts';
 import { decodeRecord, isText, valueOf, type Field, type Value } from './record.ts';
 import type { Table } from './schema.ts';
 
@@ -11,6 +12,15 @@ export interface Row {
   /** Undefined in a WITHOUT ROWID table. */
   readonly rowid: bigint | undefined;
   readonly record: Uint8Array;
+  /** Set if `record` has NULL in place of large values. */
+  readonly large?: LargeValues;
+}
+
+export interface LargeValues {
+  /** For each of the table's `columns`. A value that an update has not changed is the same object in both rows. */
+  readonly values: (LargeValue | undefined)[];
+  /** The size of the complete record. */
+  readonly recordBytes: number;
 }
 
 export interface RowChange {
@@ -57,9 +67,13 @@ function isSameField(a: Field, b: Field): boolean {
   return a instanceof Uint8Array ? b instanceof Uint8Array && isSameBytes(a, b) : a === b;
 }
 
+export const hasSameLargeValues = (a: Row, b: Row): boolean =>
+  (a.large ?? b.large)?.values.every((_, i) => a.large?.values[i] === b.large?.values[i]) ?? true;
+
 export function hasSameValues(a: Row, b: Row): boolean {
   const [these, those] = [fieldsOf(a), fieldsOf(b)];
-  return these.length === those.length && these.every((field, i) => isSameField(field, those[i]!));
+  const isSame = these.length === those.length && these.every((field, i) => isSameField(field, those[i]!));
+  return isSame && hasSameLargeValues(a, b);
 }
 
 /**

@@ -6,6 +6,16 @@ export interface PageView {
   readonly size: number;
   /** Returns undefined to pause the reader, for example until the page has been fetched. */
   page(page: number): Uint8Array | undefined;
+  /** If set, the diff leaves large values in their pages (`large-values.ts`). */
+  readonly stream?: PageStream;
+}
+
+/** Reads the same version as its view, without allocating memory. */
+export interface PageStream {
+  /** Returns false to pause a diff before it reads a page. */
+  mayRead(): boolean;
+  /** The bytes are valid until the next call. This also works after the diff has ended. */
+  page(page: number): Uint8Array;
 }
 
 /** A computation that yields whenever a view pauses it. It asks for the same page again when it is resumed. */

@@ -1,17 +1,28 @@
 /** Encodes a feed event (wire spec section 3.30). Large values are encoded in slices, as the listener reads them. */
 
-import { oncePer, type FeedEvent, type Table, type TableChanges, type Value } from '../feed/index.ts';
+import {
+  LargeValue,
+  oncePer,
+  slicesOfValue,
+  type FeedEvent,
+  type FeedValue,
+  type Table,
+  type TableChanges,
+  type Value,
+} from '../feed/index.ts';
 import { encodeUtf8, pad8, WORD_SIZE, Writer } from '../lib/bytes.ts';
 import { beginRow, encodeResponse, setColumnType, valueType, writeColumns } from '../protocol/client/index.ts';
 import { writeRowsEnd, writeValue, type EventHeader, type WireValue } from '../protocol/client/index.ts';
 
 const SLICE_BYTES = 256 * 1024;
 
+type Large = string | Uint8Array | LargeValue;
+
 export interface Encoded {
   /** Everything except the content of the large values. */
   readonly bytes: Uint8Array;
   /** `at` is the offset in `bytes` at which the value belongs. */
-  readonly large: readonly { readonly at: number; readonly value: string | Uint8Array }[];
+  readonly large: readonly { readonly at: number; readonly value: Large }[];
   readonly largeBytes: number;
 }
 
@@ -29,18 +40,20 @@ class RowWriter {
     return this.writer.offset + this.#largeBytes;
   }
 
-  row(values: readonly Value[]): void {
+  row(values: readonly FeedValue[]): void {
     const { writer } = this;
     const header = beginRow(writer, values.length);
     for (const [column, value] of values.entries()) {
-      const wire = wireValue(value);
-      setColumnType(writer, header, column, wire.type);
       if (!isLarge(value)) {
+        const wire = wireValue(value as Value);
+        setColumnType(writer, header, column, wire.type);
         writeValue(writer, wire);
         continue;
       }
-      const length = Buffer.byteLength(value);
-      const isTerminated = wire.type === valueType.text;
+      const type = value instanceof LargeValue ? typeOf(value) : wireValue(value).type;
+      setColumnType(writer, header, column, type);
+      const length = value instanceof LargeValue ? value.length : Buffer.byteLength(value);
+      const isTerminated = type === valueType.text;
       if (!isTerminated) writer.safeUint64(length);
       this.#large.push({ at: writer.offset, value });
       this.#largeBytes += length;
@@ -82,12 +95,7 @@ export function* slicesOf({ bytes, large }: Encoded): Generator<Uint8Array, void
   for (const { at, value } of large) {
     if (at > start) yield bytes.subarray(start, at);
     start = at;
-    for (let from = 0, to; from < value.length; from = to) {
-      to = from + SLICE_BYTES;
-      // Keep a surrogate pair in one slice.
-      if (typeof value === 'string' && (value.codePointAt(to - 1) ?? 0) > 0xffff) to++;
-      yield typeof value === 'string' ? encodeUtf8(value.slice(from, to)) : value.subarray(from, to);
-    }
+    for (const slice of slicesOfValue(value, SLICE_BYTES)) yield typeof slice === 'string' ? encodeUtf8(slice) : slice;
   }
   yield bytes.subarray(start);
 }
@@ -102,7 +110,7 @@ const tableRows = oncePer(({ before, after, changes }: TableChanges) => {
   const values = changes.flatMap(change => [...(change.before ?? []), ...(change.after ?? [])]);
   const out = new RowWriter(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));
   const { writer } = out;
-  const add = (columns: Columns, rows: readonly (readonly Value[] | undefined)[]): void => {
+  const add = (columns: Columns, rows: readonly (readonly FeedValue[] | undefined)[]): void => {
     const [start, sizeBefore] = [writer.offset, out.size];
     writer.safeUint64(0);
     if (rows.every(row => row === undefined)) return;
@@ -134,12 +142,15 @@ const tableRows = oncePer(({ before, after, changes }: TableChanges) => {
   return out.finish();
 });
 
-const lengthOf = (value: Value): number =>
+const lengthOf = (value: FeedValue): number =>
   typeof value === 'string' || value instanceof Uint8Array ? value.length : 0;
 
-const isLarge = (value: Value): value is string | Uint8Array => lengthOf(value) > SLICE_BYTES;
+const isLarge = (value: FeedValue): value is Large => value instanceof LargeValue || lengthOf(value) > SLICE_BYTES;
 
-const sizeOf = (value: Value): number => (lengthOf(value) > SLICE_BYTES ? 0 : lengthOf(value)) + 24;
+const sizeOf = (value: FeedValue): number => (lengthOf(value) > SLICE_BYTES ? 0 : lengthOf(value)) + 24;
+
+const typeOf = ({ isText, hasNul }: LargeValue): WireValue['type'] =>
+  !isText ? valueType.blob : hasNul ? valueType.countedText : valueType.text;
 
 function wireValue(value: Value): WireValue {
   if (value === null) return { type: valueType.null, value };

@@ -89,8 +89,13 @@ export class FeedSender implements Successor, FeedSink {
 
   drained(): void {
     if (this.#unread.bytes > 0) this.#unread.set(0);
-    this.#pump();
-    if (this.#rest === undefined) this.#subscription.drained();
+    try {
+      this.#pump();
+    } catch {
+      // A page is unreadable. The client reconnects, and gets the error then.
+      return this.close();
+    }
+    this.#subscription.drained();
   }
 
   close(): void {

@@ -8,6 +8,8 @@ import { connect, type Client } from '../../src/client/index.ts';
 import { UnreadAnswer } from '../../src/engine/index.ts';
 import { StepComparison } from '../../src/feed/comparison.ts';
 import { Feeds, type FeedEvent, type FeedRequest } from '../../src/feed/index.ts';
+import { encoded, expanded } from '../../src/http/plain/event-text.ts';
+import { DatabaseFile } from '../../src/row-diff/file.ts';
 import { eventMessage } from '../../src/server/event-message.ts';
 import { FeedSender } from '../../src/server/feed-sender.ts';
 import { TestNode, type StartOptions } from '../support/cluster/node.ts';
@@ -37,6 +39,7 @@ async function start(t: TestContext, options: StartOptions): Promise<{ node: Tes
 /** A listener whose connection is full after each event, until `read` is called. */
 function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Partial<FeedRequest>, eventBytes = 0) {
   const events: FeedEvent[] = [];
+  const errors: Error[] = [];
   const unread = new UnreadAnswer(node.engine.unread, () => subscription.close());
   const sink = {
     isFull: false,
@@ -46,7 +49,7 @@ function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Pa
       unread.set(eventBytes);
     },
     beat() {},
-    end() {},
+    end: (error: Error) => void errors.push(error),
   };
   const subscription = feeds.subscribe({ key: 'app', user: '', ...options }, sink);
   const read = (): void => {
@@ -54,7 +57,7 @@ function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Pa
     unread.set(0);
     subscription.drained();
   };
-  return { events, read };
+  return { events, errors, read };
 }
 
 test('keeps only a few parts that have large rows', async t => {
@@ -87,6 +90,59 @@ test('sends large values in slices, at every alignment and in several tables', a
   assert.ok(isDeepStrictEqual(received, expected), 'the rows are intact');
   const copied = send.mock.calls.map(call => eventMessage(call.arguments[0]).bytes.length);
   assert.ok(Math.max(...copied) < 4096, 'no large value is copied into a message');
+});
+
+test('streams the values of large rows from their pages, also after further commits', async t => {
+  const setup = await start(t, { engine: { flushBytes: 4096 } });
+  const { db } = setup;
+  await db.exec('CREATE TABLE t (n, text, blob, last)');
+  const payload = t.mock.method(DatabaseFile.prototype, 'payload');
+  const feed = db.changes();
+  await feed.next();
+  const slow = listener(setup, {});
+  await until(() => slow.events.length === 1, 'the feed has started');
+  slow.read();
+  const rows: unknown[] = [undefined];
+  const received: unknown[][] = [];
+  for (const sql of [
+    "INSERT INTO t VALUES (1, char(65279) || printf('%.*c', 400000, '\u{1f600}'), randomblob(1500001), 'end')",
+    'UPDATE t SET n = 1000',
+    // Only the last byte of a large value changes.
+    "UPDATE t SET blob = unhex(hex(substr(blob, 1, 1500000)) || iif(substr(blob, -1) = x'00', '01', '00'))",
+    "UPDATE t SET text = text || CAST(x'00ff41f09f' AS TEXT)",
+    "UPDATE t SET text = 'short', blob = NULL",
+  ]) {
+    await db.exec(sql);
+    rows.push((await db.query('SELECT * FROM t'))[0]);
+    const { changes } = (await within(feed.next(), 'an event')).value!;
+    received.push(...changes.map(({ before, after }) => [before ?? undefined, after]));
+  }
+  const expected = rows.slice(1).map((row, i) => [rows[i], row]);
+  assert.ok(isDeepStrictEqual(received, expected), 'the rows are intact');
+  assert.ok(
+    payload.mock.calls.every(call => call.arguments[0].payloadBytes < MIB),
+    'no large row is assembled in memory',
+  );
+  // The other listener is still inside its first event.
+  const text = Buffer.concat([...expanded(encoded(slow.events[1]!).pieces)]).toString();
+  const { after } = JSON.parse(text.slice(text.indexOf('{'))).changes[0];
+  const blob = new Uint8Array(Buffer.from(after.blob.base64, 'base64'));
+  assert.ok(isDeepStrictEqual({ ...after, blob }, rows[1]), 'the server-sent event is intact');
+});
+
+test('a listener that stops reading inside a large row is disconnected before its pages are released', async t => {
+  const setup = await start(t, { engine: { changeHistoryBytes: MIB / 4, changeHistoryMs: 1000 } });
+  const { db, feeds } = setup;
+  await db.exec('CREATE TABLE t (body)');
+  const { events, errors, read } = listener(setup, {});
+  await until(() => events.length === 1, 'the feed has started');
+  read();
+  await db.exec('INSERT INTO t VALUES (randomblob(2000000))');
+  await until(() => events.length === 2, 'the event has begun');
+  await db.exec('DELETE FROM t');
+  await until(() => errors.length > 0, 'the listener is disconnected');
+  assert.match(errors[0]!.message, /stopped reading a large row/);
+  assert.equal(feeds.recent.held.size, 0);
 });
 
 test('large steps wait while unread responses are at their limit, and small ones do not', async t => {

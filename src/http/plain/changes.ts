@@ -61,8 +61,13 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
       // A fast reader must not keep the event loop from its other work.
       realClock.defer(() => {
         if (response.destroyed) return;
-        pump();
-        if (!sink.isFull) subscription.drained();
+        try {
+          pump();
+        } catch {
+          // A page is unreadable. The client reconnects, and gets the error then.
+          return void response.destroy();
+        }
+        subscription.drained();
       });
     });
     if (!response.destroyed) await new Promise(resolve => response.once('close', resolve));

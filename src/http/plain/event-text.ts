@@ -1,6 +1,14 @@
 /** Encodes a feed event as a server-sent event. Large values are encoded in slices, as the listener reads them. */
 
-import { oncePer, type FeedEvent, type Table, type TableChanges, type Value } from '../../feed/index.ts';
+import {
+  LargeValue,
+  oncePer,
+  slicesOfValue,
+  type FeedEvent,
+  type FeedValue,
+  type Table,
+  type TableChanges,
+} from '../../feed/index.ts';
 import { encodeUtf8, Writer } from '../../lib/bytes.ts';
 import { ascii, json, real } from '../../lib/json-text.ts';
 
@@ -8,7 +16,7 @@ import { ascii, json, real } from '../../lib/json-text.ts';
 const SLICE_BYTES = 3 * 64 * 1024;
 
 /** Finished text, or the content of a JSON string that is not encoded yet. */
-type Piece = Uint8Array | { readonly large: string | Uint8Array };
+type Piece = Uint8Array | { readonly large: string | Uint8Array | LargeValue };
 
 class EventText {
   readonly pieces: Piece[] = [];
@@ -48,17 +56,12 @@ export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeByt
 export function* expanded(pieces: readonly Piece[]): Generator<Uint8Array, void> {
   for (const piece of pieces) {
     if (piece instanceof Uint8Array) yield piece;
-    else for (let at = 0; at < piece.large.length; at += SLICE_BYTES) yield sliceOf(piece.large, at);
+    else for (const slice of slicesOfValue(piece.large, SLICE_BYTES)) yield textOf(slice);
   }
 }
 
-/** A surrogate pair that is split becomes two escapes, which a JSON parser joins again. */
-const sliceOf = (value: string | Uint8Array, at: number): Uint8Array =>
-  encodeUtf8(
-    typeof value === 'string'
-      ? JSON.stringify(value.slice(at, at + SLICE_BYTES)).slice(1, -1)
-      : base64(value.subarray(at, at + SLICE_BYTES)),
-  );
+const textOf = (slice: string | Uint8Array): Uint8Array =>
+  encodeUtf8(typeof slice === 'string' ? JSON.stringify(slice).slice(1, -1) : base64(slice));
 
 const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>
   Buffer.from(buffer, byteOffset, length).toString('base64');
@@ -82,7 +85,7 @@ const tablePieces = oncePer(({ before, after, changes }: TableChanges) => {
   return text.finish().pieces;
 });
 
-function writeRow(text: EventText, { columns }: Table, values: readonly Value[] | undefined): void {
+function writeRow(text: EventText, { columns }: Table, values: readonly FeedValue[] | undefined): void {
   if (values === undefined) return ascii(text.writer, 'null');
   for (const [column, value] of values.entries()) {
     ascii(text.writer, column === 0 ? '{' : ',');
@@ -94,15 +97,16 @@ function writeRow(text: EventText, { columns }: Table, values: readonly Value[] 
 }
 
 /** Writes a value as `/query` does. */
-function writeValue(text: EventText, value: Value): void {
+function writeValue(text: EventText, value: FeedValue): void {
   const { writer } = text;
   if (typeof value === 'number') real(writer, value);
   else if (typeof value === 'bigint')
     ascii(writer, Number.isSafeInteger(Number(value)) ? `${value}` : `{"integer":"${value}"}`);
-  else if (value !== null && value.length > SLICE_BYTES) {
-    ascii(writer, typeof value === 'string' ? '"' : '{"base64":"');
+  else if (value instanceof LargeValue || (value !== null && value.length > SLICE_BYTES)) {
+    const isText = value instanceof LargeValue ? value.isText : typeof value === 'string';
+    ascii(writer, isText ? '"' : '{"base64":"');
     text.add({ large: value });
-    ascii(text.writer, typeof value === 'string' ? '"' : '"}');
+    ascii(text.writer, isText ? '"' : '"}');
   } else if (value === null || typeof value === 'string') json(writer, value);
   else json(writer, { base64: base64(value) });
 }
