@@ -13,6 +13,7 @@ import { DEFAULT_ACCIDENTS, simulateHealth } from '../test/simulation/health/sim
 import { DEFAULT_LOSSES, simulateRecovery } from '../test/simulation/recovery-simulation.ts';
 import { DEFAULT_STEPS, simulate } from '../test/simulation/simulation.ts';
 import { DEFAULT_SUPERVISION_FAULTS, simulateSupervision } from '../test/simulation/supervision/simulation.ts';
+import { DEFAULT_WITNESS_FAULTS, simulateWitness } from '../test/simulation/witness/simulation.ts';
 import { freshSeed } from '../test/support/fresh-seed.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
@@ -24,9 +25,10 @@ Runs whole nodes, and whole clusters, in a simulated world with faults, each run
   --runs N               at least so many seeds, however long they take
   --seed N               the first seed (default: from the clock)
   --kind KIND            runs of one kind only: node, cluster, coordination (once and locks), recovery (all disks lost),
-                         live (notifications and live queries), supervision (dqlite-node run), or health (operators' accidents)
+                         live (notifications and live queries), supervision (dqlite-node run), health (operators' accidents),
+                         or witness (two voters)
   --steps N              starts of the node in a run (default ${DEFAULT_STEPS}), or faults of a cluster (${DEFAULT_HAPPENINGS}; coordination and live: ${DEFAULT_FAULTS};
-                         recovery: ${DEFAULT_LOSSES} losses; supervision: ${DEFAULT_SUPERVISION_FAULTS}; health: ${DEFAULT_ACCIDENTS} accidents)
+                         recovery: ${DEFAULT_LOSSES} losses; supervision: ${DEFAULT_SUPERVISION_FAULTS}; health: ${DEFAULT_ACCIDENTS} accidents; witness: ${DEFAULT_WITNESS_FAULTS})
   --on-runners           all statements of a cluster move to other threads (default: in every fifth seed)
   --paged                nodes use the page file from a few pages on, and it has faults (default: in every third seed)
   --bail                 stop after the first run that fails
@@ -40,6 +42,7 @@ const KINDS = {
   live: { run: simulateLive, steps: DEFAULT_FAULTS },
   recovery: { run: simulateRecovery, steps: DEFAULT_LOSSES },
   supervision: { run: simulateSupervision, steps: DEFAULT_SUPERVISION_FAULTS },
+  witness: { run: simulateWitness, steps: DEFAULT_WITNESS_FAULTS },
 };
 type Kind = keyof typeof KINDS;
 

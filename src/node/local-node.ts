@@ -98,6 +98,7 @@ export class LocalNode implements RunningNode {
     replica.start();
     try {
       if (raft.isOnlyVoter) {
+        await Promise.race([replica.witness.checked, startRefused]);
         await Promise.race([new Promise<void>(resolve => engine.whenReady(resolve)), startRefused]);
       }
       const boundAddress = await acceptor.listen(options.bind ?? options.address);
@@ -223,6 +224,7 @@ export class LocalNode implements RunningNode {
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // This node votes too. Without a majority nobody can take over.
     if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_MS, this.handover());
+    await this.#services.replica.witness.leave();
     await this.#services.acceptor.leave();
     const { servers } = this.#parts.raft.configuration;
     const hasStandby = servers.some(({ role }) => role === 'standby');

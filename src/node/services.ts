@@ -13,6 +13,7 @@ import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../server/
 import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { Parts } from './directory/open-directory.ts';
+import { restoredFrom } from './directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, getsData } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
@@ -26,6 +27,7 @@ import { Journal } from './report/journal.ts';
 import { Observations } from './report/observations.ts';
 import { Reporter } from './report/reporter.ts';
 import { StorageMeter } from './report/storage.ts';
+import { initialWitness, openWitness } from './witness.ts';
 
 /**
  * Timeout for connecting to a peer. TCP repeats a lost request after one second, and then only after two more. A new
@@ -128,7 +130,11 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     storage,
     connectionCount: () => acceptor.connectionCount,
   });
-  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
+  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), {
+    feeds,
+    leases,
+    witness: replica.witness,
+  });
   const acceptor = makeAcceptor(parts, gateway);
   const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, archiver, history, past };
@@ -186,6 +192,14 @@ function makeReplica(parts: Parts, { identity, followers, silenceMs, onEvent, fa
     ...timingOf(options),
     peers: handler => makePeers(parts, identity, silenceMs, handler),
     identity,
+    witness: {
+      file: parts.idFile,
+      open: location => openWitness(parts, location),
+      ask: async (address, json) => (await import('../cluster/index.ts')).askWitness(host, address, json),
+      option: initialWitness(options),
+      promotes: options.roles !== false && options.roles?.voters !== 1,
+      restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
+    },
     followers,
     random: host.random,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),

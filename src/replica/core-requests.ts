@@ -119,6 +119,10 @@ export class CoreRequests {
     else begin(finished);
   }
 
+  renew(finished: Finished): void {
+    this.#loop.step({ kind: 'renew', request: this.#begin(finished) });
+  }
+
   /** Makes another voter the leader (design rules, "Drain"). */
   transfer(target: ServerId, finished: Finished): void {
     this.#handOver(done => this.#loop.step({ kind: 'transfer', request: this.#begin(done), target }), finished);

@@ -20,18 +20,18 @@ export interface LeaderWatchOptions {
 }
 
 /** Added to two heartbeat intervals, because timers may be late. */
-const EXTRA_SILENCE_MS = 100;
+export const EXTRA_SILENCE_MS = 100;
 /**
  * The leader's address must accept a connection within this time. It is longer than a round trip to another continent.
  */
-const ANSWER_MS = 400;
+export const ANSWER_MS = 400;
 /** Each check of a busy leader doubles `#silenceMs`. While heartbeats arrive again, it shrinks by this factor. */
 const PATIENCE_DECAY = 0.8;
 /**
  * The pause between a broken connection and the check. When a process ends, the system closes its connections first,
  * and the socket that it listens on a moment later.
  */
-const BREAK_MS = 10;
+export const BREAK_MS = 10;
 /** The first campaign begins within this time, so that two followers rarely campaign at the same moment. */
 const FIRST_CAMPAIGN_MS = 100;
 /** The second campaign follows after 1 to 2 times this long. The pause doubles before each further one. */

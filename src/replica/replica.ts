@@ -5,7 +5,7 @@
  * The loop calls these parts: `applier.ts` applies committed entries, `log-writer.ts` writes the log,
  * `write-recovery.ts` handles a disk that refuses writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
  * receives them, `page-upkeep.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
- * `core-requests.ts` keeps requests to the core until they are finished.
+ * `core-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
  */
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../host/types.ts';
@@ -48,6 +48,8 @@ import { LogWriter } from './log-writer.ts';
 import { PageUpkeep } from './page-upkeep.ts';
 import { Snapshots, type SnapshotOptions } from './snapshots.ts';
 import { Starvation } from './starvation.ts';
+import type { WitnessOptions } from './witness/context.ts';
+import { WitnessDriver } from './witness/driver.ts';
 import { WriteRecovery } from './write-recovery.ts';
 
 export interface ReplicaOptions extends SnapshotOptions {
@@ -58,6 +60,7 @@ export interface ReplicaOptions extends SnapshotOptions {
   /** Makes the connections to the other members. They call `received` and the methods after it. */
   readonly peers: (replica: Replica) => Peers;
   readonly identity: ClusterIdentity;
+  readonly witness: WitnessOptions;
   /** Watches the other members while this node leads. */
   readonly followers: Followers;
   /** For the identity of a cluster that has none. */
@@ -92,6 +95,7 @@ export class Replica implements Replicator, CoreLoop {
   readonly engine: Engine;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly witness: WitnessDriver;
   readonly #options: ReplicaOptions;
   readonly #peers: Peers;
   readonly #writer: LogWriter;
@@ -134,6 +138,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#complaints = new Complaints(options.clock, options.logger);
     this.#isNew = options.isNew;
     this.#leaderWatch = new LeaderWatch(this, options);
+    this.witness = new WitnessDriver(this, { ...options, ...options.witness });
     this.#peers = options.peers(this);
     options.identity.changed = () => this.#peers.clusterChanged();
     this.#applier = new Applier(this, options.identity, log.snapshot?.index ?? 0, {
@@ -181,11 +186,13 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   start(): void {
-    this.step({ kind: 'start' });
+    const isHeld = this.witness.mustHold;
+    this.step({ kind: 'start', isHeld });
     // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
     // Requests wait for that, and so does the start of the node.
-    if (this.raft.isOnlyVoter && this.raft.role === 'follower') this.engine.electionWon();
+    if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
     this.#leaderWatch.started();
+    this.witness.tick();
     this.#tick();
   }
 
@@ -287,6 +294,11 @@ export class Replica implements Replicator, CoreLoop {
     this.#requests.change(change, finished);
   }
 
+  /** Appends the latest configuration again, which gives it a new key in the witness. */
+  renew(finished: Finished): void {
+    this.#requests.renew(finished);
+  }
+
   /** Makes another voter the leader: `target`, or with 0 one that the core chooses. */
   transfer(target: ServerId, finished: Finished): void {
     this.#requests.transfer(target, finished);
@@ -334,6 +346,7 @@ export class Replica implements Replicator, CoreLoop {
   unreachable(peer: ServerId): void {
     this.guardedStep({ kind: 'unreachable', peer });
     this.#leaderWatch.unreachable(peer);
+    this.witness.unreachable(peer);
   }
 
   /** Whether this thread can block on the disk without delaying a client or member. */
@@ -355,6 +368,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#recovery.cancelRetry();
     this.#isStopped = true;
     this.#peers.close();
+    await this.witness.stop();
     await this.#writer.idle();
     await this.#recovery.idle();
     await this.#writer.snapshotTaken;
@@ -403,6 +417,7 @@ export class Replica implements Replicator, CoreLoop {
       if (this.#snapshots.hasChore) this.#snapshots.consider();
       this.#pageUpkeep?.tick();
       this.#fileWatch.tick();
+      this.guard(() => this.witness.tick());
       this.#tick();
     };
     // Node.js runs timers before it reads sockets. Let it read them first, so that messages that have arrived count
@@ -529,16 +544,19 @@ export class Replica implements Replicator, CoreLoop {
         const isHistory = !servers.some(({ id }) => id === this.raft.id);
         logger[isHistory ? 'debug' : 'info']({ servers: members }, 'configuration changed');
         this.#peers.keepOnly(servers);
+        this.witness.configurationChanged();
         onEvent({ kind: 'configuration', configuration: output.configuration });
         return;
       }
       case 'finished':
         this.#requests.finish(output.request, output.error);
+        this.witness.advance();
         return;
       case 'readFinished':
         this.#requests.finish(output.request, output.confirmed ? undefined : 'notLeader');
         return;
       case 'witnessRequest':
+        this.witness.request(output.action);
         return;
       case 'lostEntries':
         logger.error({ peer: String(output.peer) }, 'a voter lacks entries that it acknowledged: it becomes a new one');

@@ -10,7 +10,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
 import { type FoundLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../raft/index.ts';
-import { newClusterId } from '../../replica/index.ts';
+import { bindingOf, newClusterId } from '../../replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { tryHttp } from '../http-access.ts';
@@ -209,10 +209,9 @@ async function loadCore({ options, host, logger, log, idFile, info }: Opened, li
   const { leases = false, logCacheBytes: maxCacheBytes = 2 * bufferBytesOf(limits) } = options;
   const mayOweLease = idFile.note(LEASES) !== NO_LEASES;
   if (leases && !mayOweLease) await idFile.write(self, { [LEASES]: undefined });
-  return new Raft(
-    { ...self, ...timingOf(options), leases, mayOweLease, isPart, isFork, maxCacheBytes, seed: seedOf(host) },
-    state,
-  );
+  const witnessIndex = bindingOf(idFile, state.log.lastIndex)?.index ?? 0;
+  const settings = { leases, mayOweLease, witnessIndex, isPart, isFork, maxCacheBytes };
+  return new Raft({ ...self, ...timingOf(options), ...settings, seed: seedOf(host) }, state);
 }
 
 function seedOf({ random }: Host): number {

@@ -1,5 +1,8 @@
 /** What a node reports about its cluster's witness. It is plain JSON. */
 
+import type { Raft } from '../../raft/index.ts';
+import type { Key } from './key.ts';
+
 export interface WitnessState {
   /** A directory, or `s3://bucket/path`. */
   readonly location: string;
@@ -24,4 +27,21 @@ export interface WitnessWait {
   readonly reason: string;
   /** What `recover` on this node would lose. */
   readonly loses: string;
+}
+
+/** Returns why a node without a leader waits for the voter at `address`; undefined if it is about to lead or follow. */
+export function waitOf(address: string, raft: Raft, key: Key | undefined): WitnessWait | undefined {
+  const { peer, decision, isInStep } = raft.witness;
+  const wait = (reason: string, loses: string): WitnessWait => ({ address, reason, loses });
+  if (peer === undefined || key?.reading === 'superseded' || (key !== undefined && decision === peer.id)) {
+    return wait('that machine has continued without this one', `every write that ${address} has committed alone`);
+  }
+  const maybe = `any writes that ${address} has committed alone, if it has continued without this node`;
+  if (key === undefined || decision === 'closed')
+    return wait('the witness is not armed for the current membership', maybe);
+  if (decision !== undefined) return undefined;
+  if (key.problem !== undefined) return wait(key.problem, maybe);
+  if (isInStep) return undefined;
+  const reason = 'this node has not heard from it since its own start, so it cannot tell whether its data is current';
+  return wait(reason, key.reading === undefined ? maybe : 'nothing, unless this directory is an old copy');
 }

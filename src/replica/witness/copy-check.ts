@@ -1,0 +1,72 @@
+/**
+ * Keeps the only voter from leading after its start until there is evidence that its directory is not an old copy
+ * (design rules, "Witness"). The evidence comes from the store or from another member.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { problemOf, Task, type Context } from './context.ts';
+import type { Exchange } from './exchange.ts';
+import { RECOVERED } from './notes.ts';
+
+const BACKOFF = { firstMs: 500, maxMs: 5000 };
+
+/** Undefined if there is no evidence. */
+type Verdict = 'current' | 'old' | undefined;
+
+export class CopyCheck {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  /** Returns the store's newest configuration, or rejects if the store has no record of this cluster. */
+  readonly #newest: () => Promise<number>;
+  readonly #task: Task;
+  #ended: () => void = () => {};
+  /** Resolves when the first attempt has ended. */
+  readonly attempted: Promise<void> = new Promise(resolve => (this.#ended = resolve));
+  /** Whether the directory is known to be an old copy. */
+  isOld = false;
+
+  constructor(context: Context, exchange: Exchange, newest: () => Promise<number>) {
+    this.#context = context;
+    this.#exchange = exchange;
+    this.#newest = newest;
+    this.#task = new Task(context.node, BACKOFF);
+  }
+
+  /** Why this node still waits. */
+  get problem(): string | undefined {
+    return this.#task.problem;
+  }
+
+  /** Must be called at every tick while the core is held. */
+  tick(): void {
+    if (!this.isOld) this.#task.run(() => this.#check().finally(this.#ended));
+  }
+
+  async #check(): Promise<void> {
+    const { node, others, options } = this.#context;
+    const { raft } = node;
+    let storeProblem: string | undefined;
+    const fromStore = this.#newest().then(
+      (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
+      (error: unknown) => void (storeProblem = problemOf(error)),
+    );
+    const fromMembers = others.map(member =>
+      this.#exchange.send(member, { kind: 'greet' }).then(
+        ({ committed }): Verdict => (committed > raft.log.lastIndex ? 'old' : 'current'),
+        (error: unknown) => void problemOf(error),
+      ),
+    );
+    const verdicts = await Promise.all([fromStore, ...fromMembers]);
+    this.isOld = verdicts.includes('old');
+    if (this.isOld)
+      throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
+    // `recover` overrides the wait, and a node without other members has nobody to wait for.
+    const mustWait = others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
+    if (mustWait && !verdicts.includes('current')) {
+      throw new DqliteError('IO', `it cannot tell whether its directory is an old copy, because ${storeProblem}`);
+    }
+    node.step({ kind: 'release' });
+    // Requests wait for the election, as after any start of an only voter.
+    if (raft.isOnlyVoter && raft.leader === undefined) node.engine.electionWon();
+  }
+}

@@ -1,0 +1,420 @@
+/**
+ * Connects the core's witness rules (`raft/witness.ts`) with the store and the other members (design rules, "Witness").
+ * Without a setting or an option, it does nothing.
+ *
+ * `arming.ts` keeps a two-voter configuration armed, `key.ts` claims and closes it, `peer-watch.ts` detects a lost peer,
+ * `second-voter.ts` promotes a returning one, and `copy-check.ts` guards the start of an only voter.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import { voters, type Peer, type ServerId } from '../../raft/index.ts';
+import { Arming } from './arming.ts';
+import {
+  Context,
+  problemOf,
+  STORE_BACKOFF,
+  Task,
+  type NodeTraits,
+  type WitnessedNode,
+  type WitnessOptions,
+} from './context.ts';
+import { CopyCheck } from './copy-check.ts';
+import { Exchange, readMessage, unsupported, type Answer, type Message } from './exchange.ts';
+import { decodeBinding, decodeSetting, encodeSetting, nextVersion, ORIGIN_CLOSED, type Setting } from './notes.ts';
+import { PeerWatch } from './peer-watch.ts';
+import { closeOrigin } from './retire.ts';
+import { SecondVoter } from './second-voter.ts';
+import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
+import { LAST_INDEX, WitnessStore } from './store.ts';
+
+/** A problem or a wait is logged once it has lasted this many election timeouts. */
+const LASTING = 2;
+
+export class WitnessDriver {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  readonly #arming: Arming;
+  readonly #secondVoter: SecondVoter;
+  readonly #copyCheck: CopyCheck;
+  readonly #setup: Task;
+  readonly #recording: Task;
+  readonly #demotion: Task;
+  readonly #startMs: number;
+  #watch: PeerWatch | undefined = undefined;
+  /** The version of the setting and the index of the configuration that this node has last recorded. */
+  #recorded = '';
+  #isSetting = false;
+  #isLeaving = false;
+  #takeovers = 0;
+  /** What is wrong, since when, and whether that was logged. */
+  #trouble: { readonly text: string | undefined; readonly sinceMs: number; isLogged: boolean } | undefined = undefined;
+
+  /** Throws DqliteError CONFIGURATION if the node's file is invalid. */
+  constructor(node: WitnessedNode, options: WitnessOptions & NodeTraits) {
+    const context = (this.#context = new Context(node, options));
+    const exchange = (this.#exchange = new Exchange(context));
+    const arming = (this.#arming = new Arming(context, exchange));
+    this.#secondVoter = new SecondVoter(context, exchange, (location, member) => arming.prove(location, [member]));
+    this.#copyCheck = new CopyCheck(context, exchange, () => this.#newestRecord());
+    this.#setup = new Task(node, STORE_BACKOFF);
+    this.#recording = new Task(node, STORE_BACKOFF);
+    this.#demotion = new Task(node, STORE_BACKOFF);
+    this.#startMs = context.nowMs;
+  }
+
+  /** Whether the core must start held. */
+  get mustHold(): boolean {
+    return this.#context.setting?.location !== undefined && this.#context.node.raft.isOnlyVoter;
+  }
+
+  /** Resolves when a held node has been released, or has found that it must wait. */
+  get checked(): Promise<void> {
+    return this.#context.node.raft.witness.isHeld ? this.#copyCheck.attempted : Promise.resolve();
+  }
+
+  /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
+  get setupProblem(): string | undefined {
+    return this.#isOptionPending ? this.#setup.problem : undefined;
+  }
+
+  /** Whether the witness was turned off by a command, which overrides the option. */
+  get isTurnedOff(): boolean {
+    const { setting } = this.#context;
+    return setting !== undefined && setting.location === undefined;
+  }
+
+  /** Undefined if the cluster has no witness. */
+  get state(): WitnessState | undefined {
+    const { node, setting } = this.#context;
+    if (setting?.location === undefined) return undefined;
+    const common = { location: setting.location, takeovers: this.#takeovers };
+    const count = voters(node.raft.configuration).length;
+    if (count > 2) return { ...common, protection: 'majority' };
+    const waiting = this.#waiting;
+    if (waiting !== undefined) return { ...common, protection: 'waiting', waiting };
+    if (count < 2) {
+      const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#recording.problem) : undefined;
+      return { ...common, protection: 'one-copy', problem };
+    }
+    // A third member that does not vote cannot know. The voters report it.
+    if (node.raft.witness.peer === undefined) return { ...common, protection: 'majority' };
+    const problem = this.#arming.problem ?? this.#obstacle ?? this.#peerObstacle;
+    return { ...common, protection: problem === undefined ? 'protected' : 'no-failover', problem };
+  }
+
+  /** Must be called once after the core's start, and at every tick. */
+  tick(): void {
+    const { node, setting, options } = this.#context;
+    if (setting === undefined && options.option === undefined && this.#arming.lastKey === undefined) return;
+    if (node.raft.witness.isHeld) this.#copyCheck.tick();
+    this.#updateWatch();
+    this.#watch?.tick();
+    this.#arming.key?.tick();
+    this.#secondVoter.tick();
+    this.advance();
+    this.#logTrouble();
+  }
+
+  /** Starts the work that is due. Called at every tick, and when a membership change has ended. */
+  advance(): void {
+    const { node, setting, options, others } = this.#context;
+    const { raft } = node;
+    if ((setting === undefined && options.option === undefined) || node.identity.id === undefined || node.isStopped)
+      return;
+    if (raft.role !== 'leader') return this.#follow();
+    if (!node.engine.isLeading) return;
+    this.#exchange.greet(others);
+    if (this.#isOptionPending && !this.#isSetting) this.#setup.run(() => this.#set(options.option, 'option'));
+    if (
+      setting?.location !== undefined &&
+      this.#recorded !== `${setting.version} ${raft.committedConfigurationIndex}`
+    ) {
+      this.#recording.run(() => this.#record(setting.version, setting.location!));
+    }
+    this.#arming.tick();
+    const { peer } = raft.witness;
+    // A voter cannot be repaired while every commit needs it (design rules, "Repair").
+    const isDamaged = peer !== undefined && raft.progress?.get(peer.id)?.isDamaged === true;
+    if (isDamaged && options.promotes && setting?.location !== undefined) this.#demotion.run(() => this.#demote(peer));
+  }
+
+  /** Carries out a `witnessRequest` of the core. */
+  request(action: 'arm' | 'claim' | 'close'): void {
+    this.#arming.lastKey!.request(action);
+  }
+
+  /** Must be called when the latest configuration has changed. */
+  configurationChanged(): void {
+    const { node } = this.#context;
+    const { raft } = node;
+    const peer = this.#watch?.peer;
+    const isAlone = peer !== undefined && raft.isOnlyVoter && raft.role === 'leader';
+    if (isAlone && (this.#watch!.isLost || raft.witness.decision === raft.id)) {
+      this.#takeovers++;
+      this.#secondVoter.tookOver();
+      node.logger.warn({ peer: peer.address }, 'this node continues without the other voter');
+    }
+    this.#updateWatch();
+  }
+
+  unreachable(id: ServerId): void {
+    if (this.#watch?.peer.id === id) this.#watch.unreachable();
+    this.#exchange.unreachable(id);
+    this.#secondVoter.unreachable(id);
+  }
+
+  /** Sets, moves or turns off the witness. This node must lead. Rejects with DqliteError or FileError. */
+  set(location: string | undefined): Promise<void> {
+    return this.#set(location, 'command');
+  }
+
+  /** Answers WITNESSSYNC. Never rejects. */
+  async answer(json: string): Promise<string> {
+    const { node } = this.#context;
+    try {
+      return JSON.stringify(await this.#answer(readMessage(json)));
+    } catch (error) {
+      let text = 'internal error';
+      node.guard(() => (text = problemOf(error)));
+      return JSON.stringify({ error: text });
+    }
+  }
+
+  /** Asks the leader to demote this node before a planned stop, so that the other voter needs no takeover. Never rejects. */
+  async leave(): Promise<void> {
+    const { node, setting } = this.#context;
+    const { witness, leader } = node.raft;
+    this.#isLeaving = true;
+    if (setting?.location === undefined || leader === undefined || leader.id !== witness.peer?.id) return;
+    await this.#exchange.send(leader, { kind: 'leave' }).catch((error: unknown) => {
+      node.guard(() => node.logger.warn({ error: problemOf(error) }, 'this node stops, and keeps its vote'));
+    });
+  }
+
+  /** Never rejects. */
+  stop(): Promise<void> {
+    this.#watch?.stop();
+    return this.#context.close();
+  }
+
+  // --- The setting ----------------------------------------------------------------------------------------------
+
+  get #isOptionPending(): boolean {
+    const { setting, options, node } = this.#context;
+    const isReplaceable = setting === undefined || (setting.origin === 'option' && setting.location !== options.option);
+    return options.option !== undefined && isReplaceable && node.engine.isLeading;
+  }
+
+  async #set(location: string | undefined, origin: Setting['origin']): Promise<void> {
+    const context = this.#context;
+    const { node } = context;
+    if (this.#isSetting)
+      throw new DqliteError('CONFIGURATION', 'the witness is already being changed', { hint: 'retry' });
+    this.#isSetting = true;
+    try {
+      const members = context.others.filter(({ role }) => role !== 'spare');
+      const greet = (member: Peer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
+      const greetAll = (): Promise<unknown> => Promise.all(members.map(member => greet(member).catch(problemOf)));
+      // A member may know a newer setting, which the new version must exceed.
+      await (location === undefined ? greetAll() : Promise.all(members.map(greet)));
+      if (origin === 'option' && !this.#isOptionPending) return;
+      if (location !== undefined) await this.#arming.prove(location, members);
+      const leads = await new Promise<boolean>(resolve => node.confirmLeadership(resolve));
+      if (!leads)
+        throw new DqliteError('NOT_LEADER', 'the leader changed before the witness was set', { hint: 'retry' });
+      const { setting } = context;
+      if (setting === undefined || setting.location !== location || setting.origin !== origin) {
+        await context.adopt({ version: nextVersion(setting, node.clock.wallMs()), origin, location });
+      }
+      await greetAll();
+      await this.#arming.update();
+      // An old copy of a directory still has the previous setting. The previous store may be lost, so nothing waits.
+      if (setting?.location !== undefined && setting !== context.setting) {
+        context
+          .storeAt(setting.location)
+          .record(setting.version, LAST_INDEX)
+          .catch(() => {});
+      }
+    } finally {
+      this.#isSetting = false;
+    }
+  }
+
+  /** Records the committed configuration, so that an old copy of a directory can be recognized. */
+  async #record(version: number, location: string): Promise<void> {
+    const index = this.#context.node.raft.committedConfigurationIndex;
+    const store = await this.#knownStore(version, location);
+    await store.record(version, index);
+    this.#recorded = `${version} ${index}`;
+    // Old records do no harm, and the credentials may not allow deleting.
+    await store.prune(version).catch(problemOf);
+    await this.#closeOrigin(location);
+  }
+
+  async #newestRecord(): Promise<number> {
+    const { version, location } = this.#context.setting!;
+    // Another member has reported that the witness is turned off.
+    if (location === undefined) return 0;
+    const newest = await (await this.#knownStore(version, location)).newest(version);
+    if (newest === 0) throw unknownStore(location);
+    return newest;
+  }
+
+  /** Resolves with the store if it is the one that this node was last bound to, and not an unmounted share. */
+  async #knownStore(version: number, location: string): Promise<WitnessStore> {
+    const store = this.#context.storeAt(location);
+    const binding = this.#arming.lastKey?.binding;
+    if (binding?.version === version && (await store.id()) !== binding.storeId) throw unknownStore(location);
+    return store;
+  }
+
+  async #closeOrigin(location: string): Promise<void> {
+    const { node, options } = this.#context;
+    const origin = options.restoredFrom();
+    if (origin === undefined || options.file.note(ORIGIN_CLOSED) === origin) return;
+    const warning = await closeOrigin(new WitnessStore(location, origin, options.open, node.clock));
+    if (warning !== undefined)
+      node.logger.warn(
+        { cluster: origin, warning },
+        'the cluster that this one was restored from may still be running',
+      );
+    await this.#context.write({ [ORIGIN_CLOSED]: origin });
+  }
+
+  // --- The other voter ------------------------------------------------------------------------------------------
+
+  #follow(): void {
+    const { raft } = this.#context.node;
+    const { leader, witness } = raft;
+    if (leader === undefined || this.#context.setting === undefined) return;
+    this.#exchange.greet([leader]);
+    const { key } = this.#arming;
+    // An older version would change the membership without closing, so this node must not be able to claim.
+    const isDowngraded = this.#exchange.answerOf(leader.id) === 'unsupported';
+    if (isDowngraded && key !== undefined && witness.decision === undefined)
+      this.#demotion.run(() => key.decide('closed'));
+  }
+
+  #updateWatch(): void {
+    const { node, setting } = this.#context;
+    const { witness } = node.raft;
+    const peer = setting?.location !== undefined || witness.isBound ? witness.peer : undefined;
+    if (peer?.id === this.#watch?.peer.id) return;
+    this.#watch?.stop();
+    this.#watch = peer && new PeerWatch(this.#context, peer, () => this.#peerLost(peer));
+  }
+
+  #peerLost(peer: Peer): void {
+    const { raft } = this.#context.node;
+    const { key } = this.#arming;
+    if (key !== undefined && raft.witness.decision !== 'closed') {
+      // A downgraded leader may have changed the membership without closing.
+      if (this.#exchange.answerOf(peer.id) !== 'unsupported') key.peerLost();
+    } else if (raft.witness.mayArm && this.#context.options.promotes) {
+      // Nobody can claim this configuration, so the leader may leave it like any other.
+      this.#demotion.run(() => this.#demote(peer));
+    }
+  }
+
+  async #demote({ id }: Peer): Promise<void> {
+    const error = await new Promise(resolve =>
+      this.#context.node.change({ kind: 'assign', id, role: 'standby' }, resolve),
+    );
+    if (error !== undefined) throw new DqliteError('CONFIGURATION', `the demotion failed: ${String(error)}`);
+  }
+
+  async #answer(message: Message | undefined): Promise<Answer> {
+    const context = this.#context;
+    const { raft, identity } = context.node;
+    if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
+    if (message.cluster !== identity.id) throw new DqliteError('CONFIGURATION', 'it is not a member of this cluster');
+    if (this.#isLeaving) throw new DqliteError('CLOSED', 'it is stopping');
+    await context.adopt(decodeSetting(message.setting));
+    await this.#act(message);
+    const { index, peer } = raft.witness;
+    return {
+      setting: context.setting && encodeSetting(context.setting),
+      committed: Math.max(raft.commitIndex, raft.committedConfigurationIndex, index),
+      bound: index,
+      obstacle: peer === undefined || context.setting?.location === undefined ? undefined : this.#obstacle,
+      uptimeMs: context.nowMs - this.#startMs,
+    };
+  }
+
+  async #act(message: Message): Promise<void> {
+    const { peer } = this.#context.node.raft.witness;
+    if (message.kind === 'greet') return;
+    if (message.kind === 'check') {
+      const { location, storeId } = message;
+      if ((await this.#context.storeAt(location).id()) === storeId) return;
+      throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
+        hint: 'use a bucket, or a share that is mounted on both machines',
+      });
+    }
+    if (String(peer?.id) !== message.from)
+      throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
+    if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
+    else if (message.kind === 'read') await this.#arming.key?.decide().catch(problemOf);
+    else await this.#demote(peer!);
+  }
+
+  // --- Reporting ------------------------------------------------------------------------------------------------
+
+  /** Why this node could not take over now. */
+  get #obstacle(): string | undefined {
+    const { raft } = this.#context.node;
+    const { isArmed, isInStep, decision } = raft.witness;
+    const { key } = this.#arming;
+    if (key?.problem !== undefined) return key.problem;
+    if (key === undefined || !isArmed || decision !== undefined)
+      return 'the witness is not armed for the current voters';
+    return isInStep ? undefined : `${raft.address} has not caught up since its start`;
+  }
+
+  /** The leader also reports why its follower could not take over. */
+  get #peerObstacle(): string | undefined {
+    const { role, witness } = this.#context.node.raft;
+    const peer = witness.peer!;
+    const answer = this.#exchange.answerOf(peer.id);
+    if (answer === 'unsupported') return problemOf(unsupported(peer));
+    if (role !== 'leader') return undefined;
+    if (answer === undefined) return `${peer.address} has not confirmed that it can take over`;
+    return answer.obstacle && `${peer.address} cannot take over: ${answer.obstacle}`;
+  }
+
+  get #waiting(): WitnessWait | undefined {
+    const { node, others } = this.#context;
+    const { raft } = node;
+    if (raft.leader !== undefined) return undefined;
+    const address = (others.find(({ role }) => role === 'voter') ?? others[0])?.address;
+    if (!raft.isOnlyVoter) return address === undefined ? undefined : waitOf(address, raft, this.#arming.key);
+    const reason = raft.witness.isHeld ? this.#copyCheck.problem : undefined;
+    if (reason === undefined) return undefined;
+    const loses = this.#copyCheck.isOld
+      ? 'every write since the copy was made'
+      : 'nothing, unless this directory is an old copy';
+    return { address: address ?? 'the current leader', reason, loses };
+  }
+
+  #logTrouble(): void {
+    const { node, options, nowMs } = this.#context;
+    const { waiting, problem = this.setupProblem } = this.state ?? {};
+    const text = waiting?.reason ?? problem;
+    if (this.#trouble === undefined || this.#trouble.text !== text)
+      this.#trouble = { text, sinceMs: nowMs, isLogged: false };
+    const trouble = this.#trouble;
+    if (text === undefined || trouble.isLogged || nowMs - trouble.sinceMs < LASTING * options.electionTimeoutMs) return;
+    trouble.isLogged = true;
+    if (waiting === undefined) node.logger.warn({ problem }, 'the witness does not protect the cluster');
+    else
+      node.logger.warn(
+        { peer: waiting.address, reason: text, recoverLoses: waiting.loses },
+        'this node waits for another machine',
+      );
+  }
+}
+
+const unknownStore = (location: string): DqliteError =>
+  new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
+    hint: 'check that the share is mounted',
+  });

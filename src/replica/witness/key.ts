@@ -1,0 +1,126 @@
+/** Carries out the core's requests for the configuration that this node is bound to, and watches its key in the store. */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { Decision } from '../../raft/index.ts';
+import { CHECK_MS, problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import type { Binding } from './notes.ts';
+import type { Reading } from './store.ts';
+
+/** The cluster is down while a claim fails, so it is retried more often than other requests. */
+const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
+/** The time that a leader has to arm a new binding before a follower reads the key unasked. */
+const ARMING_MS = 10_000;
+
+export class Key {
+  readonly binding: Binding;
+  readonly #context: Context;
+  readonly #check: Task;
+  readonly #claim: Task;
+  #rounds = 0;
+  /** The last answer of the store; undefined before the first one. */
+  reading: Reading['kind'] | undefined = undefined;
+  /** Why the last request failed, or why its answer is useless. */
+  problem: string | undefined = undefined;
+  /** Settles when the leader's attempt to arm has ended. */
+  arming: Promise<void> = Promise.resolve();
+
+  /** `isNew`: the configuration is about to be armed. */
+  constructor(context: Context, binding: Binding, isNew: boolean) {
+    this.binding = binding;
+    this.#context = context;
+    this.#check = new Task(context.node, STORE_BACKOFF);
+    this.#claim = new Task(context.node, CLAIM_BACKOFF);
+    if (isNew) this.#check.dueMs = context.nowMs + ARMING_MS;
+  }
+
+  /** Reads the key at the start and then every minute, to find a late claim or a lost record. */
+  tick(): void {
+    const { raft } = this.#context.node;
+    this.#check.run(async () => {
+      if (this.reading === 'armed' && this.problem === undefined) {
+        if (raft.witness.decision !== undefined) return;
+        const store = this.#context.storeAt(this.binding.location);
+        if (await store.isUndecided(this.binding, this.#rounds++).catch(() => false)) return;
+      }
+      await this.decide();
+    }, CHECK_MS);
+  }
+
+  /** Must be called at every tick while the peer is lost. */
+  peerLost(): void {
+    const { node } = this.#context;
+    if (node.raft.witness.isArmed) node.guardedStep({ kind: 'peerLost' });
+    else if (this.reading === undefined) this.#claim.run(() => this.decide());
+  }
+
+  /** Carries out a `witnessRequest` of the core. */
+  request(action: 'arm' | 'claim' | 'close'): void {
+    const { node } = this.#context;
+    if (action === 'claim') this.#claim.run(() => this.decide(node.raft.id));
+    else if (action === 'close') this.#close().catch((error: unknown) => node.fail(error));
+    else this.arming = this.#arm();
+  }
+
+  /**
+   * Proposes a decision, if given, and passes the store's decision to the core. Rejects with DqliteError if the store
+   * fails, or if its answer cannot be trusted.
+   */
+  async decide(proposal?: Decision): Promise<void> {
+    const { node } = this.#context;
+    const { index, location } = this.binding;
+    try {
+      const reading = await this.#context.storeAt(location).decide(this.binding, proposal, node.raft.commitIndex);
+      // A node that lacks entries which it had when it claimed was restored from an old copy.
+      const isOldCopy =
+        reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
+      this.reading = isOldCopy ? 'superseded' : reading.kind;
+      if (reading.kind !== 'armed' || isOldCopy) throw unusable(this.reading, location);
+      this.problem = undefined;
+      this.#check.dueMs = this.#context.nowMs + CHECK_MS;
+      node.guardedStep({ kind: 'witnessAnswered', index, decision: reading.decision });
+    } catch (error) {
+      // The routine check finds out when the store works again, and the outcome of this request.
+      if (this.problem === undefined)
+        this.#check.dueMs = Math.min(this.#check.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
+      this.problem = problemOf(error);
+      throw error;
+    }
+  }
+
+  /** There is only one attempt. A later one could put the record back into a store that was emptied after a decision. */
+  async #arm(): Promise<void> {
+    try {
+      await this.#context.storeAt(this.binding.location).arm(this.binding).catch(problemOf);
+      await this.decide();
+    } catch (error) {
+      this.#context.node.guard(() => problemOf(error));
+    }
+  }
+
+  async #close(): Promise<void> {
+    const { node } = this.#context;
+    const { term } = node.raft;
+    await this.arming;
+    // Closing ends the protection. If the peer is down already, this waits until a claim has settled the matter.
+    const leads = await new Promise<boolean>(resolve => node.confirmLeadership(resolve));
+    const isWaiting = (): boolean =>
+      node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;
+    if (leads && isWaiting()) await this.decide('closed').catch(problemOf);
+    if (isWaiting()) node.guardedStep({ kind: 'closeFailed' });
+  }
+}
+
+function unusable(kind: Reading['kind'], location: string): DqliteError {
+  if (kind === 'missing') {
+    return new DqliteError('IO', `the witness ${location} has no arming record for the current voters`, {
+      hint: 'check that the share is mounted, and that no lifecycle rule deletes its objects',
+    });
+  }
+  return new DqliteError(
+    'CONFIGURATION',
+    `the witness ${location} shows that the cluster has entries which this node lacks`,
+    {
+      hint: 'if both voters were restored from old copies, turn the witness off and on again',
+    },
+  );
+}

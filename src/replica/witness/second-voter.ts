@@ -1,0 +1,113 @@
+/**
+ * Makes a second member a voter when a leader with a witness is the only one. The member must have followed steadily,
+ * and for longer after each recent takeover, so that a flapping link leaves the cluster with one voter.
+ */
+
+import { DqliteError } from '../../lib/errors.ts';
+import type { Role, Server, ServerId } from '../../raft/index.ts';
+import { STORE_BACKOFF, Task, type Context } from './context.ts';
+import type { Exchange } from './exchange.ts';
+
+/** The next three times are in election timeouts. */
+const STEADY = 1 / 3;
+const MAX_STEADY = 100;
+/** Takeovers count as recent until there has been none for this long. */
+const CALM = 200;
+
+/** Rejects unless the store works, and this member sees the same one. */
+type Prove = (location: string, member: Server) => Promise<unknown>;
+
+export class SecondVoter {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  readonly #prove: Prove;
+  readonly #task: Task;
+  /** Since when each standby has followed without a gap. */
+  readonly #steadySinceMs = new Map<ServerId, number>();
+  /** The commit index at the previous tick. */
+  #committed = 0;
+  #recentTakeovers = 0;
+  #takeoverMs = -Infinity;
+
+  constructor(context: Context, exchange: Exchange, prove: Prove) {
+    this.#context = context;
+    this.#exchange = exchange;
+    this.#prove = prove;
+    this.#task = new Task(context.node, STORE_BACKOFF);
+  }
+
+  /** Why the last promotion failed. */
+  get problem(): string | undefined {
+    return this.#task.problem;
+  }
+
+  /** Must be called when this node has become the only voter because its peer was lost. */
+  tookOver(): void {
+    const { nowMs, options } = this.#context;
+    if (nowMs - this.#takeoverMs > CALM * options.electionTimeoutMs) this.#recentTakeovers = 0;
+    this.#recentTakeovers++;
+    this.#takeoverMs = nowMs;
+    this.#task.reset();
+  }
+
+  tick(): void {
+    const { node, options, setting, others, nowMs } = this.#context;
+    const { raft } = node;
+    const location = setting?.location;
+    if (!options.promotes || location === undefined || !node.engine.isLeading || !raft.isOnlyVoter) {
+      this.#steadySinceMs.clear();
+      return;
+    }
+    const standbys = others.filter(({ role }) => role === 'standby');
+    for (const { id } of standbys) {
+      if (!this.#follows(id)) this.#steadySinceMs.delete(id);
+      else if (!this.#steadySinceMs.has(id)) this.#steadySinceMs.set(id, nowMs);
+    }
+    this.#committed = raft.commitIndex;
+    const answers = ({ id }: Server): boolean => typeof this.#exchange.answerOf(id) === 'object';
+    const due = standbys.filter(({ id }) => this.#isDue(id));
+    const standby = due.find(answers) ?? due[0];
+    const spare = standbys.length === 0 ? others.find(answers) : undefined;
+    if (standby !== undefined) this.#task.run(() => this.#promote(standby, location));
+    else if (spare !== undefined) this.#task.run(() => this.#assign(spare, 'standby'));
+  }
+
+  unreachable(id: ServerId): void {
+    this.#steadySinceMs.delete(id);
+  }
+
+  /** Whether a member answers, and is at most one tick behind. */
+  #follows(id: ServerId): boolean {
+    const { node, options, nowMs } = this.#context;
+    const progress = node.raft.progress?.get(id);
+    if (progress?.state !== 'pipeline' || !progress.isTrusted || progress.isDamaged) return false;
+    return progress.match >= this.#committed && nowMs - progress.heardMs < 3 * options.heartbeatMs;
+  }
+
+  #isDue(id: ServerId): boolean {
+    const { nowMs, options } = this.#context;
+    const answer = this.#exchange.answerOf(id);
+    // A member that has restarted since the last takeover was down, so the link is not to blame.
+    const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
+    const isSuspect = this.#recentTakeovers > 1 && !hasRestarted;
+    const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY) : STEADY;
+    return nowMs - (this.#steadySinceMs.get(id) ?? Infinity) >= timeouts * options.electionTimeoutMs;
+  }
+
+  /** Two voters without a working witness would stop when either fails, so the proof comes first. */
+  async #promote(member: Server, location: string): Promise<void> {
+    await this.#exchange.send(member, { kind: 'greet' });
+    await this.#prove(location, member);
+    const { node, setting } = this.#context;
+    const isWanted = node.raft.isOnlyVoter && setting?.location === location;
+    if (isWanted && this.#isDue(member.id)) await this.#assign(member, 'voter');
+  }
+
+  async #assign({ id, address }: Server, role: Role): Promise<void> {
+    const { node } = this.#context;
+    const error = await new Promise(resolve => node.change({ kind: 'assign', id, role }, resolve));
+    if (error !== undefined)
+      throw new DqliteError('CONFIGURATION', `${address} could not become a ${role}: ${String(error)}`);
+    node.logger.info({ member: address, role, reason: 'the cluster has a witness' }, 'a member has another role');
+  }
+}

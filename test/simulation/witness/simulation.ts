@@ -1,0 +1,392 @@
+/**
+ * A seeded run of two voters with a witness. Faults of the machines, the network, the store and the operator overlap at
+ * random. No acknowledged write may be lost, no read may be stale, and no term may have two leaders. Whenever the faults
+ * end, the cluster must become protected again, and it must then survive the loss of either machine in time.
+ */
+
+import { createHash } from 'node:crypto';
+import { DqliteError } from '../../../src/lib/errors.ts';
+import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { Disk } from '../../../src/simulation/index.ts';
+import { Violation } from '../history.ts';
+import type { SimulationOptions, SimulationReport } from '../simulation.ts';
+import { STORE_FAULTS } from './store.ts';
+import { LOCATION, WitnessWorld, type Machine } from './world.ts';
+
+export const DEFAULT_WITNESS_FAULTS = 8;
+/** The promised failover times with the default timeouts. */
+const AFTER_KILL_MS = 2000;
+const AFTER_SILENCE_MS = 8000;
+/** Log messages that are counted. After some, the node may be killed within this many milliseconds. */
+const EVENTS: Readonly<Record<string, number>> = {
+  'this node continues without the other voter': 20,
+  'the witness is armed': 20,
+  'configuration changed': 150,
+  'this node waits for another machine': 0,
+};
+
+export async function simulateWitness(options: SimulationOptions): Promise<SimulationReport> {
+  const simulation = new WitnessSimulation(options);
+  const failure = await simulation.run().then(
+    () => undefined,
+    (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
+  );
+  return { seed: options.seed, failure, hash: simulation.hash, counts: simulation.counts };
+}
+
+class WitnessSimulation {
+  readonly counts: Record<string, number> = {};
+  readonly #options: SimulationOptions;
+  readonly #hash = createHash('sha256');
+  readonly #world: WitnessWorld;
+  readonly #random: SeededRandom;
+  readonly #copies = new Map<Machine, Disk>();
+  #location = LOCATION;
+  #hasFaults = false;
+  /** The machine that has the only copy of the data since its peer was replaced. */
+  #survivor: Machine | undefined = undefined;
+  /** Whether the witness has protected the cluster since it was last set. Earlier copies cannot always be recognized. */
+  #mayCopy = false;
+
+  constructor(options: SimulationOptions) {
+    const { seed } = options;
+    this.#options = options;
+    const settings = { seed, leases: seed % 3 === 0, snapshotThreshold: seed % 4 === 0 ? 16 : undefined };
+    this.#world = new WitnessWorld(settings, line => this.#note(line));
+    this.#random = this.#world.random;
+  }
+
+  get hash(): string {
+    return this.#hash.copy().update(String(this.#world.scheduler.eventCount)).digest('hex');
+  }
+
+  run(): Promise<void> {
+    const [world, random] = [this.#world, this.#random];
+    return world.run(async () => {
+      if (world.options.leases === true) this.#count('runs with leases');
+      await this.#settle();
+      await world.startClients();
+      for (let step = this.#options.steps ?? DEFAULT_WITNESS_FAULTS; step > 0; step--) {
+        if (!this.#hasFaults && random.chance(0.25)) await this.#loseMachine();
+        this.#hasFaults = true;
+        if (random.chance(0.5)) this.#disturbStore();
+        const name = random.pick(Object.keys(this.#faults));
+        this.#note(`trying: ${name}`);
+        if ((await this.#faults[name]!(random.pick(world.members))) !== false) this.#count(name);
+        await world.sleep(random.float() * random.pick([100, 2000, 8000]));
+        this.#copy();
+        if (random.chance(0.5)) await this.#settle();
+        else if (random.chance(0.5)) this.#mendOne();
+      }
+      await this.#settle();
+      world.stopClients();
+      await world.verify();
+      this.counts['acknowledged writes'] = world.history.acknowledged;
+      this.counts['reads'] = world.history.reads;
+      if (random.chance(0.2)) await this.#restoreSurvivor();
+    });
+  }
+
+  /** Each fault returns false if it is not possible now. */
+  readonly #faults: Readonly<Record<string, (machine: Machine) => unknown>> = {
+    kill: machine => machine.end('kill'),
+    'power failure': machine => machine.end('crash'),
+    'planned stop': machine => machine.close(),
+    pause: ({ host }) => host.processor.pause(this.#random.float() * 10_000),
+    partition: machine => this.#isolate(machine),
+    'one-way partition': machine => this.#world.network.block(machine.name, this.#peerOf(machine).name),
+    'both down, one back': async machine => {
+      for (const member of this.#world.members) member.end(this.#random.pick(['kill', 'crash']));
+      await this.#world.sleep(this.#random.below(2000));
+      this.#start(machine);
+    },
+    'flapping link': async machine => {
+      for (let flap = 0; flap < 4; flap++) {
+        this.#isolate(machine);
+        await this.#world.sleep(this.#random.below(3000));
+        this.#world.network.heal();
+        await this.#world.sleep(this.#random.below(3000));
+      }
+    },
+    'false suspicion': machine => {
+      if (this.#random.chance(0.7)) this.#isolate(machine);
+      const suspicious = this.#random.chance(0.5) ? [machine] : this.#world.members;
+      for (const { replica } of suspicious) replica?.guardedStep({ kind: 'peerLost' });
+    },
+    'change during a claim': machine => this.#changeDuringClaim(machine),
+    transfer: () => void this.#world.leader?.node?.handover(),
+    'full disk': ({ host, node }) => node !== undefined && void (host.files.disk.capacity = host.files.disk.usedBytes),
+    'store emptied': async machine => {
+      // The loser of a claim must not win it afterwards.
+      if (this.#random.chance(0.6)) {
+        this.#world.store.faults.set(machine.name, 'down');
+        this.#isolate(machine);
+        await this.#world.sleep(this.#random.below(6000));
+        this.#world.store.faults.delete(machine.name);
+      }
+      this.#world.store.expire(this.#location, this.#random.chance(0.5) ? 1 : this.#random.float());
+    },
+    'old copy': machine => this.#restoreCopy(machine),
+    'machine replaced': machine => {
+      if (!this.#isQuiet) return false;
+      this.#survivor = this.#peerOf(machine);
+      this.#wipe(machine);
+      return this.#start(machine);
+    },
+    recover: machine => this.#recover(machine),
+    'old version': async machine => {
+      if (!this.#isQuiet) return false;
+      if (this.#random.chance(0.5)) await machine.close();
+      machine.end('kill');
+      machine.isOldVersion = true;
+      this.#start(machine);
+      return this.#world.sleep(this.#random.below(10_000));
+    },
+    'witness moved or turned off': () => this.#move(),
+    'third machine': () => this.#growOrShrink(),
+  };
+
+  /** Whether two voters have all data, and no claim can still take effect. */
+  get #isQuiet(): boolean {
+    const { members, isProtected, store } = this.#world;
+    if (members.length !== 2 || !isProtected || store.pendingCreates > 0) return false;
+    const key = String(Number.MAX_SAFE_INTEGER - members[0]!.replica!.raft.configurationIndex);
+    const names = [...store.at(this.#location).stored.keys()];
+    return names.some(name => name.endsWith(`${key}.armed`)) && !names.some(name => name.endsWith(`${key}.decision`));
+  }
+
+  /** Without other faults, the loss of either machine must end within the promised time. */
+  async #loseMachine(): Promise<void> {
+    const [world, random] = [this.#world, this.#random];
+    // A node that has just started waits out the leases of its previous run, and the store may have been emptied.
+    await world.sleep(3500);
+    if (!this.#isQuiet || !this.#hasStoreId) return;
+    const [machine, how] = [random.pick(world.members), random.pick(['kill', 'crash', 'partition', 'pause'] as const)];
+    this.#count(`timed failovers after a ${how}`);
+    if (how === 'partition') this.#isolate(machine);
+    else if (how === 'pause') machine.host.processor.pause(AFTER_SILENCE_MS + 1000);
+    else machine.end(how);
+    await world.writes(how === 'kill' && world.options.leases !== true ? AFTER_KILL_MS : AFTER_SILENCE_MS);
+  }
+
+  get #hasStoreId(): boolean {
+    return [...this.#world.store.at(this.#location).stored.keys()].some(name => name.endsWith('/id'));
+  }
+
+  #disturbStore(): void {
+    const [{ members, store }, random] = [this.#world, this.#random];
+    const fault = random.pick(STORE_FAULTS);
+    for (const { name } of random.chance(0.5) ? members : [random.pick(members)]) store.faults.set(name, fault);
+    this.#count(`store ${fault}`);
+  }
+
+  #changeDuringClaim(machine: Machine): boolean {
+    const { leader, store } = this.#world;
+    if (leader === undefined || this.#world.members.length !== 2) return false;
+    const peer = this.#peerOf(leader);
+    const id = peer.replica?.raft.id;
+    if (id === undefined) return false;
+    if (this.#random.chance(0.5)) store.faults.set(leader.name, this.#random.pick(STORE_FAULTS));
+    leader.replica!.change({ kind: 'assign', id, role: 'standby' }, () => {});
+    this.#world.scheduler.schedule(this.#random.pick([0, 15, 100]), () => {
+      this.#isolate(machine);
+      peer.replica?.guardedStep({ kind: 'peerLost' });
+    });
+    return true;
+  }
+
+  #copy(): void {
+    const machine = this.#random.pick(this.#world.members);
+    const isPlain = this.#world.members.length === 2 && this.#survivor === undefined && !machine.isOldVersion;
+    if (!this.#mayCopy || !isPlain || (this.#copies.has(machine) && this.#random.chance(0.5))) return;
+    this.#copies.set(machine, machine.copy());
+  }
+
+  /** The peer has all data, and is often down or cut off when the old copy starts. */
+  #restoreCopy(machine: Machine): boolean {
+    const copy = this.#copies.get(machine);
+    if (copy === undefined || !this.#isQuiet) return false;
+    this.#copies.delete(machine);
+    machine.replaceDisk(copy);
+    this.#world.forgetLeaders();
+    if (this.#random.chance(0.6)) this.#peerOf(machine).end('crash');
+    this.#start(machine);
+    return true;
+  }
+
+  /** Restores the machine that has continued alone from a copy made before. Its writes are lost, so it must not lead. */
+  async #restoreSurvivor(): Promise<void> {
+    const world = this.#world;
+    if (!this.#isQuiet || !this.#hasStoreId) return;
+    const machine = this.#random.pick(world.members);
+    const copy = machine.copy();
+    this.#peerOf(machine).end('crash');
+    await world.until(() => world.leader === machine && machine.replica!.raft.isOnlyVoter, 'the takeover');
+    await world.sleep(2000);
+    machine.replaceDisk(copy);
+    this.#start(machine);
+    if (await world.reaches(() => world.leader !== undefined, 15_000)) throw new Violation('an old copy leads alone');
+    this.#count('old copy of the survivor');
+  }
+
+  /** The other voter keeps running. It reaches the store again after `recover`, unless that has warned. */
+  async #recover(machine: Machine): Promise<boolean> {
+    if (!this.#isQuiet) return false;
+    const [world, peer] = [this.#world, this.#peerOf(machine)];
+    this.#hasFaults = false;
+    world.store.faults.set(peer.name, 'down');
+    machine.end('kill');
+    const warnings = await machine.recover();
+    this.#forgetCopies();
+    if (warnings.length > 0) this.#count('recover with a warning');
+    if (warnings.length > 0) peer.end('kill');
+    world.store.faults.delete(peer.name);
+    this.#start(machine);
+    await world.sleep(6000);
+    this.#wipe(peer);
+    this.#hasFaults = true;
+    return true;
+  }
+
+  async #move(): Promise<boolean> {
+    const { leader } = this.#world;
+    if (leader === undefined || leader.isOldVersion) return false;
+    const location = this.#random.pick([undefined, LOCATION, '/other']);
+    this.#forgetCopies();
+    await Promise.race([this.#set(leader, location), this.#world.sleep(this.#random.below(3000))]);
+    return true;
+  }
+
+  #set({ replica }: Machine, location: string | undefined): Promise<void> {
+    return replica!.witness.set(location).catch((error: unknown) => {
+      if (!(error instanceof DqliteError) && (error as Error).name !== 'FileError') this.#world.violated(error);
+    });
+  }
+
+  /** Adds a third machine, or removes any one of three, without waiting for the end. */
+  async #growOrShrink(): Promise<boolean> {
+    const world = this.#world;
+    this.#forgetCopies();
+    if (this.#survivor !== undefined) return false;
+    if (world.members.length === 2) {
+      world.members = world.machines;
+      for (const machine of world.members) if (!machine.isRunning) this.#start(machine);
+      return true;
+    }
+    await this.#settle();
+    const machine = this.#random.pick(world.members);
+    const { id } = machine.replica!.raft;
+    await machine.close();
+    const isRemoved = (): boolean =>
+      world.leader?.replica!.raft.committedConfiguration.servers.every(server => server.id !== id) === true;
+    while (!(await world.reaches(isRemoved, 500))) world.leader?.replica!.change({ kind: 'remove', id }, () => {});
+    world.members = world.members.filter(member => member !== machine);
+    this.#wipe(machine);
+    this.#count('shrunk to two');
+    return true;
+  }
+
+  #mendOne(): void {
+    const [world, random] = [this.#world, this.#random];
+    random.pick([
+      () => world.network.heal(),
+      () => world.store.faults.clear(),
+      () => this.#start(random.pick(world.members)),
+    ])();
+  }
+
+  /** Ends all faults, and waits until the cluster is protected. */
+  async #settle(): Promise<void> {
+    const world = this.#world;
+    this.#note('settling');
+    this.#hasFaults = false;
+    world.network.heal();
+    world.store.faults.clear();
+    for (const machine of world.members) {
+      machine.host.files.heal();
+      if (machine.isOldVersion) machine.end('kill');
+      machine.isOldVersion = false;
+      this.#start(machine);
+    }
+    // Long waits are cheaper with fewer calls.
+    const slowDown = world.scheduler.schedule(5000, () => (world.paceMs = 4000));
+    await this.#overrideIfAlone();
+    while (!(await world.reaches(() => world.isProtected, 5000))) {
+      const { leader } = world;
+      if (leader?.replica!.witness.isTurnedOff === true)
+        await Promise.race([this.#set(leader, LOCATION), world.sleep(10_000)]);
+      else
+        await world.until(() => world.isProtected || world.leader?.replica!.witness.isTurnedOff === true, 'protection');
+    }
+    slowDown.cancel();
+    world.paceMs = 300;
+    this.#location = world.leader!.state!.location;
+    [this.#survivor, this.#mayCopy] = [undefined, true];
+    this.#copy();
+  }
+
+  /** A node that has not taken over before its peer's disk was lost waits for ever, until the operator overrides that. */
+  async #overrideIfAlone(): Promise<void> {
+    const [world, survivor] = [this.#world, this.#survivor];
+    const isPast = (): boolean =>
+      world.isProtected || (world.leader !== undefined && world.leader.replica!.raft.isOnlyVoter);
+    if (survivor === undefined || (await world.reaches(isPast, 45_000))) return;
+    if (survivor.state !== undefined && survivor.state.protection !== 'waiting') return;
+    survivor.end('kill');
+    await survivor.recover();
+    this.#count('recover after a wait');
+    this.#forgetCopies();
+    this.#wipe(this.#peerOf(survivor));
+    for (const machine of world.members) this.#start(machine);
+  }
+
+  #forgetCopies(): void {
+    this.#copies.clear();
+    this.#mayCopy = false;
+  }
+
+  #wipe(machine: Machine): void {
+    machine.replaceDisk(undefined);
+    machine.isOldVersion = false;
+    this.#forgetCopies();
+    this.#world.forgetLeaders();
+  }
+
+  #peerOf(machine: Machine): Machine {
+    return this.#world.members.find(member => member !== machine)!;
+  }
+
+  #isolate(machine: Machine): void {
+    const others = this.#world.machines.filter(other => other !== machine).map(({ name }) => name);
+    this.#world.network.partition([machine.name], others);
+  }
+
+  #start(machine: Machine): void {
+    machine.start().catch((error: unknown) => this.#world.violated(error));
+  }
+
+  #count(what: string): void {
+    this.counts[what] = (this.counts[what] ?? 0) + 1;
+    this.#note(what);
+  }
+
+  #note(what: string): void {
+    const { scheduler, members } = this.#world;
+    const line = `${scheduler.nowMs.toFixed(3)} ${what}`;
+    this.#hash.update(line);
+    this.#options.onTrace?.(line);
+    const [, name, message = ''] = /^(n\d) \w+: (.*)$/.exec(what) ?? [];
+    const delayMs = EVENTS[message];
+    if (delayMs === undefined) return;
+    this.counts[`"${message}"`] = (this.counts[`"${message}"`] ?? 0) + 1;
+    if (delayMs === 0 || !this.#hasFaults || this.#random.chance(0.85)) return;
+    const machine = this.#random.chance(0.7)
+      ? members.find(member => member.name === name)
+      : this.#random.pick(members);
+    scheduler.schedule(this.#random.float() * delayMs, () => {
+      if (!this.#hasFaults || machine?.node === undefined) return;
+      this.#count('ended during a change');
+      machine.end(this.#random.pick(['kill', 'crash']));
+    });
+  }
+}

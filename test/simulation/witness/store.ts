@@ -1,0 +1,92 @@
+/** The witness's store as each machine sees it, with the faults of a bucket and of a share. */
+
+import type { Clock, Objects } from '../../../src/host/types.ts';
+import { DqliteError } from '../../../src/lib/errors.ts';
+import type { SeededRandom } from '../../../src/lib/random.ts';
+import { SimulatedObjects } from '../../../src/simulation/index.ts';
+
+/**
+ * - `down`: requests fail or are never answered.
+ * - `slow`: requests take seconds.
+ * - `late`: creates take effect after their timeout, even if the process has ended.
+ * - `flaky`: some requests fail, before or after they have taken effect.
+ * - `unmounted`: the machine sees a directory of its own.
+ */
+export const STORE_FAULTS = ['down', 'slow', 'late', 'flaky', 'unmounted'] as const;
+export type StoreFault = (typeof STORE_FAULTS)[number];
+
+export class FaultyStore {
+  /** The fault of each machine that has one. */
+  readonly faults: Map<string, StoreFault> = new Map();
+  /** When each machine has sent its requests. */
+  readonly requests: Map<string, number[]> = new Map();
+  /** Creates that have not taken effect or failed yet. */
+  pendingCreates = 0;
+  /** By location, and for an unmounted share by location and machine. */
+  readonly #stores = new Map<string, SimulatedObjects>();
+  readonly #random: SeededRandom;
+  /** Outlives the processes of the machines. */
+  readonly #clock: Clock;
+
+  constructor(random: SeededRandom, clock: Clock) {
+    this.#random = random;
+    this.#clock = clock;
+  }
+
+  at(location: string): SimulatedObjects {
+    const known = this.#stores.get(location);
+    if (known !== undefined) return known;
+    const objects = new SimulatedObjects(this.#random);
+    objects.delayMs = () => 0;
+    this.#stores.set(location, objects);
+    return objects;
+  }
+
+  /** Removes the oldest objects, as a lifecycle rule does. */
+  expire(location: string, share: number): void {
+    const { stored } = this.at(location);
+    for (const name of [...stored.keys()].slice(0, Math.ceil(share * stored.size))) stored.delete(name);
+  }
+
+  /** Returns the store for the process with this clock. */
+  open(location: string, machine: string, clock: Clock): Objects {
+    const send = <T>(work: (objects: Objects) => Promise<T>, isCreate = false): Promise<T> =>
+      new Promise((resolve, reject) => {
+        this.#serve(location, machine, work, isCreate).then(
+          result => clock.setTimer(1, () => resolve(result)),
+          (error: unknown) => clock.setTimer(this.#random.pick([1, 1, 60_000]), () => reject(error)),
+        );
+      });
+    return {
+      name: location,
+      list: (folder, options) => send(objects => objects.list(folder, options)),
+      read: name => send(objects => objects.read(name)),
+      write: () => Promise.reject(new Error('a witness never overwrites')),
+      create: (name, bytes) => send(objects => objects.create(name, bytes), true),
+      remove: names => send(objects => objects.remove(names)),
+    };
+  }
+
+  async #serve<T>(
+    location: string,
+    machine: string,
+    work: (objects: Objects) => Promise<T>,
+    isCreate: boolean,
+  ): Promise<T> {
+    const [random, fault] = [this.#random, this.faults.get(machine)];
+    const times = this.requests.get(machine) ?? [];
+    this.requests.set(machine, times);
+    times.push(this.#clock.monotonicMs());
+    const fails = (): boolean => fault === 'down' || (fault === 'flaky' && random.chance(0.15));
+    if (fails()) throw new DqliteError('IO', 'the request was lost');
+    const isLate = fault === 'late' && isCreate;
+    const delayMs = isLate ? 5000 + random.below(20_000) : random.below(fault === 'slow' ? 3000 : 20);
+    this.pendingCreates += Number(isCreate);
+    await new Promise<void>(resolve => this.#clock.setTimer(delayMs, resolve));
+    const key = this.faults.get(machine) === 'unmounted' ? `${location} on ${machine}` : location;
+    const result = await work(this.at(key).at(location, this.#clock));
+    this.pendingCreates -= Number(isCreate);
+    if (fails()) throw new DqliteError('IO', 'the response was lost');
+    return result;
+  }
+}

@@ -1,0 +1,308 @@
+/** Two or three machines with a witness, and clients that write to and read from every machine that claims to lead. */
+
+import { recover } from '../../../src/admin/index.ts';
+import { LeaderAccess } from '../../../src/client/internal.ts';
+import type { Clock } from '../../../src/host/types.ts';
+import { DqliteError } from '../../../src/lib/errors.ts';
+import type { SeededRandom } from '../../../src/lib/random.ts';
+import { ID_FILE, IdFile } from '../../../src/node/directory/id-file.ts';
+import { Node } from '../../../src/node/index.ts';
+import { voters } from '../../../src/raft/index.ts';
+import { Replica, retireWitness, type WitnessState } from '../../../src/replica/index.ts';
+import { BINDING, SETTING } from '../../../src/replica/witness/notes.ts';
+import { simulatedHost, streamOf, type Disk, type SimulatedHost } from '../../../src/simulation/index.ts';
+// Loads what nodes import on demand.
+import '../cluster-world.ts';
+import { History, INSERT, SUMMARY, Violation } from '../history.ts';
+import { DIRECTORY } from '../node-world.ts';
+import { SimulatedClient } from '../simulated-client.ts';
+import { verifyHistory, World } from '../world.ts';
+import { FaultyStore } from './store.ts';
+
+export const LOCATION = '/witness';
+const DATABASE = 'pair.db';
+/** Longer than the longest pause before a promotion. */
+const SETTLE_MS = 420_000;
+const CALL_MS = 700;
+
+export interface WitnessWorldOptions {
+  readonly seed: number;
+  readonly leases?: boolean;
+  readonly snapshotThreshold?: number | undefined;
+  /** Whether the nodes have the `witness` option. Default true. */
+  readonly hasOption?: boolean;
+}
+
+/** The machine of each process that is starting, by its clock. */
+const starting = new WeakMap<Clock, (replica: Replica) => void>();
+const { start } = Replica.prototype;
+Replica.prototype.start = function (this: Replica): void {
+  starting.get(this.clock)?.(this);
+  start.call(this);
+};
+
+export class Machine {
+  readonly name: string;
+  readonly address: string;
+  readonly #world: WitnessWorld;
+  host: SimulatedHost;
+  node: Node | undefined = undefined;
+  replica: Replica | undefined = undefined;
+  isRunning = false;
+  /** Whether the next process behaves like a version that knows no witness. */
+  isOldVersion = false;
+  /** The lines that such a version keeps, but does not understand. */
+  #hidden: Record<string, string | undefined> | undefined = undefined;
+
+  constructor(world: WitnessWorld, name: string) {
+    this.#world = world;
+    this.name = name;
+    this.address = `${name}.example:9001`;
+    this.host = this.#newHost(undefined);
+  }
+
+  get state(): WitnessState | undefined {
+    return this.replica?.witness.state;
+  }
+
+  async start(): Promise<void> {
+    if (this.isRunning) return;
+    this.isRunning = true;
+    const [world, { host, isOldVersion }] = [this.#world, this];
+    const { leases, snapshotThreshold, hasOption = true } = world.options;
+    host.objectsAt = async location => world.store.open(location as string, this.name, host.clock);
+    starting.set(host.clock, replica => {
+      this.replica = replica;
+      if (isOldVersion) replica.witness.answer = () => Promise.resolve('unsupported');
+    });
+    await this.#hideWitness(isOldVersion);
+    const node = await Node.start({
+      ...{ address: this.address, directory: DIRECTORY, host, insecure: true, leases, snapshotThreshold },
+      snapshotTrailing: snapshotThreshold,
+      join: world.members.map(({ address }) => address),
+      witness: hasOption && !isOldVersion ? LOCATION : undefined,
+      logger: world.logger(this.name, fields => world.noted(this.name, fields)),
+      onFailure: error => world.violated(new Violation(`${this.name} gave up: ${String(error)}`, { cause: error })),
+    });
+    if (this.host === host) this.node = node;
+  }
+
+  end(how: 'kill' | 'crash'): void {
+    this.#world.trace(`${this.name}: ${how}`);
+    [this.node, this.replica, this.isRunning] = [undefined, undefined, false];
+    const { host } = this;
+    const crashed = how === 'crash' ? host.crash() : undefined;
+    // A machine that has crashed stays silent until its next process starts.
+    this.host = crashed?.restart() ?? host.kill();
+    if (crashed !== undefined) this.#world.network.powerOff(this.name);
+    this.host.files.heal();
+  }
+
+  async close(): Promise<void> {
+    const { node, host } = this;
+    if (node === undefined) return;
+    this.node = undefined;
+    await this.#world.answered(node.close(), `the clean end of ${this.name}`);
+    if (this.host === host) this.end('kill');
+  }
+
+  /** Returns the disk as a killed process would leave it. */
+  copy(): Disk {
+    const { disk } = this.host.files.snapshot();
+    disk.locks.clear();
+    return disk;
+  }
+
+  /** Replaces the disk by a copy, or by an empty one. */
+  replaceDisk(disk: Disk | undefined): void {
+    this.end('kill');
+    this.host.kill();
+    this.#hidden = undefined;
+    this.host = this.#newHost(disk);
+  }
+
+  /** Makes this stopped node the only member, as `dqlite-node recover` does. Resolves with the warnings. */
+  async recover(): Promise<string[]> {
+    const { host } = this;
+    await this.#hideWitness(false);
+    const file = await IdFile.open(host.files, DIRECTORY);
+    const self = file.self!;
+    const index = await recover(host, DIRECTORY, { servers: [{ ...self, role: 'voter' }] });
+    const open = async (location: string) => this.#world.store.open(location, this.name, host.clock);
+    return retireWitness(file, self, index, open, host.clock);
+  }
+
+  async #hideWitness(isHidden: boolean): Promise<void> {
+    const { files, machine, network } = this.host;
+    network.net(machine);
+    if (isHidden === (this.#hidden !== undefined)) return;
+    await files.makeDirectory(DIRECTORY);
+    if (!(await files.list(DIRECTORY)).includes(ID_FILE)) return;
+    const file = await IdFile.open(files, DIRECTORY);
+    const lines = { [SETTING]: file.note(SETTING), [BINDING]: file.note(BINDING) };
+    await file.write(file.self!, this.#hidden ?? { [SETTING]: undefined, [BINDING]: undefined });
+    this.#hidden = isHidden ? lines : undefined;
+  }
+
+  #newHost(disk: Disk | undefined): SimulatedHost {
+    const { scheduler, network, random } = this.#world;
+    const slowestMs = random.pick([0.5, 0.5, 20]);
+    const fileLatencyMs = (source: SeededRandom): number => 0.05 + source.float() * slowestMs;
+    return simulatedHost({ seed: random.uint32(), scheduler, network, machine: this.name, disk, fileLatencyMs });
+  }
+}
+
+export class WitnessWorld extends World {
+  readonly options: WitnessWorldOptions;
+  readonly random: SeededRandom;
+  readonly store: FaultyStore;
+  readonly machines: readonly Machine[];
+  /** The machines that belong to the cluster. */
+  members: readonly Machine[];
+  readonly history: History = new History(DATABASE);
+  /** The longest pause between two calls of a client. */
+  paceMs = 300;
+  /** When the last acknowledged write was sent. */
+  writtenMs = 0;
+  readonly #violation: Promise<never>;
+  #violate: (error: Error) => void = () => {};
+  readonly #leaders = new Map<number, string>();
+  #hasClients = false;
+
+  constructor(options: WitnessWorldOptions, trace: (line: string) => void = () => {}) {
+    const latency = streamOf(options.seed, 'latency');
+    super(options.seed, trace, () => 0.2 + latency.float() * 5);
+    this.options = options;
+    this.random = streamOf(options.seed, 'witness');
+    this.store = new FaultyStore(streamOf(options.seed, 'store'), this.clientHost.clock);
+    this.machines = ['n1', 'n2', 'n3'].map(name => new Machine(this, name));
+    this.members = this.machines.slice(0, 2);
+    this.#violation = new Promise((_resolve, reject) => (this.#violate = reject));
+    this.#violation.catch(() => {});
+  }
+
+  /** Bootstraps a cluster of two machines, and runs `script`. Rejects with the first violation. */
+  run(script: () => Promise<void>): Promise<void> {
+    const live = async (): Promise<void> => {
+      await Promise.all(this.members.map(machine => machine.start()));
+      const addresses = this.members.map(({ address }) => address);
+      await this.answered(new LeaderAccess(this.clientHost, addresses).cluster.found(), 'the bootstrap');
+      await script();
+    };
+    const end = (): void => {
+      this.#hasClients = false;
+      for (const machine of this.machines) machine.end('kill');
+    };
+    return this.scheduler.run(Promise.race([live(), this.#violation]).finally(end));
+  }
+
+  violated(error: unknown): void {
+    this.#violate(error as Error);
+  }
+
+  /** Checks from the log records that no term has two leaders. */
+  noted(name: string, { role, term }: { role?: string; term?: number }): void {
+    if (role !== 'leader' || term === undefined) return;
+    const other = this.#leaders.get(term) ?? name;
+    if (other !== name) this.violated(new Violation(`${name} and ${other} both lead term ${term}`));
+    this.#leaders.set(term, name);
+  }
+
+  /** A node with another disk may have forgotten its terms. */
+  forgetLeaders(): void {
+    this.#leaders.clear();
+  }
+
+  get leader(): Machine | undefined {
+    return this.members.find(({ replica }) => replica?.engine.isLeading === true);
+  }
+
+  /** Whether all members run, agree on their configuration, and could do without any one of them. */
+  get isProtected(): boolean {
+    const index = this.leader?.replica!.raft.committedConfigurationIndex;
+    return this.members.every(
+      ({ node, replica, state }) =>
+        node !== undefined &&
+        replica!.raft.configurationIndex === index &&
+        voters(replica!.raft.configuration).length === this.members.length &&
+        state?.protection === (this.members.length === 2 ? 'protected' : 'majority'),
+    );
+  }
+
+  /** Resolves with whether the condition has become true in time. */
+  async reaches(isSo: () => boolean, limitMs: number): Promise<boolean> {
+    const endMs = this.scheduler.nowMs + limitMs;
+    while (!isSo() && this.scheduler.nowMs < endMs) await this.sleep(50);
+    return isSo();
+  }
+
+  async until(isSo: () => boolean, what: string, limitMs: number = SETTLE_MS): Promise<void> {
+    if (await this.reaches(isSo, limitMs)) return;
+    const states = this.members.map(({ name, state }) => `${name} ${JSON.stringify(state)}`);
+    throw new Violation(`not within ${limitMs} ms: ${what}; ${states.join('; ')}`);
+  }
+
+  protected(): Promise<void> {
+    return this.until(() => this.isProtected, 'the cluster is protected');
+  }
+
+  /** Resolves when a write that is sent from now on has been acknowledged. */
+  writes(limitMs: number): Promise<void> {
+    const { nowMs } = this.scheduler;
+    return this.until(() => this.writtenMs > nowMs, 'writes resume', limitMs);
+  }
+
+  override async connect(database: string): Promise<SimulatedClient> {
+    await this.until(() => this.leader !== undefined, 'there is a leader');
+    return SimulatedClient.open(this.clientHost.net, this.leader!.address, database);
+  }
+
+  /** Checks all rows against the history. */
+  verify(): Promise<void> {
+    return verifyHistory(this, this.history);
+  }
+
+  async startClients(): Promise<void> {
+    await this.verify();
+    this.#hasClients = true;
+    const { history, random, scheduler } = this;
+    const write = async (client: SimulatedClient): Promise<void> => {
+      const [transaction, sentMs] = [history.begin(random, 20), scheduler.nowMs];
+      history.acknowledge(transaction, await client.execPrepared(INSERT, ...history.values(transaction)));
+      this.writtenMs = Math.max(this.writtenMs, sentMs);
+    };
+    const read = async (client: SimulatedClient): Promise<void> => {
+      const floor = history.newest;
+      history.sawSummary(await client.query(SUMMARY), floor);
+    };
+    for (const machine of this.machines) {
+      for (const call of [write, read])
+        this.#keepCalling(machine, call).catch((error: unknown) => this.violated(error));
+    }
+  }
+
+  stopClients(): void {
+    this.#hasClients = false;
+  }
+
+  /** A call that takes too long keeps its connection, because its late answer must be correct too. */
+  async #keepCalling(machine: Machine, call: (client: SimulatedClient) => Promise<void>): Promise<void> {
+    let idle: SimulatedClient | undefined;
+    const attempt = async (): Promise<void> => {
+      let client = idle;
+      idle = undefined;
+      try {
+        client ??= await SimulatedClient.open(this.clientHost.net, machine.address, DATABASE);
+        await call(client);
+        if (idle === undefined) [idle, client] = [client, undefined];
+      } catch (error) {
+        if (!(error instanceof DqliteError)) this.violated(error);
+      }
+      client?.close();
+    };
+    while (this.#hasClients) {
+      if (machine.replica?.engine.isLeading === true) await Promise.race([attempt(), this.sleep(CALL_MS)]);
+      await this.sleep(this.random.float() * this.paceMs);
+    }
+  }
+}
