@@ -22,6 +22,7 @@ Run an existing application:
 
 Work with databases:
   dqlite-node sql        open an SQL shell, or run SQL from an argument or a script
+  dqlite-node top        list the statements that take the most time, with index advice
   dqlite-node watch      print the rows that each commit changes, as they happen
   dqlite-node migrate    apply schema migrations from a directory
   dqlite-node import     load an SQLite file into a database
@@ -61,6 +62,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   exec: () => import('./exec.ts'),
   demo: () => import('./demo.ts'),
   sql: () => import('./sql.ts'),
+  top: () => import('./top.ts'),
   watch: () => import('./watch.ts'),
   status: () => import('./status.ts'),
   cluster: () => import('./cluster.ts'),

@@ -26,6 +26,17 @@ export type {
   OnceResult,
 } from '../coordination/index.ts';
 export { DqliteError, type ErrorCode } from '../lib/errors.ts';
+export type {
+  DatabaseStatistics,
+  Explanation,
+  IndexAdvice,
+  PlanStep,
+  StatementStatistics,
+  StatementTotals,
+  StatisticsFilter,
+  StatisticsOrder,
+  StatisticsReport,
+} from '../lib/statement-statistics.ts';
 export type { RowChange, ChangeEvent, ChangesOptions } from './changes/types.ts';
 export { Client } from './client.ts';
 export {
@@ -34,7 +45,9 @@ export {
   type DatabaseFile,
   type DatabaseSummary,
   type FoundOptions,
+  type MemberOptions,
   type ServerDescription,
+  type StatisticsOptions,
 } from './admin/cluster.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
 export type { QueryTag } from './query/executor.ts';

@@ -51,6 +51,7 @@ import { EPOCHS_DATABASE } from './system-database.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type Dialect } from './session/session.ts';
+import { StatisticsStore } from './statistics/store.ts';
 import { bytesKey } from './text/sql-text.ts';
 import { UnreadAnswers } from './unread.ts';
 import { Upload } from './database/upload.ts';
@@ -62,6 +63,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly clock: Clock;
   /** Receives the durations of statements, commits and lock waits. If undefined, they are not measured. */
   observer: Observer | undefined = undefined;
+  readonly statistics: StatisticsStore;
   preparedBytes = 0;
   concurrentBytes = 0;
   recordedBytes = 0;
@@ -120,6 +122,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.entryBuffers = new EntryBuffers(2 * bufferBytesOf(options));
     this.clock = clock;
     this.pause = new Pause(clock);
+    this.statistics = new StatisticsStore(clock, key => this.catalog.growingSizeOf(key) > 1);
     this.#environment = environment;
     this.#logger = logger;
     this.sqlite = sqlite;
@@ -434,6 +437,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       this.receipts.add(own.database.key, index, own.piece.receipts);
       const obstacle = own.database.committed(own.piece);
       this.#maintenance.recycle(own.database.store);
+      if (obstacle === 'shrink' && own.database.isEmpty) this.statistics.drop(own.database.key);
       this.dropIfUnused(own.database);
       return obstacle;
     }
@@ -446,6 +450,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);
     const obstacle = database.apply(command);
+    if (obstacle === 'shrink' && database.isEmpty) this.statistics.drop(database.key);
     this.dropIfUnused(database);
     return obstacle;
   }
@@ -505,6 +510,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       this.dropIfUnused(database);
     }
     for (const { key } of this.catalog.sizes()) if (!keys.has(key)) this.catalog.dropDormant(key);
+    for (const key of this.statistics.databases.keys()) if (!keys.has(key)) this.statistics.drop(key);
   }
 
   /** Must be called when the databases have the content of a snapshot that ends with this entry. */

@@ -29,6 +29,7 @@ export {
   type RightsState,
 } from './rights.ts';
 export { Session, type Dialect } from './session/session.ts';
+export { reportStatistics } from './statistics/report.ts';
 export { DatabaseImage } from './database/database-image.ts';
 export { bytesKey, keyBytes } from './text/sql-text.ts';
 export { UPLOAD_PIECE_BYTES, type Upload } from './database/upload.ts';

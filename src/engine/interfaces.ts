@@ -16,6 +16,7 @@ import type { LockBarrier } from './database/lock-barrier.ts';
 import type { Pause } from './database/pause.ts';
 import type { LongReads } from './runners/remote-read.ts';
 import type { LongWrites } from './runners/write-messages.ts';
+import type { StatisticsStore } from './statistics/store.ts';
 import type { UnreadAnswers } from './unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
 
@@ -142,6 +143,7 @@ export interface StreamEngine {
 
 /** The part of a response that its row stream uses. */
 export interface StreamResponse {
+  readonly meter: { fail(): void };
   /** Calls back, possibly synchronously, when the first rows may be sent. */
   whenSendable(callback: Callback): void;
   /** Ends the request, because the client has all rows or wants no more. */
@@ -187,6 +189,7 @@ export interface SessionEngine extends StreamEngine {
   readonly rights: { levelOf(client: string, key: string): number };
   readonly epochs: { refusal(epoch: Epoch | undefined): SqliteError | undefined };
   readonly observer: Observer | undefined;
+  readonly statistics: StatisticsStore;
   readonly unread: UnreadAnswers;
   /** Whether all members have a page file. */
   readonly hasPagedMembers: boolean;

@@ -88,3 +88,29 @@ export interface StatisticsReport {
   /** How many statements of these databases were evicted to limit memory. */
   readonly evicted: number;
 }
+
+export const DEFAULT_STATEMENTS = 50;
+export const MAX_STATEMENTS = 1000;
+export const MAX_EXPLAINED = 50;
+
+const ORDERS: readonly StatisticsOrder[] = [
+  ...(['executionMs', 'totalMs', 'meanMs', 'p99Ms', 'maxMs', 'lockWaitMs', 'commitWaitMs'] as const),
+  ...(['calls', 'errors', 'rowsReturned', 'rowsChanged', 'fullScanSteps', 'sorts', 'autoIndexRows'] as const),
+];
+
+/** Returns why a filter from a caller or a client is invalid, or undefined. */
+export function filterError({
+  database,
+  id,
+  sort = 'executionMs',
+  limit = DEFAULT_STATEMENTS,
+  explain = false,
+}: { readonly [Name in keyof StatisticsFilter]: unknown }): string | undefined {
+  if (database !== undefined && (typeof database !== 'string' || database === '')) return 'database must be a name';
+  if (id !== undefined && typeof id !== 'string') return 'id must be a string';
+  if (!ORDERS.some(order => order === sort)) return `sort must be one of ${ORDERS.join(', ')}`;
+  if (typeof explain !== 'boolean') return 'explain must be true or false';
+  const max = explain ? MAX_EXPLAINED : MAX_STATEMENTS;
+  if (typeof limit === 'number' && Number.isInteger(limit) && limit >= 0 && limit <= max) return undefined;
+  return `limit must be an integer from 0 to ${max}${explain ? ' with explain' : ''}`;
+}

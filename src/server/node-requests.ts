@@ -1,11 +1,12 @@
 /** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
 
-import { bytesKey, lacksRight, SqliteError } from '../engine/index.ts';
+import { bytesKey, lacksRight, reportStatistics, SqliteError } from '../engine/index.ts';
 import { readLeaseRequest, type LeaseRequest } from '../lease/index.ts';
 import { unreachable } from '../lib/assert.ts';
 import { decodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
 import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_MISUSE, SQLITE_PROTOCOL } from '../lib/sqlite-codes.ts';
+import { filterError, type StatisticsFilter } from '../lib/statement-statistics.ts';
 import { clientRole, type Request } from '../protocol/client/index.ts';
 import type { RaftErrorCode } from '../raft/index.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
@@ -29,6 +30,7 @@ type NodeRequestKind =
   | 'found'
   | 'report'
   | 'databases'
+  | 'statistics'
   | 'log'
   | 'prove'
   | 'readIndex'
@@ -137,6 +139,8 @@ function answer(
       return respond({ kind: 'report', json: node.report() });
     case 'databases':
       return node.engine.whenCurrent(() => answerDatabases(node, requester, respond));
+    case 'statistics':
+      return answerStatistics(request.json, node, requester, respond);
     case 'log':
       return node.engine.whenCurrent(() => answerLog(request, node, requester, respond), bytesKey(request.name));
     case 'prove':
@@ -192,6 +196,30 @@ function answerReadIndex(node: GatewayNode, id: bigint, respond: Respond): void 
   }
   const index = node.commitIndex();
   node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index }));
+}
+
+/** Every member answers with its own statistics. */
+function answerStatistics(json: string, node: GatewayNode, { user }: Requester, respond: Respond): void {
+  const { engine } = node;
+  let filter: StatisticsFilter & { readonly reset?: unknown };
+  try {
+    filter = JSON.parse(json) as typeof filter;
+    const error = filterError(filter);
+    if (error !== undefined) throw new Error(error);
+  } catch (error) {
+    return respond({ code: SQLITE_MISUSE, message: `invalid statistics request: ${messageOf(error)}` });
+  }
+  if (filter.reset === true) {
+    if (!engine.rights.mayAdminister(user)) return respond(lacksRight('', 'admin'));
+    engine.statistics.reset();
+    return respond({ kind: 'report', json: '{}' });
+  }
+  const address = node.configuration().servers.find(({ id }) => id === node.id)?.address ?? '';
+  reportStatistics(engine, user, filter, address).then(
+    report => respond({ kind: 'report', json: JSON.stringify(report) }),
+    (error: unknown) =>
+      respond(error instanceof SqliteError ? error : { code: SQLITE_ERROR, message: messageOf(error) }),
+  );
 }
 
 /** Lists the databases that the client may read, as JSON. */

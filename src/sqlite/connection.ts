@@ -301,7 +301,7 @@ export class Connection implements OpenConnection, StatementOwner {
   ): { statement: Statement | undefined; tail: number } {
     const { sqlite } = this;
     this.activate();
-    sqlite.restartClock();
+    const startMs = sqlite.restartClock();
     this.readSchema();
     const size = sql.length - offset;
     const text = sqlite.takeText(sql, offset);
@@ -319,7 +319,10 @@ export class Connection implements OpenConnection, StatementOwner {
     if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.dropText();
     if (code !== SQLITE_OK) throw this.error(code);
     const statement = pointer === 0 ? undefined : new CompiledStatement<Connection>(this, pointer, this.#findings);
-    if (statement !== undefined) this.statements.add(statement);
+    if (statement !== undefined) {
+      this.statements.add(statement);
+      statement.computedMs = sqlite.elapsedMs(startMs);
+    }
     if ((this.facts & FACT_CHECK) !== 0) this.#renewFullText();
     return { statement, tail: offset + end - text };
   }

@@ -58,6 +58,10 @@ export const TRANSIENT = -1;
 
 export const TXN_WRITE = 2;
 
+/** For `sqlite3_stmt_status`: the steps of full scans, the sorts, and the rows inserted into automatic indexes. */
+export const STMTSTATUS_FULLSCAN_STEP = 1;
+export const STMTSTATUS_SORT = 2;
+export const STMTSTATUS_AUTOINDEX = 3;
 /** For `sqlite3_stmt_status`: returns how often a statement was compiled again. */
 export const STMTSTATUS_REPREPARE = 5;
 /** Bytes of memory that a statement uses. */

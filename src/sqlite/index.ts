@@ -32,6 +32,7 @@ export {
   VALUE_TEXT,
   type ValueLayout,
 } from './internals/value-layout.ts';
+export type { StatementWork } from './statement.ts';
 export { withStandIns } from './stand-ins.ts';
 export { SharedBudget } from './temp-file.ts';
 export { TRAFFIC } from './traffic.ts';

@@ -262,9 +262,13 @@ export class Sqlite {
 
   /**
    * Runs work that steps statements, under time limits. `work` receives the current time on the monotonic clock.
-   * Afterwards, `wasLate` shows whether a limit was hit.
+   * Afterwards, `wasLate` shows whether a limit was hit. The elapsed time is added to `timed`.
    */
-  limited<T>({ maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits, work: (startMs: number) => T): T {
+  limited<T>(
+    { maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits,
+    work: (startMs: number) => T,
+    timed?: { computedMs: number },
+  ): T {
     const { vfs } = this;
     const refusedMemory = this.#refusesMemory;
     const refusedPages = vfs.stopsReads;
@@ -275,12 +279,22 @@ export class Sqlite {
     this.#maxStepMs = maxStepMs;
     vfs.cause = undefined;
     this.wasLate = false;
+    const startMs = this.#grant(grantedMs);
+    // Overwriting the total keeps nested calls from counting twice.
+    const beforeMs = timed?.computedMs ?? 0;
     try {
-      return work(this.#grant(grantedMs));
+      return work(startMs);
     } finally {
+      if (timed !== undefined) timed.computedMs = beforeMs + this.elapsedMs(startMs);
       this.#refusesMemory = refusedMemory;
       vfs.stopsReads = refusedPages;
     }
+  }
+
+  /** Returns the time since `startMs`. A runner's clock can step back, and is at infinity once its job is canceled. */
+  elapsedMs(startMs: number): number {
+    const ms = this.environment.monotonicMs() - startMs;
+    return ms > 0 && ms < Infinity ? ms : 0;
   }
 
   /** Runs internal work during a client's statement, without changing its deadline. */

@@ -1,7 +1,15 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
+import { SQLITE_ROW } from '../lib/sqlite-codes.ts';
 import { FACT_MAY_WRITE, FACT_ONLY_TEMPORARY } from './authorizer.ts';
-import { STMTSTATUS_MEMUSED, STMTSTATUS_REPREPARE, TRANSIENT } from './constants.ts';
+import {
+  STMTSTATUS_AUTOINDEX,
+  STMTSTATUS_FULLSCAN_STEP,
+  STMTSTATUS_MEMUSED,
+  STMTSTATUS_REPREPARE,
+  STMTSTATUS_SORT,
+  TRANSIENT,
+} from './constants.ts';
 import type { Findings } from './findings.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
@@ -20,6 +28,16 @@ export interface StatementOwner {
   activate(): void;
 }
 
+/** What a statement has cost. The counts are those of its latest execution so far. */
+export interface StatementWork {
+  /** The time spent on compiling and running since the last report. */
+  readonly computedMs: number;
+  readonly rows: number;
+  readonly fullScanSteps: number;
+  readonly sorts: number;
+  readonly autoIndexRows: number;
+}
+
 export class CompiledStatement<Owner extends StatementOwner> {
   readonly connection: Owner;
   readonly pointer: Pointer;
@@ -32,6 +50,17 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
   readonly insertsOneRow: boolean;
+  /** See `StatementWork`. `Sqlite.limited` adds to it. */
+  computedMs = 0;
+  /** The engine caches here where the executions are counted. */
+  statistics: object | undefined = undefined;
+  #isRunning = false;
+  /** SQLite's counters may be above zero. */
+  #hasCounts = false;
+  #rows = 0;
+  #fullScanSteps = 0;
+  #sorts = 0;
+  #autoIndexRows = 0;
 
   constructor(
     connection: Owner,
@@ -52,16 +81,48 @@ export class CompiledStatement<Owner extends StatementOwner> {
   /** Returns SQLITE_ROW, SQLITE_DONE or an extended error code. */
   step(): number {
     const { sqlite } = this.connection;
+    if (!this.#isRunning) this.#clearCounts();
     this.connection.activate();
     sqlite.vfs.hasPublished = false;
     sqlite.isLimited = true;
     const code = sqlite.exports.sqlite3_step(this.pointer);
     sqlite.isLimited = false;
+    this.#hasCounts = true;
+    this.#isRunning = code === SQLITE_ROW;
+    if (code === SQLITE_ROW) this.#rows++;
     return code;
+  }
+
+  takeWork(): StatementWork {
+    this.#collectCounts();
+    const { computedMs } = this;
+    this.computedMs = 0;
+    return {
+      computedMs,
+      rows: this.#rows,
+      fullScanSteps: this.#fullScanSteps,
+      sorts: this.#sorts,
+      autoIndexRows: this.#autoIndexRows,
+    };
+  }
+
+  #collectCounts(): void {
+    if (!this.#hasCounts) return;
+    this.#hasCounts = false;
+    const { exports } = this.connection.sqlite;
+    this.#fullScanSteps += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_FULLSCAN_STEP, 1) >>> 0;
+    this.#sorts += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_SORT, 1) >>> 0;
+    this.#autoIndexRows += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_AUTOINDEX, 1) >>> 0;
+  }
+
+  #clearCounts(): void {
+    this.#collectCounts();
+    this.#rows = this.#fullScanSteps = this.#sorts = this.#autoIndexRows = 0;
   }
 
   /** Ends the execution. Returns the error code of the last step; SQLITE_OK if it succeeded. */
   reset(): number {
+    this.#isRunning = false;
     this.connection.activate();
     return this.connection.sqlite.exports.sqlite3_reset(this.pointer);
   }
@@ -75,6 +136,8 @@ export class CompiledStatement<Owner extends StatementOwner> {
     if (!isCached) return this.finalize();
     this.reset();
     this.clearBindings();
+    this.#clearCounts();
+    this.computedMs = 0;
   }
 
   /** Binds a copy of a text or blob. Returns SQLite's result code. */

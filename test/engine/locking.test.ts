@@ -51,6 +51,26 @@ test('who has waited too long for the lock is told who has it; clients of C dqli
   world.close();
 });
 
+test('a lock timeout behind many short transactions names the queue, and not the last holder', async () => {
+  const world = await EngineWorld.create();
+  const holders = world.connectMany('x', 9);
+  for (const holder of holders) holder.exec('BEGIN IMMEDIATE');
+  const [writer, later] = [world.client(), world.connect('x')];
+  writer.send(requests.client(EXTENSION_ID, feature.storedValues), requests.open('x'));
+  writer.answers.length = 0;
+  writer.exec('CREATE TABLE t (a)');
+  for (const holder of holders.slice(0, 8)) {
+    world.clock.pass(600);
+    holder.exec('ROLLBACK');
+    world.settle();
+  }
+  later.exec('BEGIN IMMEDIATE');
+  world.clock.pass(200);
+  const cause = 'this write waited 5 s in a queue, while 9 writers ahead of it held the lock in turn (1 more waiting)';
+  assert.deepEqual(writer.take(), { kind: 'failure', code: 5, message: `database is locked: ${cause}` });
+  world.close();
+});
+
 test('a client can say how long its writes wait for the lock', async () => {
   const world = await EngineWorld.create();
   const owner = world.connect('x');

@@ -39,7 +39,8 @@ test('slow statements are logged, without their parameters', async t => {
   t.after(() => node.close());
   await results(node.node.httpAddress!, execute('SELECT ?', { type: 'text', value: 'secret' }));
   const slow = node.log.find(({ message }) => message === 'a slow statement');
-  assert.deepEqual(Object.keys(slow!.fields), ['ms', 'sql']);
+  assert.deepEqual(Object.keys(slow!.fields), ['ms', 'database', 'sql']);
+  assert.equal((slow!.fields as { database: string }).database, 'app');
   assert.equal((slow!.fields as { sql: string }).sql, 'SELECT ?');
 });
 

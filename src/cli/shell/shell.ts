@@ -8,10 +8,12 @@ import { absentDatabase, LeaderAccess } from '../../client/internal.ts';
 import type { Host } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
+import { firstWords } from '../../lib/sql/words.ts';
 import { counted } from '../../lib/counted.ts';
 import { EarlierFailure, hintFor, marked, placeOf } from './error.ts';
 import { Output, OutputClosed } from './io.ts';
 import { formatter, type FormatSettings, type Mode } from './modes.ts';
+import { planLines } from './plan.ts';
 import { isInterrupted, SqlSession, type Outcome, type Rows } from './session.ts';
 import { ScriptKeys } from './script-keys.ts';
 import { withoutControls } from './width.ts';
@@ -56,6 +58,8 @@ const HINTS: ReadonlyMap<number, string> = new Map([
   [SQLITE_BUSY_SNAPSHOT, 'another client wrote after this transaction started reading: run ROLLBACK and retry'],
   [SQLITE_ABORT_ROLLBACK, 'run ROLLBACK to end the aborted transaction'],
 ]);
+
+const DATA_MODES: ReadonlySet<Mode> = new Set(['csv', 'tabs', 'json', 'quote', 'insert']);
 
 const NO_TABLE = /^no such table: /;
 
@@ -299,9 +303,28 @@ export class Shell {
     this.checkInterrupt();
     const { rows, changed } = await this.#run(sql);
     await this.scriptKeys.restore();
-    if (rows !== undefined) await this.show(rows);
+    if (rows !== undefined) await (this.#drawsPlan(sql) ? this.#showPlan(rows) : this.show(rows));
     if (changed !== undefined && this.options.reportsChanges && this.depth === 0)
       this.say(`(${counted(changed, 'row')} changed)\n`);
+  }
+
+  /** Output that a program may read keeps the plan's rows. */
+  #drawsPlan(sql: string): boolean {
+    if (!this.output.isTerminal || DATA_MODES.has(this.format.mode)) return false;
+    return (
+      firstWords(sql, 3)
+        .map(({ keyword }) => keyword)
+        .join(' ') === 'explain query plan'
+    );
+  }
+
+  async #showPlan({ batches }: Rows): Promise<void> {
+    const steps = [];
+    for await (const rows of batches) {
+      for (const [id, parent, , detail] of rows)
+        steps.push({ id: Number(id), parent: Number(parent), detail: String(detail) });
+    }
+    if (steps.length > 0) await this.print(`${['QUERY PLAN', ...planLines(steps)].join('\n')}\n`);
   }
 
   async exec(sql: string): Promise<void> {

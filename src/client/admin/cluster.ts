@@ -3,6 +3,7 @@
 import { DqliteError } from '../../lib/errors.ts';
 import { withTextIds } from '../../lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
+import { filterError, type StatisticsFilter, type StatisticsReport } from '../../lib/statement-statistics.ts';
 import { clientRole, type Request } from '../../protocol/client/index.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
@@ -31,6 +32,13 @@ export interface FoundOptions extends CallOptions {
   /** Called with the reason before each retry. Its `sqliteName` is SQLITE_BUSY while a node restores the archive. */
   readonly onWait?: ((reason: DqliteError) => void) | undefined;
 }
+
+export interface MemberOptions extends CallOptions {
+  /** The member to ask. The default is the leader. */
+  readonly address?: string | undefined;
+}
+
+export interface StatisticsOptions extends StatisticsFilter, MemberOptions {}
 
 /** A server's failure domain and weight, which are used to assign roles. */
 export interface ServerDescription {
@@ -205,6 +213,28 @@ export class Cluster {
     }
   }
 
+  /**
+   * Returns totals for each normalized statement, in the databases that this client may read. Each node counts the
+   * statements that it has run since it started.
+   */
+  async statementStatistics(options: StatisticsOptions = {}): Promise<StatisticsReport> {
+    const { database, id, sort, limit, explain } = options;
+    const filter = { database, id, sort, limit, explain };
+    const error = filterError(filter);
+    if (error !== undefined) throw new DqliteError('USAGE', error);
+    return JSON.parse(await this.#statistics(filter, options)) as StatisticsReport;
+  }
+
+  /** Sets a node's statement statistics to zero, for all databases. Requires `admin`. */
+  async resetStatementStatistics(options: MemberOptions = {}): Promise<void> {
+    await this.#statistics({ reset: true }, options);
+  }
+
+  #statistics(body: object, options: MemberOptions): Promise<string> {
+    const request = { kind: 'statistics', json: JSON.stringify(body) } as const;
+    return this.#askForJson(request, 'has no statement statistics', options, options.address);
+  }
+
   /** Returns the SQLite files of a database. They come from the leader unless `address` is given. */
   async dump(database: string, address?: string, options?: CallOptions): Promise<DatabaseFile[]> {
     return this.#at(address, connection => dumpedFiles(connection, database), options);
@@ -278,9 +308,14 @@ export class Cluster {
   }
 
   /** Sends a request that only dqlite-node supports. `defect` is the error text if the leader does not. */
-  async #askForJson(request: Request, defect: string, options: CallOptions | undefined): Promise<string> {
+  async #askForJson(
+    request: Request,
+    defect: string,
+    options: CallOptions | undefined,
+    address?: string,
+  ): Promise<string> {
     const unsupported = (cause?: DqliteError): DqliteError =>
-      new DqliteError('UNSUPPORTED', `the leader ${defect}: it runs C dqlite or an older version`, {
+      new DqliteError('UNSUPPORTED', `${address ?? 'the leader'} ${defect}: it runs C dqlite or an older version`, {
         hint: 'upgrade all members',
         cause,
       });
@@ -289,7 +324,7 @@ export class Cluster {
       return ofKind('report', await connection.call(request)).json;
     };
     try {
-      return await this.#at(undefined, ask, options);
+      return await this.#at(address, ask, options);
     } catch (error) {
       if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
       throw unsupported(error);

@@ -62,6 +62,10 @@ function noRightHint(message: string): string {
   return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
 }
 
+const QUEUE_HINT =
+  'writes arrive faster than they finish: make transactions shorter, run fewer at once, or use batch() or ' +
+  "mode: 'concurrent'";
+
 const SQLITE_HINTS: Readonly<Record<number, string>> = {
   [SQLITE_BUSY]:
     'another connection is writing: retry, or raise busyTimeoutMs. Inside transaction(tx => ...), write ' +
@@ -138,6 +142,7 @@ function hintFor(failure: Failure, code: ErrorCode, sent: Sent | undefined): str
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
   if (failure.code === SQLITE_PERM) return noRightHint(failure.message);
   if (failure.message === TOO_SLOW) return TOO_SLOW_HINT;
+  if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);
   return HINTS[code] ?? (sent === undefined ? requestHint(failure) : SQLITE_HINTS[failure.code]);
 }

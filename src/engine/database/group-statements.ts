@@ -20,6 +20,7 @@ import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { runRequest, undoesItself, type RequestClient } from '../rows/run-statement.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
@@ -64,7 +65,12 @@ export class GroupStatements {
    * Runs a statement. Returns undefined, without changing anything, if it cannot run in a group. `mayMove` is true if a
    * slow statement can restart on a runner.
    */
-  run(request: ExecutionRequest, client: RequestClient, mayMove: boolean): GroupOutcome | undefined {
+  run(
+    request: ExecutionRequest,
+    client: RequestClient,
+    mayMove: boolean,
+    meter: StatementMeter,
+  ): GroupOutcome | undefined {
     const statement = this.#compileAlone(request);
     if (statement === undefined) return undefined;
     const connection = this.connection;
@@ -80,6 +86,7 @@ export class GroupStatements {
       refusal: mayMove ? 'pages' : undefined,
     });
     const { lastInsertId, changes, totalChanges } = connection;
+    meter.ran(statement, request.key);
     statement.finish(this.#cache.accepts(request.key));
     const isLong = sqlite.wasLate;
     if (isLong) this.#database.longTexts.add(request.key);

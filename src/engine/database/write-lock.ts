@@ -51,6 +51,8 @@ export class WriteLock {
   #owner: LockOwner | undefined = undefined;
   /** When the owner got the lock, on the monotonic clock. */
   #sinceMs = 0;
+  /** How often the lock has gone to a waiter. */
+  grants = 0;
   #isGranting = false;
   /** Granting the lock is postponed until the pause after a long step is over. */
   #isPutOff = false;
@@ -80,6 +82,20 @@ export class WriteLock {
     const { idleSince } = owner;
     const silence = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
     return `${owner.describe()} ${seconds(this.#sinceMs)}${silence}`;
+  }
+
+  /**
+   * Describes why a waiter has not got the lock. It joined the queue at `sinceMs`, when `grants` had that value. One
+   * holder is to blame if it has had the lock for most of the wait.
+   */
+  describeWait(sinceMs: number, grants: number): string | undefined {
+    const nowMs = this.#clock.monotonicMs();
+    const waitedMs = nowMs - sinceMs;
+    const isOneHolder = this.#owner !== undefined && nowMs - this.#sinceMs >= waitedMs / 2;
+    if (isOneHolder || this.grants === grants) return this.describeOwner();
+    const wait = waitedMs < 1000 ? `${Math.round(waitedMs)} ms` : `${Math.round(waitedMs / 1000)} s`;
+    const others = `${this.grants - grants + 1} writers ahead of it held the lock in turn`;
+    return `this write waited ${wait} in a queue, while ${others} (${this.#queue.length} more waiting)`;
   }
 
   #setOwner(owner: LockOwner): void {
@@ -171,6 +187,7 @@ export class WriteLock {
         }
         const waiter = this.#queue.shift()!;
         this.#setOwner(waiter.owner);
+        this.grants++;
         this.#waited(waiter);
         waiter.granted();
       }

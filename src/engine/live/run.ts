@@ -16,16 +16,20 @@ import { Cursor } from '../rows/cursor.ts';
 import { readAtOnce } from '../rows/quick-read.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { ReadRunners } from '../runners/read-runners.ts';
+import { StatementMeter } from '../statistics/meter.ts';
+import type { StatisticsStore } from '../statistics/store.ts';
 import { bytesKey } from '../text/sql-text.ts';
 
 /** Every change sends the whole result, and the main thread computes its digest. */
 const MAX_RESULT_BYTES = 8 * 1024 * 1024;
 const MARKER_BYTES = 8;
+const NO_CHANGES = { totalChanges: 0 };
 
 export interface RunEngine {
   readonly options: EngineOptions;
   readonly sqlite: Sqlite;
   readonly readRunners: ReadRunners | undefined;
+  readonly statistics: StatisticsStore;
 }
 
 export interface RunResult {
@@ -60,7 +64,7 @@ export function rejectClock(sql: Uint8Array): void {
  * runners are available. Throws SqliteError or InstanceBroken.
  */
 export function runHere(
-  { sqlite, options, readRunners }: RunEngine,
+  { sqlite, options, readRunners, statistics }: RunEngine,
   database: ReplicatedDatabase,
   request: ExecutionRequest,
   isLong: boolean,
@@ -73,7 +77,9 @@ export function runHere(
   const { statement, reader, encoder, maxValueBytes, isAlwaysLong } = read;
   const mayMove = readRunners?.isAvailable === true;
   const readSet = new ReadSet();
+  const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
   let hasFailed = true;
+  let hasEnded = false;
   reader.busy = true;
   try {
     validate(read, request);
@@ -89,12 +95,22 @@ export function runHere(
       throw rejected('that is this slow or large needs worker threads, which this node cannot start');
     }
     hasFailed = false;
+    hasEnded = true;
     const result = resultOf(writer.written(), readSet.dependencies, false);
     // A full-text table caches its structure outside the page cache, so this connection may not have read it.
     return isAlwaysLong ? { ...result, pages: undefined } : result;
+  } catch (error) {
+    hasEnded = true;
+    meter.fail();
+    throw error;
   } finally {
     sqlite.vfs.readSet = undefined;
-    if (sqlite.broken === undefined) reader.finish(read, hasFailed);
+    if (sqlite.broken === undefined) {
+      meter.ran(statement, read.key);
+      reader.finish(read, hasFailed);
+    }
+    // A run that moves is counted on the runner.
+    if (hasEnded) meter.end();
   }
 }
 
@@ -108,14 +124,15 @@ function validate({ statement: { facts }, tail }: ReadStatement, request: Execut
 
 /** Runs a validated query on a runner, and calls back in a later turn. Returns a function that cancels the run. */
 export function runRemotely(
-  { options, readRunners }: RunEngine,
+  { options, readRunners, statistics }: RunEngine,
   database: ReplicatedDatabase,
   request: ExecutionRequest,
   finished: (outcome: RunResult | SqliteError) => void,
 ): () => void {
   // A query that reads the clock is rejected, so the time does not matter.
   const job = { ...readJobOf(request, true, 0), recordsReads: true };
-  const read = readRunners!.start(job, new DatabaseImage(database));
+  const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
+  const read = readRunners!.start(job, new DatabaseImage(database), meter);
   const writer = new Writer();
   const take = (): RunResult | undefined => {
     const isComplete = read.fill(writer);
@@ -138,6 +155,8 @@ export function runRemotely(
     }
     if (outcome === undefined) return read.whenFilled(filled);
     read.close();
+    if (outcome instanceof SqliteError) meter.fail();
+    meter.end();
     finished(outcome);
   };
   // A runner that cannot start fails the read at once.

@@ -57,16 +57,15 @@ export class Cursor {
    */
   fill(writer: Writer, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
     const { sqlite } = this.statement.connection;
-    return sqlite.run(() =>
-      sqlite.limited({ maxStepMs, grantedMs }, startMs => {
-        const sliceEndMs = startMs + SLICE_MS;
-        for (;;) {
-          const done = this.#message(writer, this.cutsByTime ? sliceEndMs : Infinity);
-          if (done) return true;
-          if (writer.offset >= size || sqlite.lookedAtMs > sliceEndMs) return false;
-        }
-      }),
-    );
+    const readSlice = (startMs: number): boolean => {
+      const sliceEndMs = startMs + SLICE_MS;
+      for (;;) {
+        const done = this.#message(writer, this.cutsByTime ? sliceEndMs : Infinity);
+        if (done) return true;
+        if (writer.offset >= size || sqlite.lookedAtMs > sliceEndMs) return false;
+      }
+    };
+    return sqlite.run(() => sqlite.limited({ maxStepMs, grantedMs }, readSlice, this.statement));
   }
 
   /**
@@ -90,7 +89,7 @@ export class Cursor {
       }
       return !sqlite.wasLate;
     };
-    const isComplete = sqlite.run(() => sqlite.limited(limits, readAll));
+    const isComplete = sqlite.run(() => sqlite.limited(limits, readAll, this.statement));
     if (!isComplete) writer.offset = start;
     return isComplete;
   }

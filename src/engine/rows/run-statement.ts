@@ -83,7 +83,7 @@ export function runStatement<T>(
   };
   connection.continueCounting(counters);
   try {
-    return { result: connection.sqlite.limited(rules, work), error: undefined };
+    return { result: connection.sqlite.limited(rules, work, statement), error: undefined };
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
     return { result: undefined, error };

@@ -189,6 +189,7 @@ export class HostedTransaction {
       else if (isQuery) this.#beginQuery(statement, action, job, reply);
       else this.#execute(statement, action, job, kind, reply);
     } finally {
+      reply.work ??= statement.takeWork();
       if (this.#query === undefined) statement.finalize();
     }
   }
@@ -267,6 +268,7 @@ export class HostedTransaction {
       reply.hasMore = !sqlite.limited(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
       reply.rows = chunk.copy();
+      reply.work = cursor.statement.takeWork();
     }
     query.computedMs += clock.monotonicMs() - startMs;
     // A replay may run on the main thread, so it verifies only the rows that take well below its time limit.

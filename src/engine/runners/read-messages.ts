@@ -1,8 +1,9 @@
 /** What a node and its runners send each other. */
 
-import type { Dependencies, SqliteLimits } from '../../sqlite/index.ts';
+import type { Dependencies, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonForm } from '../rows/form.ts';
+import type { Evidence } from '../statistics/explain.ts';
 
 /** About how many bytes of rows a runner sends at a time. */
 export const CHUNK_SIZE: number = 64 * 1024;
@@ -26,6 +27,8 @@ export interface ReadJob {
   readonly recordsReads?: boolean;
   /** The statement checks an uploaded file. If it does not compile, it fails with SQLITE_NOTADB or SQLITE_CORRUPT. */
   readonly checksFile?: boolean;
+  /** `sql` is a normalized statement, and does not run. The result is one chunk with its `Explanation` as JSON. */
+  readonly explains?: Evidence;
 }
 
 export interface ReadStart extends ReadJob {
@@ -92,6 +95,7 @@ export type FromReadRunner =
       /** Running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;
       readonly dependencies: Dependencies | undefined;
+      readonly work?: StatementWork | undefined;
     }
-  | ({ readonly kind: 'failed' } & Failure)
+  | ({ readonly kind: 'failed'; readonly work?: StatementWork | undefined } & Failure)
   | { readonly kind: 'dropped' };

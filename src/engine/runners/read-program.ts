@@ -5,7 +5,7 @@
 
 import type { ThreadHost, ThreadMain, ThreadPort } from '../../host/types.ts';
 import { assert } from '../../lib/assert.ts';
-import { Reader, Writer } from '../../lib/bytes.ts';
+import { decodeUtf8, encodeUtf8, Reader, Writer } from '../../lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_NOTADB } from '../../lib/sqlite-codes.ts';
 import { attachPool, PinnedPages } from '../../pages/index.ts';
 import { ParameterTuple } from '../../protocol/client/index.ts';
@@ -21,6 +21,8 @@ import {
   type Statement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
+import { explain } from '../statistics/explain.ts';
+import { EXPLAIN_MS } from '../statistics/planner.ts';
 import { compile } from '../text/compile.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
@@ -67,7 +69,9 @@ class ReadProgram {
   receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
     const { job } = request;
     try {
-      if (request.kind === 'run') {
+      if (request.kind === 'run' && request.start?.explains !== undefined) {
+        this.#explain(job, request.start);
+      } else if (request.kind === 'run') {
         this.#run(job, request.maxMs, request.start);
       } else {
         this.#end(job);
@@ -79,8 +83,9 @@ class ReadProgram {
         return;
       }
       if (!(error instanceof SqliteError)) throw error;
+      const work = this.#jobs.get(job)?.cursor.statement.takeWork();
       this.#end(job);
-      this.#send({ kind: 'failed', ...failureOf(error, MORE_TIME) });
+      this.#send({ kind: 'failed', work, ...failureOf(error, MORE_TIME) });
     }
   }
 
@@ -101,12 +106,13 @@ class ReadProgram {
     const limits = { maxStepMs: maxMs, refusal: refusalOf(cursor.statement) };
     const isLast = this.#sqlite.limited(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
     const { rows } = cursor;
+    const work = cursor.statement.takeWork();
     if (isLast) this.#end(number);
     const bytes = writer.copy();
     if (writer.bytes.length > 16 * CHUNK_SIZE) writer.renew();
     const computedMs = this.#clock.monotonicMs() - startMs;
     const dependencies = isLast ? readSet?.dependencies : undefined;
-    const piece = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies } as const;
+    const piece = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
     this.#send(piece, [bytes.buffer as ArrayBuffer]);
   }
 
@@ -133,6 +139,29 @@ class ReadProgram {
       if (!this.#jobs.has(number)) connection.close();
       throw error;
     }
+  }
+
+  #explain(number: number, { version, sql, explains }: ReadStart): void {
+    this.#clock.begin(number);
+    const sqlite = this.#sqlite;
+    sqlite.vfs.readSet = undefined;
+    const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
+    const work = (): string => {
+      const connection = new Connection(sqlite, store, 'session');
+      const explanation = explain(connection, decodeUtf8(sql), explains!);
+      connection.close();
+      return JSON.stringify(explanation);
+    };
+    const bytes = encodeUtf8(sqlite.run(() => sqlite.limited({ maxStepMs: EXPLAIN_MS, refusal: 'pages' }, work)));
+    this.#send({
+      kind: 'piece',
+      bytes,
+      rows: 0,
+      isLast: true,
+      computedMs: 0,
+      isRepeatable: true,
+      dependencies: undefined,
+    });
   }
 
   #end(number: number): void {

@@ -58,6 +58,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     const start = isNew ? { ...job, version: result.version.shared(), skippedRows: rows } : undefined;
     this.results.add(result);
     this.#asked.push(result);
+    result.meter?.runnerStarted();
     this.post({ kind: 'run', job: number, maxMs, start });
     this.watch(number, maxMs === 0 ? Infinity : maxMs);
   }
@@ -79,6 +80,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     if (message.kind !== 'dropped') {
       this.running = undefined;
       this.unwatch();
+      result.meter?.runnerReplied(message.work);
     }
     switch (message.kind) {
       case 'piece':

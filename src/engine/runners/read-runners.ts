@@ -8,6 +8,7 @@ import type { EngineOptions } from '../options.ts';
 import type { ReadJob } from './read-messages.ts';
 import { RemoteRead, type LongReads, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
 import { RunnerPool } from './runner-pool.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
 import type { UnreadAnswers } from '../unread.ts';
 import { ReadRunner, type ReadRunnerOwner } from './read-runner.ts';
 
@@ -26,8 +27,9 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
     this.#threads = threads;
   }
 
-  start(job: ReadJob, version: PinnedVersion): RemoteRead {
+  start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead {
     const result = new RemoteRead(this.nextNumber(), job, version, this);
+    result.meter = meter;
     result.want();
     return result;
   }

@@ -5,6 +5,7 @@ import type { Writer } from '../../lib/bytes.ts';
 import { Queue } from '../../lib/queue.ts';
 import { SQLITE_NOMEM } from '../../lib/sqlite-codes.ts';
 import { SqliteError, type Dependencies } from '../../sqlite/index.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
 import { UnreadAnswer, type UnreadAnswers } from '../unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
 
@@ -27,7 +28,7 @@ export interface LongReads {
   /** False if threads cannot be started. Long reads then stay on the main thread, under its limits. */
   readonly isAvailable: boolean;
   /** Runs a read at a version, which is released when the read is over. */
-  start(job: ReadJob, version: PinnedVersion): RemoteRead;
+  start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead;
 }
 
 /** What a result needs from `ReadRunners`. */
@@ -52,6 +53,7 @@ export class RemoteRead<Version = PinnedVersion> {
   bytes = 0;
   /** The CPU time that runners have spent on this read. */
   computedMs = 0;
+  meter: StatementMeter | undefined = undefined;
   /** Called when the runner has produced the last chunk. */
   completed: () => void = () => {};
   /** Whether another runner would return the same rows in the same order. */

@@ -1,8 +1,9 @@
 /** What a node and the threads for long writes send each other. */
 
 import type { Claim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
-import type { ClientCounters, Moment, SqliteError, SqliteLimits } from '../../sqlite/index.ts';
+import type { ClientCounters, Moment, SqliteError, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
 import type { StatementDescription } from '../rows/form.ts';
+import type { ScriptWork } from '../statistics/meter.ts';
 import type { Failure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
 /** One autocommit write of a client, or a whole transaction in one SQL string. */
@@ -56,6 +57,10 @@ export interface WriteResult {
   /** Undefined if nothing was changed. With a FAIL clause a failed write can still have changes. */
   readonly changed: WrittenPages | StoredChange | undefined;
   readonly computedMs: number;
+  /** The last statement. Undefined if it did not compile. */
+  readonly work?: StatementWork | undefined;
+  /** The statements of a transaction before the last one. */
+  readonly script?: ScriptWork;
 }
 
 /** A statement, and everything besides the database that its result depends on. */

@@ -20,8 +20,10 @@ import {
   SqliteError,
   type Connection,
   type Statement,
+  type StatementWork,
 } from '../../sqlite/index.ts';
 import { parametersAfter } from '../rows/bind.ts';
+import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
 import { rightRefusal } from '../text/refusal.ts';
 import { refuseTail, type ExecutionRequest } from '../request.ts';
@@ -130,12 +132,24 @@ class WriteProgram {
       if (!(error instanceof SqliteError)) throw error;
       failure = failureOf(error);
     }
-    const { counters, tail, parameterCount, rows } = progress;
+    const { counters, tail, parameterCount, rows, work, script } = progress;
     const isOpen = connection?.autocommit === false;
     if (isOpen) connection?.rollBack();
     const flags = connection?.flags ?? start.flags;
     const changed = store.close(!isRefused);
-    return { counters, flags, failure, isOpen, isRefused, tail, parameterCount, rows: rows?.copy(), changed };
+    return {
+      counters,
+      flags,
+      failure,
+      isOpen,
+      isRefused,
+      tail,
+      parameterCount,
+      rows: rows?.copy(),
+      changed,
+      work,
+      script: script.work,
+    };
   }
 
   /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqliteError. */
@@ -174,6 +188,7 @@ class WriteProgram {
     progress.counters = countersOf(connection);
     progress.parameterCount += statement.parameterCount;
     progress.rows = result;
+    progress.work = statement.takeWork();
     if (error !== undefined) throw error;
     // In autocommit, SQLite has already rejected the commit. In a transaction, stop before the next statement.
     if (this.#sqlite.wasLate && !connection.autocommit) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
@@ -182,6 +197,9 @@ class WriteProgram {
     }
     statement.finalize();
     progress.tail = tail;
+    if (connection.autocommit) return true;
+    progress.script.add(start, offset, tail, progress.counters.totalChanges, progress.work);
+    progress.work = undefined;
     return true;
   }
 
@@ -205,6 +223,8 @@ class WriteProgress {
   wantsKeysOff = false;
   /** The rows of the last statement. */
   rows: Writer | undefined = undefined;
+  work: StatementWork | undefined = undefined;
+  readonly script = new ScriptRecorder();
   readonly request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>;
   /** The parameters that are left for the next statements. */
   readonly parameters: ParameterCursor | undefined;

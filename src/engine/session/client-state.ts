@@ -32,6 +32,7 @@ import type { ReplicatedDatabase } from '../database/database.ts';
 import type { Tag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import type { Callback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
 import type { SqlText } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
@@ -113,6 +114,8 @@ export class ClientState implements ClientCounters {
   /** The client can no longer receive responses. */
   isGone = false;
   isClosed = false;
+  /** Measures the running request. */
+  meter: StatementMeter | undefined = undefined;
 
   constructor(
     engine: SessionEngine,
@@ -135,7 +138,9 @@ export class ClientState implements ClientCounters {
    * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
    * optimistic transaction is confirmed by its COMMIT.
    */
-  whenSendable(version: number, isOwn: boolean, callback: Callback): void {
+  whenSendable(version: number, isOwn: boolean, sendable: Callback): void {
+    const { meter } = this;
+    const callback = meter?.untilSendable(sendable) ?? sendable;
     const isPrivate = this.concurrent !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
     else if (!this.#isLocked) this.database.whenSendable(version, isOwn, callback);
@@ -143,6 +148,7 @@ export class ClientState implements ClientCounters {
       if (version > this.database.store.committed) this.database.answersEarly = false;
       this.#confirmation().whenSendable(version, callback);
     }
+    meter?.waitUnlessSendable();
   }
 
   requestStarts(): void {
@@ -265,6 +271,7 @@ export class ClientState implements ClientCounters {
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
   finish(key: string, own: CompiledSql): void {
+    this.meter?.ran(own.statement, key);
     own.statement.finish(this.#cache.holds(key, own));
   }
 

@@ -55,7 +55,7 @@ export class DedicatedStatements implements LockedWork {
     this.#request = request;
     this.#response = response;
     this.#restart = restart;
-    this.#position = new TextPosition(request);
+    this.#position = new TextPosition(request, response.meter);
     const resume = (): void => this.run();
     this.#moved = new MovedWrite(client, request, response, this.#position, resume);
     this.#running = {

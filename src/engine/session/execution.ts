@@ -33,7 +33,7 @@ export class Execution {
   constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
     this.#client = client;
     this.#request = request;
-    this.response = new Response(client, answer);
+    this.response = new Response(client, request, answer);
   }
 
   start(): void {
@@ -143,6 +143,7 @@ export class Execution {
     if (!this.cancelsNow()) return 'executed';
     if (this.#isStoppable) this.#own!.stop();
     else if (this.response.state !== 'waitingToRetry') return 'executed';
+    this.response.meter.fail();
     this.response.end();
     return 'stopped';
   }

@@ -32,7 +32,7 @@ export class GroupWrite extends GroupRequest {
 
   run(statements: GroupStatements): GroupOutcome | undefined {
     const mayMove = this.client.engine.writeRunners?.isAvailable === true;
-    return statements.run(this.#request, this.client, mayMove);
+    return statements.run(this.#request, this.client, mayMove, this.response.meter);
   }
 
   groupCommitted(outcome: GroupOutcome, version: number, isOwn: boolean): void {

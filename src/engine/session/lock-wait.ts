@@ -35,6 +35,9 @@ export class LockWait implements Waiter {
   #waiting: LockedWrite | undefined = undefined;
   /** The deadline, if the client has set its own lock timeout. */
   #ownEndMs = 0;
+  /** The time and the lock's `grants` when the write joined the queue. */
+  #sinceMs = 0;
+  #grants = 0;
   #timer: { cancel(): void } | undefined = undefined;
 
   constructor(client: ClientState, request: ExecutionRequest, response: Response, work: LockedWork) {
@@ -53,6 +56,8 @@ export class LockWait implements Waiter {
     database.closeGroup();
     if (database.lock.request(this)) return true;
     this.#waiting = write;
+    this.#sinceMs = engine.clock.monotonicMs();
+    this.#grants = database.lock.grants;
     this.#response.enter('waitingForLock');
     if (write.kind === 'begin' || this.#client.inTransaction) this.#client.queuedForLock();
     if (isLeaving) {
@@ -60,7 +65,7 @@ export class LockWait implements Waiter {
       this.#response.fail(databaseLocked());
     } else if (lockTimeoutMs === 0) this.#giveUp();
     else if (lockTimeoutMs !== undefined) {
-      this.#ownEndMs = engine.clock.monotonicMs() + lockTimeoutMs;
+      this.#ownEndMs = this.#sinceMs + lockTimeoutMs;
       this.#timer = engine.clock.setTimer(lockTimeoutMs, () => this.#giveUp());
     }
     return false;
@@ -94,8 +99,10 @@ export class LockWait implements Waiter {
     const { database, engine, storedValues } = this.#client;
     const { lock } = database;
     // Applications written for C dqlite match the exact error message.
-    const isPlain = !storedValues && lock.owner?.isUsual === true;
-    this.#response.fail(engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeOwner()));
+    const isPlain = !storedValues && lock.owner?.isUsual !== false;
+    this.#response.fail(
+      engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeWait(this.#sinceMs, this.#grants)),
+    );
   }
 
   /** Leaves the queue. */

@@ -147,6 +147,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   // --- From the thread ------------------------------------------------------------------------------------------
 
   start(): WriteStart {
+    this.#client.meter?.runnerStarted();
     return { ...this.#job, ...this.#pages.lend(this.#job.offset) };
   }
 

@@ -118,7 +118,9 @@ export class MovedTransaction {
     const refusal = error && { code: error.code, message: error.message, offset: -1 };
     const rights = { level, database: { key: database.key }, refusal };
     this.#response.enter('inLongWrite');
+    this.#response.meter.runnerStarted();
     const step = long.send({ kind: 'run', ...statement, ...rights, mayHaveTail, mayReturn: long.mayReturn }, reply => {
+      if (reply !== 'return' && !(reply instanceof SqliteError)) this.#response.meter.runnerReplied(reply.work);
       this.#proceed(() => {
         if (reply === 'return') this.#return(long, kind);
         else if (!(reply instanceof SqliteError)) this.#ran(long, statement, kind, reply);
@@ -262,6 +264,7 @@ export class MovedTransaction {
       if (reply instanceof SqliteError) return read.failed(reply);
       const { rows, hasMore, failure } = reply;
       if (reply !== first && reply.read !== undefined) record!.amend(reply.read);
+      if (reply !== first) this.#response.meter.runnerReplied(reply.work);
       if (failure === undefined) read.received(rows!, hasMore !== true);
       else read.failedAfter(rows, errorOf(failure));
     };

@@ -127,11 +127,16 @@ export class MovedWrite {
     const response = this.#response;
     const long = this.#long!;
     this.#long = undefined;
-    response.enter('running');
     const { maxStepMs, maxFastWriteMs } = engine.options;
     // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock
     // and let the statement fail again on this thread, if it was fast enough.
-    if (outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity))) {
+    const runsAgain = outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity));
+    if (outcome.script !== undefined) {
+      if (!runsAgain) response.meter.scriptRan(outcome.script);
+      response.meter.runnerReplied(outcome.work);
+    }
+    response.enter('running');
+    if (runsAgain) {
       this.staysHere = true;
       database.lock.pass(long, holder);
       response.whenReady(() => response.guard(this.#goOn));

@@ -10,15 +10,16 @@
 
 import type { Writer } from '../../lib/bytes.ts';
 import { AssertionError } from '../../lib/assert.ts';
-import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../lib/sqlite-codes.ts';
+import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 import { InstanceBroken, SqliteError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { PendingReceipt } from '../database/receipts.ts';
 import type { Cursor } from '../rows/cursor.ts';
 import { leadershipLost, resultUnwanted } from '../failure.ts';
 import type { Callback, StreamResponse } from '../interfaces.ts';
-import type { Answer } from '../request.ts';
+import type { Answer, ExecutionRequest } from '../request.ts';
 import type { Move } from '../rows/move.ts';
+import { StatementMeter } from '../statistics/meter.ts';
 import type { RemoteRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';
 
@@ -58,6 +59,8 @@ const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly Re
 export class Response implements StreamResponse {
   readonly #client: ClientState;
   readonly #answer: Answer;
+  readonly meter: StatementMeter;
+  readonly #onlyCompiles: boolean;
   #state: RequestState = 'running';
   /** Whether the request has ever been in the queue for the write lock. */
   hasWaitedForLock = false;
@@ -80,9 +83,11 @@ export class Response implements StreamResponse {
   /** The current statement's receipt. Set if the statement created a version and the client has a tag. */
   #receipt: PendingReceipt | undefined = undefined;
 
-  constructor(client: ClientState, answer: Answer) {
+  constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
     this.#client = client;
     this.#answer = answer;
+    this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
+    this.#onlyCompiles = request.mode === 'prepare';
     this.#version = client.isLocal ? 0 : client.database.store.newest;
     this.#undoCount = client.database.undoCount;
   }
@@ -97,13 +102,18 @@ export class Response implements StreamResponse {
       throw new AssertionError(`a request went from ${this.#state} to ${state}`);
     }
     this.#state = state;
-    if (state === 'waitingForLock') this.hasWaitedForLock = true;
+    if (state === 'running') this.meter.resume();
+    if (state !== 'waitingForLock') return;
+    this.hasWaitedForLock = true;
+    this.meter.wait('lock');
   }
 
   /** Ends the request. Does nothing if it has ended. */
   end(): void {
     if (this.#state === 'ended') return;
     this.#state = 'ended';
+    this.meter.end(this.#onlyCompiles);
+    this.#client.meter = undefined;
     this.#client.holder.requestEnded();
   }
 
@@ -244,6 +254,7 @@ export class Response implements StreamResponse {
     const { database, engine } = this.#client;
     if (this.#isUndone) {
       // This happens to rows from a runner, which can arrive after an undo.
+      this.meter.fail();
       callback(engine.writeRefusal() ?? leadershipLost());
       return;
     }
@@ -271,6 +282,9 @@ export class Response implements StreamResponse {
 
   fail(error: SqliteError): void {
     this.#receipt?.failed(error);
+    // The client sends a statement that a local replica cannot run to the leader, which counts it.
+    if (this.#client.isLocal && error.code === SQLITE_READONLY) this.meter.discard();
+    this.meter.fail();
     // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
     // get "not leader" instead and retry the statement.
     if (error.code === SQLITE_INTERRUPT && !this.#isPartial) this.failNow(error);
@@ -278,6 +292,7 @@ export class Response implements StreamResponse {
   }
 
   failNow(error: SqliteError): void {
+    this.meter.fail();
     this.end();
     // Clients retry a request after "not leader", because it means that nothing was done. That does not hold here,
     // because the next leader may still commit earlier statements of this script.
@@ -315,6 +330,7 @@ export class Response implements StreamResponse {
   retryWhenCommitted(start: () => void): void {
     const { database } = this.#client;
     this.#hasRetried = true;
+    this.meter.wait('commit');
     this.enter('waitingToRetry');
     database.whenSendable(database.store.newest, false, error => {
       if (this.#state === 'ended') return;
@@ -333,6 +349,7 @@ export class Response implements StreamResponse {
   /** Restarts the request from the current statement when the version of the lock barrier is committed or undone. */
   retryAfterBarrier(start: () => void): void {
     this.#hasPassedBarrier = true;
+    this.meter.wait('commit');
     this.enter('waitingToRetry');
     this.#client.database.barrier.whenPassed(() => {
       if (this.#state === 'ended') return;

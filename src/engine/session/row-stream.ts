@@ -30,6 +30,7 @@ export class RowProducer implements RowSource, OldReader {
   /** The first chunk waits for a commit, so the client cannot read yet. */
   isHeldBack = false;
   #isFinished = false;
+  #hasRows = false;
   /** False if the result consists only of the time limit error. */
   #revealsData = true;
   /** Why the server has ended the result. */
@@ -60,12 +61,14 @@ export class RowProducer implements RowSource, OldReader {
     const start = writer.offset;
     try {
       const isComplete = this.#rows.fill(writer, size);
+      this.#hasRows ||= writer.offset > start;
       if (isComplete) this.#finish(undefined);
       else if (this.#firstFillMs === 0 || writer.offset > start) this.#continue();
       return isComplete;
     } catch (error) {
       if (error instanceof InstanceBroken) {
         this.#isFinished = true;
+        this.#response.meter.fail();
         this.#engine.streams.delete(this);
         this.#engine.instanceBroken(error);
         throw new SqliteError(SQLITE_ERROR, error.message);
@@ -92,6 +95,8 @@ export class RowProducer implements RowSource, OldReader {
   }
 
   close(): void {
+    // A client that stops after some rows has got what it wanted. One that stops before has canceled the statement.
+    if (!this.#isFinished && !this.#hasRows) this.#response.meter.fail();
     this.#finish(undefined);
     this.#response.end();
   }
@@ -141,6 +146,7 @@ export class RowProducer implements RowSource, OldReader {
   #finish(error: SqliteError | undefined): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
+    if (error !== undefined) this.#response.meter.fail();
     if (this.#firstFillMs > 0) this.#engine.streams.delete(this);
     const connection = this.#cursor?.statement.connection;
     const isOpen = this.#rows.close() && connection?.closed === false && connection.sqlite.broken === undefined;

@@ -197,7 +197,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
       const { sql, startMs, changes } = this.#observed;
       this.#observed = undefined;
       const ms = this.#engine.clock.monotonicMs() - startMs;
-      this.#engine.observer?.statementEnded(sql, ms, hasWaited || client.totalChanges !== changes);
+      this.#engine.observer?.statementEnded(sql, ms, hasWaited || client.totalChanges !== changes, this.#database.name);
     }
     client.requestEnded();
     if (client.ownsWriteLock) this.#idleSinceMs = this.#engine.clock.monotonicMs();

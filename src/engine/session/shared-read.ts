@@ -36,7 +36,7 @@ export function streamRead(
   try {
     bindParameters(statement, request);
   } catch (error) {
-    reader.finish(read, true);
+    finish(read, response, true);
     throw error;
   }
   response.seesOnlyCommitted();
@@ -50,7 +50,7 @@ export function streamRead(
         run: () => runRemotely(read, request, client),
       }
     : undefined;
-  response.stream(cursor, error => reader.finish(read, error !== undefined), move);
+  response.stream(cursor, error => finish(read, response, error !== undefined), move);
 }
 
 /**
@@ -64,7 +64,7 @@ export function readBeforeBarrier(
   response: Response,
 ): boolean {
   const { database } = client;
-  const { reader, statement } = read;
+  const { statement } = read;
   const isShortQuery = request.mode === 'query' && statement.columnCount > 0 && !read.isLong;
   let rows: Writer | undefined;
   try {
@@ -75,17 +75,26 @@ export function readBeforeBarrier(
     // The error may not occur on the other version.
     if (!(error instanceof SqliteError)) throw error;
   }
-  reader.finish(read, rows === undefined);
+  finish(read, response, rows === undefined);
   if (rows === undefined || !database.barrierShadow.reads(rows, request, client)) return false;
   response.seesOnlyCommitted();
   response.deliverRows(rows, false, true);
   return true;
 }
 
+function finish(read: ReadStatement, { meter }: Response, hasFailed: boolean): void {
+  meter.ran(read.statement, read.key);
+  read.reader.finish(read, hasFailed);
+}
+
 function runRemotely(read: ReadStatement, request: ExecutionRequest, client: ClientState): RemoteRead {
   const { database, engine, storedValues } = client;
   const version = new DatabaseImage(database, undefined, read.reader.connection.file.version);
-  const result = engine.readRunners!.start(readJobOf(request, storedValues, engine.clock.wallMs()), version);
+  const result = engine.readRunners!.start(
+    readJobOf(request, storedValues, engine.clock.wallMs()),
+    version,
+    client.meter,
+  );
   read.isLong = true;
   // Compare with half of the limits. Otherwise a statement near a limit would often run twice: here, and again on a
   // runner.
@@ -116,13 +125,13 @@ export function stepRead(
       if (readAtOnce(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
       else stepRemotely(read, request, client, response);
     } else {
-      const code = sqlite.limited(options, () => statement.step());
+      const code = sqlite.limited(options, () => statement.step(), statement);
       if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw statement.connection.error(code);
       hasRows = code === SQLITE_ROW;
     }
     hasFailed = hasRows === undefined;
   } finally {
-    reader.finish(read, hasFailed);
+    finish(read, response, hasFailed);
   }
   response.seesOnlyCommitted();
   if (hasRows !== undefined) answerExec(hasRows, response);

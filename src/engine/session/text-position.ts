@@ -3,17 +3,20 @@
 import type { ParameterCursor } from '../../protocol/client/index.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { parametersAfter } from '../rows/bind.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
 import { hasStatement } from '../text/sql-text.ts';
 
 export class TextPosition {
   readonly #request: ExecutionRequest;
+  readonly #meter: StatementMeter;
   /** Where the current statement begins. */
   offset = 0;
   /** The number of parameters that earlier statements consumed. */
   usedParameters = 0;
   #parameters: ParameterCursor | undefined = undefined;
 
-  constructor(request: ExecutionRequest) {
+  constructor(request: ExecutionRequest, meter: StatementMeter) {
+    this.#meter = meter;
     this.#request = request;
   }
 
@@ -33,6 +36,7 @@ export class TextPosition {
   advance(tail: number): boolean {
     const { mode, sql } = this.#request;
     if (mode !== 'script' || !hasStatement(sql, tail)) return false;
+    this.#meter.advance(tail);
     this.offset = tail;
     return true;
   }

@@ -39,6 +39,7 @@ export function moveOf(statement: Statement, request: ExecutionRequest, client: 
       return readRunners.start(
         { ...readJobOf(request, storedValues, clock.wallMs()), flags: connection.flags },
         version,
+        client.meter,
       );
     },
   };

@@ -10,6 +10,7 @@ import { Failure } from '../failure.ts';
 import { NO_BODY, type Leadership, type LeadershipNode } from '../forwarding/leadership.ts';
 import type { HttpMemory } from '../memory.ts';
 import { answerRunning, endRunning } from './running.ts';
+import { answerStatements, resetStatements } from './statements.ts';
 import type { Fields } from '../shape.ts';
 
 /** What the administrative routes need from the node. */
@@ -44,6 +45,14 @@ export class Operators {
         return atLeader(() => answerDatabases(exchange, engine));
       case 'GET running':
         return atLeader(async () => answerRunning(exchange, engine, this.#activities));
+      case 'GET statements':
+      case 'DELETE statements': {
+        const here = (): Promise<void> =>
+          method === 'GET'
+            ? answerStatements(exchange, engine, this.#node.addressOf(this.#node.id) ?? '')
+            : resetStatements(exchange, engine);
+        return memberOf(exchange) === '' ? atLeader(here) : this.#atMember(exchange, here);
+      }
       case 'POST running':
         return this.#change(exchange, true, async fields => endRunning(exchange, engine, this.#activities, fields));
       case 'POST cluster':
@@ -53,9 +62,9 @@ export class Operators {
       case 'POST applications':
         return this.#change(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
       case 'GET history':
-        return this.#atMember(exchange, after => this.#node.history(after));
+        return this.#newItems(exchange, after => this.#node.history(after));
       case 'GET events':
-        return this.#atMember(exchange, after => {
+        return this.#newItems(exchange, after => {
           // Log messages can contain SQL with user data.
           engine.rights.check(exchange.user, '', 'admin');
           return this.#node.events(after);
@@ -71,16 +80,24 @@ export class Operators {
     );
   }
 
-  /** Responds with data from this node, or from the member in `?node`. `after` is the client's newest item. */
-  async #atMember(exchange: Exchange, answer: (after: number) => string): Promise<void> {
-    const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
-    const member = parameters.get('node') ?? '';
+  /** `after` is the client's newest item. */
+  #newItems(exchange: Exchange, answer: (after: number) => string): Promise<void> {
+    const after = Number(parametersOf(exchange).get('after') ?? 0);
+    return this.#atMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
+  }
+
+  /** Responds with data from this node, or from the member in `?node`. */
+  async #atMember(exchange: Exchange, here: () => Promise<void>): Promise<void> {
+    const member = memberOf(exchange);
     if (member !== '' && member !== String(this.#node.id) && !exchange.isForwarded) {
       const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
       if (address === undefined) throw new Failure('NOT_FOUND', `no member has the id ${member}`, 404);
       if (await this.#leadership.forward(exchange, address, NO_BODY.body)) return;
       throw new Failure('NO_ANSWER', `${address} is not responding`, 502);
     }
-    sendText(exchange, 200, answer(Number(parameters.get('after') ?? 0)), 'application/json');
+    await here();
   }
 }
+
+const parametersOf = ({ request }: Exchange): URLSearchParams => new URLSearchParams(request.url?.split('?')[1]);
+const memberOf = (exchange: Exchange): string => parametersOf(exchange).get('node') ?? '';

@@ -29,12 +29,12 @@ export class Observations implements Observer {
     this.#journal = journal;
   }
 
-  statementEnded(sql: Uint8Array, ms: number, isChange: boolean): void {
+  statementEnded(sql: Uint8Array, ms: number, isChange: boolean, database: Uint8Array): void {
     this.statements.add(ms);
     if (isChange) this.changes.add(ms);
     if (ms < Math.min(this.#slowMs, this.#journal === undefined ? Infinity : NOTED_MS)) return;
     // Do not log the parameters, because they may be secrets.
-    const fields = { ms: Math.round(ms), sql: decodeUtf8(sql.subarray(0, MAX_LOGGED)) };
+    const fields = { ms: Math.round(ms), database: decodeUtf8(database), sql: decodeUtf8(sql.subarray(0, MAX_LOGGED)) };
     if (ms >= this.#slowMs) this.#logger.warn(fields, 'a slow statement');
     else this.#journal?.note('warn', fields, 'a slow statement');
   }

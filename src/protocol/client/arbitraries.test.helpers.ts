@@ -95,6 +95,7 @@ export const request: fc.Arbitrary<Request> = fc.oneof(
   message('http', {}),
   message('readIndex', { id: uint64 }),
   message('databases', {}),
+  message('statistics', { json: text }),
   message('prove', {}),
   message('rights', { change: text }),
   message('upload', { name: textBytes, options: word, content: wholeWords }),

@@ -44,6 +44,8 @@ export const requestType = {
   multiplex: 232,
   /** Only in dqlite-node. */
   log: 235,
+  /** Only in dqlite-node. */
+  statistics: 237,
   /** Only in dqlite-node. C dqlite answers that it does not know this type. */
   found: 240,
   /** Only in dqlite-node, for servers that have granted the feature `report`. */

@@ -58,6 +58,8 @@ const requestFields = {
   rights: { change: 'text' },
   /** Asks the leader which databases there are. */
   databases: { unused: 'unused64' },
+  /** Asks a server for its statement statistics. `json`: a `StatisticsFilter`, or `{"reset":true}`. */
+  statistics: { json: 'text' },
   /** Asks a server to compare the archive of its cluster with its databases. */
   prove: { unused: 'unused64' },
   /** Sends the next piece of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */

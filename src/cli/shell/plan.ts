@@ -1,0 +1,16 @@
+/** Draws a query plan as a tree, as sqlite3 does. */
+
+import type { PlanStep } from '../../lib/statement-statistics.ts';
+import { onOneLine } from './width.ts';
+
+export function planLines(steps: readonly PlanStep[], parent = 0, indent = ''): string[] {
+  // A step's id is greater than its parent's. Checking that prevents endless recursion.
+  const children = steps.filter(step => step.parent === parent && step.id > parent);
+  return children.flatMap(({ id, detail }, position) => {
+    const isLast = position === children.length - 1;
+    return [
+      `${indent}${isLast ? '`--' : '|--'}${onOneLine(detail)}`,
+      ...planLines(steps, id, `${indent}${isLast ? '   ' : '|  '}`),
+    ];
+  });
+}

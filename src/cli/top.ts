@@ -1,0 +1,183 @@
+/** `dqlite-node top`: lists the statements that take the most time. */
+
+import { absentDatabase, LeaderAccess } from '../client/internal.ts';
+import { counted } from '../lib/counted.ts';
+import {
+  MAX_EXPLAINED,
+  MAX_STATEMENTS,
+  type StatementStatistics,
+  type StatementTotals,
+  type StatisticsReport,
+} from '../lib/statement-statistics.ts';
+import { addressOption, CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { Output } from './shell/io.ts';
+import { planLines } from './shell/plan.ts';
+import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
+import { choiceOption, namedWords, numberOption, readArguments, UsageError } from './usage.ts';
+
+export const USAGE: string = `dqlite-node top -s <host:port,...> [database] [--sort KEY] [--limit N] [--plans] [--json]
+
+Lists the statements with the most execution time on the leader, in one database or in all that you may read. It
+proposes an index for a statement that scans a table, if SQLite's planner would use it. It never creates one.
+
+  --sort KEY               time (default), total (time and both waits), mean, p99, max, lock, commit, calls, errors,
+                           rows, changed or scanned
+  --limit N                the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice
+  --plans                  print the full text and the query plan of each statement
+  --databases              list the totals of each database instead
+  --node ADDRESS           ask this member instead of the leader. Each node counts what it has run since it started
+  --reset                  set the node's statistics to zero (requires the admin permission)
+  --json                   print JSON
+${CONNECTION_USAGE}
+
+Columns: TIME is the execution time without waiting, LOCK the wait for the write lock, and COMMIT the wait for
+replication. ROWS were returned, CHANGED were written, and SCANNED were read in full scans.`;
+
+const OPTIONS = {
+  ...CONNECTION_OPTIONS,
+  sort: { type: 'string', default: 'time' },
+  limit: { type: 'string' },
+  plans: { type: 'boolean' },
+  databases: { type: 'boolean' },
+  node: { type: 'string' },
+  reset: { type: 'boolean' },
+  json: { type: 'boolean' },
+} as const;
+
+const ORDERS = {
+  time: 'executionMs',
+  total: 'totalMs',
+  mean: 'meanMs',
+  p99: 'p99Ms',
+  max: 'maxMs',
+  lock: 'lockWaitMs',
+  commit: 'commitWaitMs',
+  calls: 'calls',
+  errors: 'errors',
+  rows: 'rowsReturned',
+  changed: 'rowsChanged',
+  scanned: 'fullScanSteps',
+} as const;
+
+const DEFAULT_LIMIT = 10;
+/** On a terminal, the last column is cut at the edge of the screen, but keeps at least this width. */
+const MIN_SQL_WIDTH = 60;
+
+export async function run(args: string[]): Promise<number> {
+  const { values, positionals } = readArguments(args, OPTIONS);
+  const [database] = positionals.length === 0 ? [] : namedWords(positionals, ['database']);
+  const sort = ORDERS[choiceOption('sort', values.sort, Object.keys(ORDERS) as (keyof typeof ORDERS)[])];
+  const limit =
+    numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
+  const address = values.node === undefined ? undefined : addressOption(values.node, '--node');
+  if (values.reset && database !== undefined) throw new UsageError('--reset applies to all databases: remove the name');
+  if (values.databases && (sort === 'p99Ms' || sort === 'maxMs')) {
+    throw new UsageError(`--sort ${values.sort} cannot be combined with --databases`);
+  }
+  const { servers, host } = connectionOf(values);
+  const { cluster } = new LeaderAccess(host, servers);
+  const output = new Output(process.stdout);
+  if (values.reset) {
+    await cluster.resetStatementStatistics({ address });
+    await output.write(values.json ? '{"reset":true}\n' : `Reset the statistics of ${address ?? 'the leader'}.\n`);
+    return 0;
+  }
+  const wanted = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED };
+  const report = await cluster.statementStatistics({ database, sort, address, ...wanted });
+  if (database !== undefined && report.databases.length === 0) {
+    const absent = await absentDatabase(cluster, database);
+    if (absent !== undefined) throw absent;
+  }
+  const valueOf = (totals: StatementTotals): number => {
+    if (sort === 'totalMs') return totals.executionMs + totals.lockWaitMs + totals.commitWaitMs;
+    return sort === 'meanMs' ? totals.executionMs / totals.calls : totals[sort as keyof StatementTotals];
+  };
+  let lines: string[];
+  if (values.databases) {
+    const databases = report.databases.toSorted((a, b) => valueOf(b) - valueOf(a)).slice(0, limit);
+    const rows = databases.map(totals => [...totalCells(totals), onOneLine(totals.database)]);
+    lines = values.json
+      ? [JSON.stringify({ ...report, databases }, undefined, 2)]
+      : [...summary(report), ...table([...TOTAL_HEADS, 'DATABASE'], rows, 1)];
+  } else if (values.json) {
+    lines = [JSON.stringify(report, undefined, 2)];
+  } else {
+    const details = report.statements.flatMap((statement, i) => detailLines(statement, i + 1, values.plans === true));
+    lines = [...summary(report), ...statementTable(report.statements, output.columns), ...details];
+  }
+  await output.write(`${lines.join('\n').trimEnd()}\n`);
+  return 0;
+}
+
+function summary({ node, since, databases, evicted }: StatisticsReport): string[] {
+  const sum = (name: keyof StatementTotals): number => databases.reduce((total, each) => total + each[name], 0);
+  const calls = `${counted(sum('calls'), 'call')} in ${counted(databases.length, 'database')}`;
+  const dropped = evicted === 0 ? '' : ` ${counted(evicted, 'cheap statement')} had to be evicted from the list.`;
+  return [
+    `${node} has run ${calls} since ${since.replace(/\.\d+Z/, 'Z')}, in ${timeText(sum('executionMs'))}.${dropped}`,
+    '',
+  ];
+}
+
+const TOTAL_HEADS = ['TIME', 'CALLS', 'MEAN', 'LOCK', 'COMMIT', 'ERRORS', 'ROWS', 'CHANGED', 'SCANNED'];
+
+function totalCells(totals: StatementTotals): string[] {
+  const { executionMs, calls, lockWaitMs, commitWaitMs, errors, rowsReturned, rowsChanged, fullScanSteps } = totals;
+  const times = [executionMs / calls, lockWaitMs, commitWaitMs].map(timeText);
+  return [
+    timeText(executionMs),
+    countText(calls),
+    ...times,
+    ...[errors, rowsReturned, rowsChanged, fullScanSteps].map(countText),
+  ];
+}
+
+function statementTable(statements: readonly StatementStatistics[], screenWidth: number | undefined): string[] {
+  const rows = statements.map((statement, i) => [
+    `${i + 1}`,
+    ...totalCells(statement).toSpliced(3, 0, timeText(statement.p99Ms)),
+    onOneLine(statement.database),
+    onOneLine(statement.sql),
+  ]);
+  return table(['#', ...TOTAL_HEADS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
+}
+
+/** The last `textColumns` are aligned left. */
+function table(heads: string[], rows: readonly string[][], textColumns: number, screenWidth = Infinity): string[] {
+  if (rows.length === 0) return [];
+  const all = [heads, ...rows];
+  const widths = heads.slice(0, -1).map((_, i) => Math.max(...all.map(row => displayWidth(row[i]!))));
+  return all.map(row => {
+    const cells = widths
+      .map((width, i) => `${(i < heads.length - textColumns ? padStart : padEnd)(row[i]!, width)}  `)
+      .join('');
+    const room = Math.max(MIN_SQL_WIDTH, screenWidth - displayWidth(cells));
+    const last = row.at(-1)!;
+    return cells + (last.length > room ? `${last.slice(0, room - 1)}…` : last);
+  });
+}
+
+/** Without `showsPlan`, only a statement with advice has details. */
+function detailLines(statement: StatementStatistics, rank: number, showsPlan: boolean): string[] {
+  const { database, sql, sorts, autoIndexRows, explanation: { plan = [], advice = [], error } = {} } = statement;
+  if (!showsPlan && advice.length === 0) return [];
+  const lines = [onOneLine(sql), ...planLines(plan)];
+  if (sorts > 0) lines.push(counted(sorts, 'sort'));
+  if (autoIndexRows > 0) lines.push(`${counted(autoIndexRows, 'row')} inserted into automatic indexes`);
+  if (error !== undefined) lines.push(`No ${plan.length === 0 ? 'plan' : 'advice'}: ${onOneLine(error)}`);
+  if (advice.length > 0) {
+    lines.push('Proposed:', ...advice.map(index => `  ${onOneLine(index.sql)};`));
+    lines.push('The plan would be:', ...planLines(advice[0]!.plan));
+  }
+  return ['', `#${rank} in ${onOneLine(database)}:`, ...lines.map(line => `  ${line}`)];
+}
+
+function timeText(ms: number): string {
+  if (ms === 0) return '0';
+  if (ms >= 1000) return `${(ms / 1000).toFixed(ms < 100_000 ? 1 : 0)}s`;
+  return `${ms.toFixed(ms < 1 ? 2 : ms < 100 ? 1 : 0)}ms`;
+}
+
+function countText(count: number): string {
+  return count < 100_000 ? `${count}` : count.toLocaleString('en-US', { notation: 'compact' });
+}

@@ -1,0 +1,28 @@
+/** Finds the query plan of a normalized statement, and index advice. It never runs the statement. */
+
+import type { Explanation, PlanStep } from '../../lib/statement-statistics.ts';
+import { SqliteError, type Connection } from '../../sqlite/index.ts';
+import { adviseIndexes, costOf } from './index-advice.ts';
+import { MORE } from './normalize.ts';
+import { Planner } from './planner.ts';
+
+/** What the statistics show about the real executions. Their plan can differ, because it may depend on literals. */
+export interface Evidence {
+  /** An execution has scanned or sorted rows, or was canceled before its counters were known. */
+  readonly mayScan: boolean;
+  /** The executions have returned or changed far fewer rows than they have scanned. */
+  readonly returnsFew: boolean;
+}
+
+export function explain(connection: Connection, text: string, { mayScan, returnsFew }: Evidence): Explanation {
+  const sql = text.replaceAll(`(?${MORE})`, '(?, ?)').replaceAll(`)${MORE}`, ')');
+  const planner = new Planner(connection);
+  let plan: PlanStep[] = [];
+  try {
+    plan = planner.plan(sql);
+    return { plan, advice: mayScan && costOf(plan) > 0 ? adviseIndexes(planner, sql, returnsFew) : [] };
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    return { plan, advice: [], error: error.message };
+  }
+}

@@ -1,0 +1,224 @@
+/**
+ * Measures the statements of one request, and adds each one to the store when it ends.
+ *
+ * A statement can run several times: it restarts on a runner, or after its write group was rolled back. It still counts
+ * as one call. The time of all attempts is added up, while the rows and SQLite's counters are those of the last one.
+ */
+
+import type { ClientCounters, SqliteError, Statement, StatementWork } from '../../sqlite/index.ts';
+import type { SqlText } from '../text/sql-text.ts';
+import { normalize } from './normalize.ts';
+import { Entry, type StatisticsStore } from './store.ts';
+
+/** The statements that a runner has completed within one transaction. Flat, because there can be a great many. */
+export interface ScriptWork {
+  /** The distinct normalized texts. */
+  readonly texts: string[];
+  /** `SAMPLE_SIZE` numbers for each statement, in the order of `ScriptRecorder.add`. */
+  readonly samples: number[];
+}
+
+type Callback = (error: SqliteError | undefined) => void;
+
+const SAMPLE_SIZE = 8;
+
+/** Runs on a write runner, so that the main thread does not have to normalize a long script at once. */
+export class ScriptRecorder {
+  readonly work: ScriptWork = { texts: [], samples: [] };
+  readonly #indexes = new Map<string, number>();
+
+  add(request: SqlText, offset: number, tail: number, totalChanges: number, work: StatementWork): void {
+    const { texts, samples } = this.work;
+    const text = normalize(request, offset, tail, true);
+    if (!this.#indexes.has(text)) this.#indexes.set(text, texts.push(text) - 1);
+    const { computedMs, rows, fullScanSteps, sorts, autoIndexRows } = work;
+    samples.push(this.#indexes.get(text)!, tail, totalChanges, computedMs, rows, fullScanSteps, sorts, autoIndexRows);
+  }
+}
+
+export class StatementMeter {
+  readonly #store: StatisticsStore;
+  readonly #database: string;
+  readonly #request: SqlText;
+  readonly #counters: Pick<ClientCounters, 'totalChanges'>;
+  /** The position of the current statement in the text. */
+  #offset = 0;
+  #changesBefore: number;
+  #executionMs = 0;
+  #lockWaitMs = 0;
+  #commitWaitMs = 0;
+  /** The last attempt. Undefined until the statement has compiled. */
+  #work: StatementWork | undefined = undefined;
+  /** The first statement of the text, if it was compiled on this thread. It caches its entry. */
+  #statement: Statement | undefined = undefined;
+  #hasFailed = false;
+  #waitsFor: 'lock' | 'commit' | 'runner' | undefined = undefined;
+  #waitsSinceMs = 0;
+  #isSendable = true;
+  #hasEnded = false;
+  /** Set when the request has ended. The response to a pipelined read can still be waiting then. */
+  #entry: Entry | undefined = undefined;
+
+  /** `database` is the name as a byte string. */
+  constructor(
+    store: StatisticsStore,
+    database: string,
+    request: SqlText,
+    counters: Pick<ClientCounters, 'totalChanges'>,
+  ) {
+    this.#store = store;
+    this.#database = database;
+    this.#request = request;
+    this.#counters = counters;
+    this.#changesBefore = counters.totalChanges;
+  }
+
+  // --- Execution ------------------------------------------------------------------------------------------------
+
+  /** Must be called before a statement of this thread is reset or freed. `key` is that of the statement's text. */
+  ran(statement: Statement, key: string): void {
+    const work = statement.takeWork();
+    this.#executionMs += work.computedMs;
+    // An optimistic transaction replays other requests, which only cost this one time.
+    if (key !== this.#request.key) return;
+    this.#work = work;
+    if (this.#offset === 0) this.#statement = statement;
+  }
+
+  /** Adds the time of `work` to the statement. */
+  timed<T>(work: () => T): T {
+    const { clock } = this.#store;
+    const startMs = clock.monotonicMs();
+    const result = work();
+    this.#executionMs += clock.monotonicMs() - startMs;
+    return result;
+  }
+
+  /** If the runner never reports its work, because the statement is canceled, the elapsed time counts instead. */
+  runnerStarted(): void {
+    if (!this.#hasEnded) this.wait('runner');
+  }
+
+  /** `work` is undefined if the runner has not compiled the statement. */
+  runnerReplied(work: StatementWork | undefined): void {
+    if (this.#waitsFor === 'runner') this.#waitsFor = undefined;
+    if (work === undefined) return;
+    this.#executionMs += work.computedMs;
+    this.#work = work;
+  }
+
+  /** Counts the statements that a runner has completed. It has also repeated the earlier ones of their transaction. */
+  scriptRan({ texts, samples }: ScriptWork): void {
+    for (let at = 0; at < samples.length; at += SAMPLE_SIZE) {
+      const sample = (field: number): number => samples[at + field]!;
+      if (sample(1) <= this.#offset) continue;
+      const counts = { rows: sample(4), fullScanSteps: sample(5), sorts: sample(6), autoIndexRows: sample(7) };
+      this.runnerReplied({ computedMs: sample(3), ...counts });
+      this.#next(this.#store.entry(this.#database, texts[sample(0)]!), sample(1), sample(2));
+    }
+  }
+
+  // --- Waiting --------------------------------------------------------------------------------------------------
+
+  wait(reason: 'lock' | 'commit' | 'runner'): void {
+    if (this.#waitsFor === reason) return;
+    this.resume();
+    this.#waitsFor = reason;
+    this.#waitsSinceMs = this.#store.clock.monotonicMs();
+  }
+
+  resume(): void {
+    const reason = this.#waitsFor;
+    if (reason === undefined) return;
+    this.#waitsFor = undefined;
+    const ms = this.#store.clock.monotonicMs() - this.#waitsSinceMs;
+    if (reason === 'lock') this.#lockWaitMs += ms;
+    else if (reason === 'runner') this.#executionMs += ms;
+    else if (this.#entry === undefined) this.#commitWaitMs += ms;
+    else this.#entry.commitWaitMs += ms;
+  }
+
+  /** Wraps the callback of a `whenSendable` call. `waitUnlessSendable` must follow that call. */
+  untilSendable(callback: Callback): Callback {
+    this.#isSendable = false;
+    return error => {
+      this.#isSendable = true;
+      if (this.#waitsFor === 'commit') this.resume();
+      if (error !== undefined) this.fail();
+      callback(error);
+    };
+  }
+
+  /** A response that leaves at once costs no clock reads. A runner may work while the first rows wait. */
+  waitUnlessSendable(): void {
+    if (!this.#isSendable && this.#waitsFor !== 'runner') this.wait('commit');
+  }
+
+  // --- Outcome --------------------------------------------------------------------------------------------------
+
+  fail(): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    if (this.#entry !== undefined) this.#entry.errors++;
+  }
+
+  /** Counts the current statement of a script, which has succeeded. The next one begins at `tail`. */
+  advance(tail: number): void {
+    // A transaction that a runner has sent back repeats statements that are already counted.
+    if (tail <= this.#offset || this.#hasEnded) return;
+    this.#next(this.#entryOf(tail), tail, this.#counters.totalChanges);
+  }
+
+  /** Ends the request without counting it. */
+  discard(): void {
+    this.#hasEnded = true;
+  }
+
+  /** Counts the last statement. A request that only compiles its statement counts only if it fails. */
+  end(onlyCompiles = false): void {
+    if (this.#hasEnded) return;
+    this.#hasEnded = true;
+    if (onlyCompiles && !this.#hasFailed) return;
+    if (this.#isSendable || this.#waitsFor !== 'commit') this.resume();
+    this.#entry = this.#entryOf(this.#request.sql.length);
+    if (this.#entry !== undefined) this.#count(this.#entry, this.#counters.totalChanges);
+  }
+
+  #next(entry: Entry | undefined, tail: number, totalChanges: number): void {
+    if (entry !== undefined) this.#count(entry, totalChanges);
+    this.#offset = tail;
+    this.#changesBefore = totalChanges;
+    this.#executionMs = this.#lockWaitMs = this.#commitWaitMs = 0;
+    this.#work = this.#statement = undefined;
+  }
+
+  /** Returns undefined if the text has no statement. */
+  #entryOf(end: number): Entry | undefined {
+    const statement = this.#statement;
+    const cached = statement?.statistics;
+    if (cached instanceof Entry && cached.shared !== undefined) return cached;
+    const store = this.#store;
+    let text = normalize(this.#request, this.#offset, end, true);
+    if (text === '') return undefined;
+    if (this.#work === undefined && store.find(this.#database, text) === undefined) {
+      text = normalize(this.#request, this.#offset, end, false);
+    }
+    const entry = store.entry(this.#database, text);
+    if (statement !== undefined) statement.statistics = entry;
+    return entry;
+  }
+
+  #count(entry: Entry, totalChanges: number): void {
+    entry.addCall(this.#executionMs);
+    entry.lockWaitMs += this.#lockWaitMs;
+    entry.commitWaitMs += this.#commitWaitMs;
+    entry.rowsChanged += Math.max(0, totalChanges - this.#changesBefore);
+    if (this.#hasFailed) entry.errors++;
+    const work = this.#work;
+    if (work === undefined) return;
+    if (!this.#hasFailed) entry.rowsReturned += work.rows;
+    entry.fullScanSteps += work.fullScanSteps;
+    entry.sorts += work.sorts;
+    entry.autoIndexRows += work.autoIndexRows;
+  }
+}
