@@ -286,7 +286,7 @@ test('a write of a group that takes long runs again alone, and the others are an
   other.exec('INSERT INTO t (id) VALUES (1001)');
   assert.ok(world.database('x').hasGroup);
   // Each look at the clock finds it later.
-  world.clock.tickMs = 15;
+  world.clock.tickMs = 10;
   client.exec('UPDATE t SET text = (SELECT max(id) FROM t AS u WHERE u.text >= t.text)');
   world.clock.tickMs = 0;
   third.exec('INSERT INTO t (id) VALUES (1002)');
