@@ -80,6 +80,11 @@ const MODULES: readonly Module[] = [
     index: 'point-in-time/index.d.ts',
   },
   {
+    name: 'dqlite-node/testing',
+    summary: 'Throwaway databases and clusters for your tests. See [Testing your application](../guides/testing.md).',
+    index: 'node/testing/index.d.ts',
+  },
+  {
     name: 'dqlite-node/kysely',
     summary: 'The [Kysely dialect](../guides/orms.md#kysely).',
     index: 'drivers/kysely/index.d.ts',

@@ -180,6 +180,7 @@ const LAYERS: Readonly<Record<string, Layer>> = {
       'admin',
     ],
   },
+  'node/testing': { may: ['lib', 'host', 'client', 'node'], node: true },
   sync: {
     may: [
       'lib',
@@ -287,7 +288,9 @@ function withoutComments(text: string): string {
 /** What may be imported of a room beside its index.ts, and by whom: undefined, by all who may import the room. */
 const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'host/types.ts': undefined,
+  'host/anonymous-files.ts': ['node/testing'],
   'host/compile-cache.ts': ['cli'],
+  'host/connection-pair.ts': ['node/testing'],
   'host/processes.ts': ['register', 'supervisor'],
   'host/mailbox.ts': ['local', 'node', 'sync'],
   'engine/options.ts': ['node'],
@@ -314,6 +317,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'node/directory/id-file.ts': ['cli'],
   'node/directory/restored-identity.ts': ['point-in-time'],
   'client/internal.ts': [
+    'node/testing',
     'register',
     'supervisor',
     'cli',

@@ -171,7 +171,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** Whether a call, a reserved connection or a subscription may be waiting for a server. @internal */
   get isBusy(): boolean {
-    return this.#pool.state.busy > 0 || this.#streams.streams.size > 0;
+    return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streams.streams.size > 0);
   }
 
   /** See `hot-reload.ts`. @internal */

@@ -35,7 +35,7 @@ export function listenOn(server: net.Server, target: net.ListenOptions, address:
     server.listen({ ...target, backlog: BACKLOG }, () => {
       server.removeAllListeners('error');
       server.on('error', () => {}); // one accept failed; the server keeps running
-      resolve({ address: boundAddress(server), close });
+      resolve({ address: boundAddress(server), close, unref: () => void server.unref() });
     });
   });
 }

@@ -263,6 +263,8 @@ export interface ConnectionHandlers {
 export interface Listener {
   /** The address that it listens on: `host:port`, or `@name`. */
   readonly address: string;
+  /** Lets the process exit although it listens. */
+  unref?(): void;
   /** Stops accepting connections. Existing ones stay open. */
   close(): Promise<void>;
 }

@@ -64,10 +64,12 @@ import { DqliteDialect } from 'dqlite-node/kysely';
 import { openPast } from 'dqlite-node/past';
 import { PrismaDqlite } from 'dqlite-node/prisma';
 import Database, { DatabaseSync, type Database as Named } from 'dqlite-node/sync';
+import { createTestCluster, createTestDatabase } from 'dqlite-node/testing';
 import { Kysely } from 'kysely';
 export async function main(options: NodeOptions): Promise<Client> {
   await using node = await Node.start({ ...options, id: FOUNDER_IDS[0]! });
-  const servers = [node.address];
+  await using throwaway = await createTestDatabase({ template: await createTestDatabase({ after() {} }) });
+  const servers = [node.address, ...throwaway.servers, ...(await createTestCluster({ size: 3 })).servers];
   const db = await connect({ servers, database: 'app.db' });
   await using past = await openPast({ servers, at: new Date(0) });
   await past.undo('app.db', { tables: ['user'] });
@@ -199,7 +201,9 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
   });
 
   test('attw finds nothing', async t => {
-    const args = [tool('@arethetypeswrong/cli/dist/index.js'), '--profile', 'esm-only', '--no-color', tarball];
+    // The CommonJS entry points return the ES modules, so the declarations of those are right for them.
+    const rules = ['--profile', 'esm-only', '--ignore-rules', 'false-esm'];
+    const args = [tool('@arethetypeswrong/cli/dist/index.js'), tarball, '--no-color', ...rules];
     const { code, stdout } = await run(t, process.execPath, args);
     assert.equal(code, 0, stdout);
     assert.match(stdout, /"dqlite-node\/client"/);

@@ -1,9 +1,10 @@
 /** Packages of others for the tests in `test/interop`: they have a folder of their own, and are installed only for these. */
 
-import { copyFileSync, cpSync, existsSync, mkdirSync, symlinkSync } from 'node:fs';
+import { copyFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { blocksOf } from '../docs/readme.ts';
 import { ROOT } from '../paths.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 
@@ -21,11 +22,37 @@ export function projectWith(scope: Scope, packages: Readonly<Record<string, stri
   mkdirSync(path.join(modules, 'dqlite-node/dist'), { recursive: true });
   copyFileSync(path.join(ROOT, 'package.json'), path.join(modules, 'dqlite-node/package.json'));
   cpSync(path.join(ROOT, 'dist/src'), path.join(modules, 'dqlite-node/dist/src'), { recursive: true });
+  cpSync(path.join(ROOT, 'dist/require'), path.join(modules, 'dqlite-node/dist/require'), { recursive: true });
   for (const [name, installed] of Object.entries(packages)) {
     symlinkSync(path.join(CLIENTS, 'node_modules', installed), path.join(modules, name));
   }
   for (const file of files) copyFileSync(path.join(CLIENTS, file), path.join(project, file));
   return project;
+}
+
+/**
+ * Makes a project from a directory of `clients`, with a copy of this package. It is inside `clients`, where it finds the
+ * other packages without symbolic links, which Turbopack does not follow out of a project.
+ */
+export function projectFrom(scope: Scope, name: string): string {
+  const project = mkdtempSync(path.join(CLIENTS, 'tmp-'));
+  scope.after(() => rmSync(project, { recursive: true, force: true, maxRetries: 10 }));
+  cpSync(path.join(CLIENTS, name), project, { recursive: true });
+  writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
+  for (const part of ['package.json', 'dist/src', 'dist/require']) {
+    cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
+  }
+  return project;
+}
+
+/** Writes those examples of a guide into a project whose first line is a comment with a file name. */
+export function writeExamples(project: string, guide: string): void {
+  for (const { text } of blocksOf(guide)) {
+    const name = /^\/\/ (\S+\.m?js)\n/.exec(text)?.[1];
+    if (name === undefined) continue;
+    mkdirSync(path.dirname(path.join(project, name)), { recursive: true });
+    writeFileSync(path.join(project, name), text);
+  }
 }
 
 /** Loads a package. Its types are not there when this project is compiled: the caller says what it uses. */

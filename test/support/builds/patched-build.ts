@@ -28,7 +28,7 @@ export function patchedBuild(scope: Scope, patches: readonly Patch[]): string {
   if (patches.length === 0) return ROOT;
   const root = temporaryDirectory(scope);
   const filter = (file: string): boolean => !/\.(?:map|d\.ts)$/.test(file);
-  for (const name of ['dist/src', 'dist/test', 'dist/scripts']) {
+  for (const name of ['dist/src', 'dist/require', 'dist/test', 'dist/scripts']) {
     cpSync(path.join(ROOT, name), path.join(root, name), { recursive: true, filter });
   }
   for (const name of ['node_modules', 'package.json', 'src']) symlinkSync(path.join(ROOT, name), path.join(root, name));

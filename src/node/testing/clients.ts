@@ -1,0 +1,54 @@
+/** How clients reach test nodes: this package's test clients directly, and all others through a loopback port. */
+
+import type { ClientHost } from '../../client/internal.ts';
+import { every, nodeHost, realClock, type Connection, type ConnectionHandlers, type Timer } from '../../host/index.ts';
+import { Connections, Machine } from './machine.ts';
+
+/** How often to check whether a client still waits. */
+const POLL_MS = 20;
+
+export interface Port {
+  readonly address: string;
+  /** Also closes the accepted connections. */
+  close(): Promise<void>;
+}
+
+/** Listens on a free loopback port, without keeping the process alive. */
+export async function openPort(accept: (connection: Connection) => ConnectionHandlers): Promise<Port> {
+  const connections = new Connections();
+  const listener = await nodeHost().net.listen('127.0.0.1:0', one => connections.add(one, accept(one)));
+  listener.unref?.();
+  const close = (): Promise<void> => {
+    connections.destroy();
+    return listener.close();
+  };
+  return { address: listener.address, close };
+}
+
+/** Returns a host whose clients keep the process alive only while they wait for a node. */
+export function clientHost(find: (address: string) => Machine | undefined): ClientHost {
+  const clients: { readonly isBusy: boolean }[] = [];
+  let timer: Timer | undefined;
+  const check = (): void => {
+    if (clients.some(client => client.isBusy)) return;
+    timer?.cancel();
+    timer = undefined;
+  };
+  const connect: ClientHost['net']['connect'] = async address => {
+    const connection = Machine.dial(find(address), address);
+    const send = connection.send.bind(connection);
+    connection.send = bytes => {
+      timer ??= every(realClock, POLL_MS, check);
+      return send(bytes);
+    };
+    return handlers => connection.start(handlers);
+  };
+  const { clock, random, net } = nodeHost();
+  return {
+    clock,
+    random,
+    net: { connect, listen: (address, accept) => net.listen(address, accept), flush() {} },
+    serversAt: () => undefined,
+    watch: client => clients.push(client),
+  };
+}

@@ -1,0 +1,138 @@
+/** A throwaway cluster in this thread, for tests of failovers. */
+
+import { Client } from '../../client/index.ts';
+import { LeaderAccess } from '../../client/internal.ts';
+import { checkRuntime, every, nextTurn, realClock, sleep } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { clientHost, openPort, type Port } from './clients.ts';
+import { checkClientOptions, type TestClientOptions } from './database.ts';
+import { argumentsOf, CLOSE_MS, closeWith, type TestContext } from './lifetime.ts';
+import { Machine } from './machine.ts';
+
+export interface TestClusterOptions {
+  /** The number of nodes, from 1 to 7. All are voters. Default 3. */
+  readonly size?: number | undefined;
+}
+
+/** Real nodes that replicate with Raft. The cluster keeps the process alive until it is closed. */
+export interface TestCluster extends AsyncDisposable {
+  /** The loopback addresses of the nodes, for `connect` and other processes. */
+  readonly servers: readonly string[];
+  /** Returns a client that closes with the cluster. The default database is `test`. */
+  connect(database?: string, options?: TestClientOptions): Promise<Client>;
+  /** Waits for a leader, and returns its address. Rejects with DqliteError NO_LEADER after 10 s. */
+  leader(): Promise<string>;
+  /** Kills the leader as a crash would, without a handover. Returns its address, and does not wait for the election. */
+  killLeader(): Promise<string>;
+  /** Starts all killed nodes again with their data. */
+  restart(): Promise<void>;
+  /** Closes the clients, stops the nodes and deletes their data. */
+  close(): Promise<void>;
+}
+
+const MAX_SIZE = 7;
+const NOTICE_MS = 10;
+
+/**
+ * Starts a cluster, and resolves when all nodes are voters. With the context of a node:test or Vitest test, the cluster
+ * is closed when that test ends.
+ */
+export function createTestCluster(test?: TestContext, options?: TestClusterOptions): Promise<TestCluster>;
+export function createTestCluster(options?: TestClusterOptions): Promise<TestCluster>;
+export async function createTestCluster(
+  first?: TestContext | TestClusterOptions,
+  second?: TestClusterOptions,
+): Promise<TestCluster> {
+  checkRuntime();
+  const [test, { size = 3, ...others }] = argumentsOf(first, second);
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined)
+    throw new DqliteError('USAGE', `unknown option "${unknown}"`, { hint: 'the only option is size' });
+  if (!Number.isInteger(size) || size < 1 || size > MAX_SIZE)
+    throw new DqliteError('USAGE', `size must be an integer from 1 to ${MAX_SIZE}, not ${String(size)}`);
+  const cluster = new InProcessCluster(test);
+  try {
+    await cluster.start(size);
+  } catch (error) {
+    await cluster.close();
+    throw error;
+  }
+  return cluster;
+}
+
+class InProcessCluster implements TestCluster {
+  readonly servers: string[] = [];
+  readonly close: () => Promise<void>;
+  readonly #machines = new Map<string, Machine>();
+  /** They stay open while a node is down, so that nothing else takes its address. */
+  readonly #ports: Port[] = [];
+  readonly #clients: Client[] = [];
+  readonly #find = (address: string): Machine | undefined => this.#machines.get(address);
+  readonly #host = clientHost(this.#find);
+  readonly #keepAlive = every(realClock, 60_000, () => {});
+  #isClosed = false;
+
+  constructor(test: TestContext | undefined) {
+    this.close = closeWith(test, () => this.#close());
+  }
+
+  async start(size: number): Promise<void> {
+    for (let id = 1n; id <= size; id++) {
+      const port: Port = await openPort(connection => machine.accept(connection));
+      const { address } = port;
+      const machine: Machine = new Machine(address, this.#find);
+      this.#ports.push(port);
+      this.#machines.set(address, machine);
+      await machine.start(id === 1n ? {} : { id, new: true });
+      if (id > 1n) await this.#access().cluster.add({ id, address, role: 'voter' });
+      this.servers.push(address);
+    }
+  }
+
+  async connect(database = 'test', options: TestClientOptions = {}): Promise<Client> {
+    this.#checkOpen();
+    checkClientOptions(options);
+    const client = Client.create({ ...options, servers: this.servers, database }, this.#host);
+    this.#clients.push(client);
+    return client;
+  }
+
+  async leader(): Promise<string> {
+    this.#checkOpen();
+    return (await this.#access().cluster.leader()).address;
+  }
+
+  async killLeader(): Promise<string> {
+    const address = await this.leader();
+    await this.#machines.get(address)!.kill();
+    // Let the clients notice. A write on a dead connection would have an unknown outcome.
+    await sleep(realClock, NOTICE_MS, true);
+    await nextTurn();
+    return address;
+  }
+
+  async restart(): Promise<void> {
+    this.#checkOpen();
+    await Promise.all([...this.#machines.values()].map(machine => machine.start()));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #access(): LeaderAccess {
+    return new LeaderAccess(this.#host, this.servers);
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw new DqliteError('CLOSED', 'the test cluster was closed');
+  }
+
+  async #close(): Promise<void> {
+    this.#isClosed = true;
+    this.#keepAlive.cancel();
+    await Promise.all(this.#clients.map(client => client.close({ timeoutMs: CLOSE_MS })));
+    await Promise.all([...this.#machines.values()].map(machine => machine.destroy()));
+    await Promise.all(this.#ports.map(port => port.close()));
+  }
+}

@@ -1,0 +1,159 @@
+/** Throwaway databases. All those of a thread share one node, which starts with the first. */
+
+import { readdirSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { Client } from '../../client/index.ts';
+import { LeaderAccess, requestFork } from '../../client/internal.ts';
+import { checkRuntime } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
+import type { OwnClientOptions } from '../own-clients.ts';
+import { clientHost, openPort } from './clients.ts';
+import { argumentsOf, CLOSE_MS, closeWith, keepingProcess, type TestContext } from './lifetime.ts';
+import { Machine } from './machine.ts';
+
+/** The options of `connect` that do not concern the location of the database. */
+export type TestClientOptions = Omit<OwnClientOptions, 'reads' | 'maxStalenessMs'>;
+
+export interface TestDatabaseOptions extends TestClientOptions {
+  /** A directory for `db.migrate`. It is applied once to a template, of which each database is an instant fork. */
+  readonly migrations?: string | undefined;
+  /** An open test database. The new one starts as an instant fork of its committed state. */
+  readonly template?: TestDatabase | undefined;
+}
+
+/** A client whose `close` also deletes its database. */
+export interface TestDatabase extends Client {
+  /** The loopback address for other clients and processes: `connect({ servers: db.servers, database: db.database })`. */
+  readonly servers: readonly string[];
+  /** The generated name of the database. */
+  readonly database: string;
+}
+
+/** The node has no port itself. Each database has one. */
+const ADDRESS = '127.0.0.1:0';
+
+const machine = new Machine(ADDRESS);
+let started: Promise<void> | undefined;
+let lastNumber = 0;
+const openDatabases = new WeakSet<TestDatabase>();
+/** By the paths, sizes and times of the migration files, because watch modes keep this module loaded. */
+const templates = new Map<string, Promise<string>>();
+
+const newName = (): string => `test-${++lastNumber}`;
+
+/**
+ * Returns a client for a new, empty or forked database on the real engine. With the context of a node:test or Vitest
+ * test, the database is closed and deleted when that test ends. An idle database does not keep the process alive.
+ *
+ *     const db = await createTestDatabase(t, { migrations: 'migrations' });
+ */
+export function createTestDatabase(test?: TestContext, options?: TestDatabaseOptions): Promise<TestDatabase>;
+export function createTestDatabase(options?: TestDatabaseOptions): Promise<TestDatabase>;
+export async function createTestDatabase(
+  first?: TestContext | TestDatabaseOptions,
+  second?: TestDatabaseOptions,
+): Promise<TestDatabase> {
+  checkRuntime();
+  return keepingProcess(create(...argumentsOf(first, second)));
+}
+
+async function create(test: TestContext | undefined, given: TestDatabaseOptions): Promise<TestDatabase> {
+  const { migrations, template, ...options } = given;
+  checkSource(given);
+  checkClientOptions(options);
+  await (started ??= machine.start());
+  const database = newName();
+  const client = clientOf(database, options);
+  const source = migrations === undefined ? template?.database : await migrated(migrations);
+  if (source !== undefined) await fork(source, database);
+  const port = await openPort(connection => machine.accept(connection));
+  const closeClient = client.close.bind(client);
+  const close = closeWith(test, async () => {
+    openDatabases.delete(db);
+    await closeClient({ timeoutMs: CLOSE_MS });
+    await port.close();
+    await withClient(database, one => one.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'));
+  });
+  const db: TestDatabase = Object.assign(client, { servers: [port.address], database, close });
+  openDatabases.add(db);
+  return db;
+}
+
+function checkSource({ migrations, template }: TestDatabaseOptions): void {
+  if (migrations !== undefined && template !== undefined)
+    throw new DqliteError('USAGE', 'the options "migrations" and "template" are mutually exclusive');
+  if (migrations !== undefined && typeof migrations !== 'string')
+    throw new DqliteError('USAGE', 'the "migrations" option must be the path of a directory');
+  if (template !== undefined && !openDatabases.has(template)) {
+    throw new DqliteError('USAGE', 'the "template" option must be an open database from createTestDatabase', {
+      hint: 'await the template, and close it only after the tests that use it',
+    });
+  }
+}
+
+/** The client checks all other names. Throws DqliteError USAGE. */
+export function checkClientOptions(options: object): void {
+  const name = ['servers', 'database', 'dial', 'secret', 'secretFile', 'tls'].find(known => known in options);
+  if (name !== undefined)
+    throw new DqliteError(
+      'USAGE',
+      `a test client does not accept the option "${name}", because it is set automatically`,
+    );
+}
+
+function clientOf(database: string, options: TestClientOptions): Client {
+  const host = { ...clientHost(() => machine), sameThread: ADDRESS };
+  return Client.create({ ...options, servers: [ADDRESS], database }, host);
+}
+
+async function withClient(database: string, work: (client: Client) => Promise<unknown>): Promise<void> {
+  const client = clientOf(database, {});
+  try {
+    await work(client);
+  } finally {
+    await client.close();
+  }
+}
+
+async function fork(source: string, target: string): Promise<void> {
+  const access = new LeaderAccess(
+    clientHost(() => machine),
+    [ADDRESS],
+  );
+  const connection = await access.connect();
+  try {
+    if ((await requestFork(connection, source, target)) === undefined)
+      throw new DqliteError('UNSUPPORTED', `the test node could not fork the template ${source}`);
+  } catch (error) {
+    // A template without any write does not exist yet, so its copy is empty too.
+    if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_CANTOPEN) throw error;
+  } finally {
+    connection.close();
+  }
+}
+
+/** Returns the name of a database to which the migrations were applied. */
+function migrated(directory: string): Promise<string> {
+  const key = stateOf(path.resolve(directory));
+  let template = templates.get(key);
+  if (template === undefined) {
+    const name = newName();
+    template = withClient(name, client => client.migrate(directory)).then(() => name);
+    templates.set(key, template);
+  }
+  return template;
+}
+
+function stateOf(directory: string): string {
+  try {
+    const files = readdirSync(directory, { recursive: true, encoding: 'utf8' }).map(name => {
+      const { size, mtimeMs } = statSync(path.join(directory, name));
+      return [name, size, mtimeMs];
+    });
+    return JSON.stringify([directory, files]);
+  } catch {
+    // `migrate` reports what is wrong with the directory.
+    return directory;
+  }
+}

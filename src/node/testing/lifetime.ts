@@ -1,0 +1,56 @@
+/** When test databases and clusters are closed, and when they keep the process alive. */
+
+import { every, realClock } from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+
+/** The context that node:test or Vitest passes to a test or a `beforeEach` hook. */
+export type TestContext =
+  | { after(callback: () => Promise<void>): unknown }
+  | { onTestFinished(callback: () => Promise<void>): unknown };
+
+interface Closable {
+  close(): Promise<void>;
+}
+
+/** When a test has ended, its running calls get this long to finish. */
+export const CLOSE_MS = 500;
+
+const open = new Set<Closable>();
+
+const isContext = (value: unknown): value is TestContext =>
+  Object(value) === value && ('onTestFinished' in (value as object) || 'after' in (value as object));
+
+/** Separates the optional arguments `(test, options)`. Throws DqliteError USAGE. */
+export function argumentsOf<Options extends object>(
+  first: TestContext | Options | undefined,
+  second: Options | undefined,
+): [TestContext | undefined, Partial<Options>] {
+  const [test, options = {}] = isContext(first) ? [first, second] : [undefined, first ?? second];
+  if (typeof options !== 'object' || options === null || (second !== undefined && options !== second)) {
+    throw new DqliteError('USAGE', 'expected a test context of node:test or Vitest, an options object, or both', {
+      hint: 'Jest has no test context: pass only the options, and call afterEach(closeTestDatabases)',
+    });
+  }
+  return [test, options];
+}
+
+/** Returns a function that calls `close` once. The end of the test and `closeTestDatabases` call it too. */
+export function closeWith(test: TestContext | undefined, close: () => Promise<void>): () => Promise<void> {
+  let closing: Promise<void> | undefined;
+  const entry = { close: () => (closing ??= keepingProcess(close()).finally(() => open.delete(entry))) };
+  open.add(entry);
+  if (test !== undefined && 'onTestFinished' in test) test.onTestFinished(entry.close);
+  else test?.after(entry.close);
+  return entry.close;
+}
+
+/** Closes all test databases and test clusters that are still open. In Jest, pass it to `afterEach`. */
+export async function closeTestDatabases(): Promise<void> {
+  await Promise.all([...open].map(entry => entry.close()));
+}
+
+/** The timers and threads of a test node never keep the process alive, so whoever waits for the node must. */
+export function keepingProcess<T>(work: Promise<T>): Promise<T> {
+  const timer = every(realClock, 60_000, () => {});
+  return work.finally(() => timer.cancel());
+}

@@ -1,0 +1,195 @@
+/**
+ * A node in this thread that can be killed and started again. It has no process, lock file or named file, so a test
+ * that crashes leaves nothing behind.
+ */
+
+import { AnonymousFiles } from '../../host/anonymous-files.ts';
+import { PairedConnection } from '../../host/connection-pair.ts';
+import {
+  nodeHost,
+  stderrLogger,
+  temporaryDirectory,
+  type Connection,
+  type ConnectionHandlers,
+  type Host,
+  type Net,
+  type Thread,
+} from '../../host/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import { LocalNode } from '../local-node.ts';
+import type { NodeOptions } from '../options.ts';
+
+type Accept = (connection: Connection) => ConnectionHandlers;
+
+const IGNORE: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
+/** The election timeout is then 1.5 s, so that a failover fits into the default timeouts of test runners. */
+const LATENCY_MS = 100;
+const never = (): Promise<never> => new Promise(() => {});
+
+/** Connections that can all be cut at once. */
+export class Connections {
+  readonly #open = new Set<Connection>();
+
+  /** Returns the handlers to use in place of `handlers`. */
+  add(connection: Connection, handlers: ConnectionHandlers): ConnectionHandlers {
+    this.#open.add(connection);
+    return {
+      received: bytes => handlers.received(bytes),
+      drained: () => handlers.drained(),
+      ended: () => handlers.ended(),
+      closed: error => {
+        this.#open.delete(connection);
+        handlers.closed(error);
+      },
+    };
+  }
+
+  destroy(): void {
+    for (const connection of this.#open) connection.destroy();
+  }
+}
+
+/** One run of a node, from its start until it is killed. */
+class Run {
+  readonly connections: Connections = new Connections();
+  readonly threads: Map<Thread, Promise<void>> = new Map();
+  accept: Accept | undefined = undefined;
+  isKilled = false;
+}
+
+export class Machine {
+  readonly address: string;
+  readonly #find: (address: string) => Machine | undefined;
+  readonly #files = new AnonymousFiles();
+  #run: Run | undefined = undefined;
+  #killing: Promise<void> = Promise.resolve();
+
+  /** `find` returns the machine of another member. */
+  constructor(address: string, find: (address: string) => Machine | undefined = () => undefined) {
+    this.address = address;
+    this.#find = find;
+  }
+
+  get isRunning(): boolean {
+    return this.#run?.accept !== undefined;
+  }
+
+  async start(options: Pick<NodeOptions, 'id' | 'new'> = {}): Promise<void> {
+    await this.#killing;
+    if (this.#run !== undefined) return;
+    const run = (this.#run = new Run());
+    const logger = stderrLogger('error', 'dqlite-node');
+    const host = this.#hostOf(run);
+    await LocalNode.start({
+      ...options,
+      address: this.address,
+      directory: '/data',
+      host,
+      logger,
+      latencyMs: LATENCY_MS,
+    });
+  }
+
+  /** Serves a connection, or closes it if the node is down. */
+  accept(connection: Connection): ConnectionHandlers {
+    const run = this.#run;
+    if (run?.accept !== undefined) return run.connections.add(connection, run.accept(connection));
+    connection.destroy();
+    return IGNORE;
+  }
+
+  /** Returns the caller's end of a new connection without a socket. Throws DqliteError CONNECTION. */
+  static dial(machine: Machine | undefined, address: string): PairedConnection {
+    if (machine?.isRunning !== true)
+      throw new DqliteError('CONNECTION', `cannot connect to ${address}: the node is not running`);
+    const [ours, theirs] = PairedConnection.pair(address, 'member');
+    theirs.start(machine.accept(theirs));
+    return ours;
+  }
+
+  /** Stops the node as a crash would: it sends and writes nothing more. Its files stay. */
+  kill(): Promise<void> {
+    const run = this.#run;
+    if (run === undefined) return this.#killing;
+    this.#run = undefined;
+    run.isKilled = true;
+    run.connections.destroy();
+    for (const thread of run.threads.keys()) thread.stop();
+    // The threads use the descriptors until they have ended.
+    return (this.#killing = Promise.all(run.threads.values()).then(() => this.#files.closeAll()));
+  }
+
+  async destroy(): Promise<void> {
+    await this.kill();
+    this.#files.removeAll();
+  }
+
+  /** After the kill, nothing that the node waits for happens, so it is garbage-collected without running again. */
+  #hostOf(run: Run): Host {
+    const host = nodeHost();
+    const { clock, threads, temporaryFile } = host;
+    const unlessKilled = (callback: () => void) => (): void => void (run.isKilled || callback());
+    return {
+      ...host,
+      clock: {
+        ...clock,
+        setTimer: (delayMs, callback) => clock.setTimer(delayMs, unlessKilled(callback)),
+        defer: callback => clock.defer(unlessKilled(callback)),
+      },
+      files: untilKilled(this.#files, run),
+      temporaryFile: temporaryFile && (() => temporaryFile(temporaryDirectory())),
+      net: this.#netOf(run),
+      accepts: async address => this.#find(address)?.isRunning === true,
+      serversAt: () => undefined,
+      threads: {
+        start: (program, handlers) => {
+          let ended!: () => void;
+          const thread = threads.start(program, {
+            received: message => void (run.isKilled || handlers.received(message)),
+            ended: error => {
+              run.threads.delete(thread);
+              ended();
+              if (!run.isKilled) handlers.ended(error);
+            },
+          });
+          run.threads.set(thread, new Promise(resolve => (ended = resolve)));
+          if (run.isKilled) thread.stop();
+          return thread;
+        },
+      },
+    };
+  }
+
+  #netOf(run: Run): Net {
+    return {
+      listen: async (address, accept) => {
+        run.accept = accept;
+        return { address, close: async () => void (run.accept = undefined) };
+      },
+      connect: async address => {
+        if (run.isKilled) return never();
+        const ours = Machine.dial(this.#find(address), address);
+        return handlers => {
+          if (run.isKilled) ours.destroy();
+          return ours.start(run.connections.add(ours, handlers));
+        };
+      },
+      flush() {},
+    };
+  }
+}
+
+/** Returns a view of the directory, or of a file that it opens, whose asynchronous methods hang after the kill. */
+function untilKilled<T extends object>(files: T, run: Run): T {
+  return new Proxy(files, {
+    get(target, name) {
+      const member: unknown = Reflect.get(target, name);
+      if (typeof member !== 'function') return member;
+      return (...values: unknown[]): unknown => {
+        if (run.isKilled && name !== 'join' && name !== 'blocking') return never();
+        const result: unknown = Reflect.apply(member, target, values);
+        return name === 'open' ? (result as Promise<object>).then(file => untilKilled(file, run)) : result;
+      };
+    },
+  });
+}

@@ -1,0 +1,136 @@
+/** `dqlite-node/testing` in node:test. Vitest and Jest are tested in `test/interop/test-runners.test.ts`. */
+
+import assert from 'node:assert/strict';
+import { existsSync, readdirSync, readlinkSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { connect } from '../../src/client/index.ts';
+import {
+  closeTestDatabases,
+  createTestCluster,
+  createTestDatabase,
+  type TestDatabase,
+} from '../../src/node/testing/index.ts';
+import { run } from '../support/child.ts';
+import { ROOT } from '../support/paths.ts';
+import { temporaryDirectory } from '../support/temporary.ts';
+
+const NUMBERS = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1000000)';
+
+const column = async (rows: PromiseLike<readonly object[]>): Promise<unknown[]> => (await rows).flatMap(Object.values);
+
+function unlinkedFiles(): number {
+  if (process.platform !== 'linux') return 0;
+  // The descriptor of the listing itself is closed by now.
+  const links = readdirSync('/proc/self/fd')
+    .map(name => `/proc/self/fd/${name}`)
+    .filter(link => existsSync(link));
+  return links.filter(link => /tmp-[\w-]+ \(deleted\)$/.test(readlinkSync(link))).length;
+}
+
+// This comes first, because the node of the test databases keeps its files open.
+test('a cluster keeps its rows when leaders are killed and restarted, and frees its descriptors', async t => {
+  const cluster = await createTestCluster(t);
+  const db = await cluster.connect('app', { acquireTimeoutMs: 60_000 });
+  assert.deepEqual(
+    (await db.cluster.servers()).map(({ address, role }) => [address, role]),
+    cluster.servers.map(address => [address, 'voter']),
+  );
+  await db.exec('CREATE TABLE t (a)');
+  for (const round of [1, 2, 3]) {
+    const killed = await cluster.killLeader();
+    await db.once(String(round), tx => tx.sql`INSERT INTO t VALUES (${round})`);
+    assert.notEqual(db.server, killed);
+    await cluster.restart();
+  }
+  const other = await connect({ servers: cluster.servers, database: 'app', acquireTimeoutMs: 60_000 });
+  assert.deepEqual(await column(other.sql`SELECT a FROM t`), [1, 2, 3]);
+  await other.close();
+  assert.ok(process.platform !== 'linux' || unlinkedFiles() > 0);
+  await cluster.close();
+  await assert.rejects(cluster.killLeader(), { code: 'CLOSED' });
+  assert.equal(unlinkedFiles(), 0);
+});
+
+test('each database is separate, and is deleted with its port when its test ends', async t => {
+  const observer = await createTestDatabase(t);
+  let db!: TestDatabase;
+  await t.test('inner', async inner => {
+    db = await createTestDatabase(inner, { integers: 'bigint' });
+    await db.exec('CREATE TABLE t AS SELECT 1 AS a');
+    assert.deepEqual(await db.sql`SELECT a FROM t`, [{ a: 1n }]);
+    assert.deepEqual(await observer.sql`SELECT * FROM sqlite_schema`, []);
+    const other = await connect({ servers: db.servers, database: db.database });
+    t.after(() => other.close());
+    assert.deepEqual(await other.sql`SELECT a FROM t`, [{ a: 1 }]);
+    // A failed test can leave the write lock held.
+    await (await db.reserve()).exec('BEGIN IMMEDIATE');
+  });
+  assert.deepEqual(await observer.cluster.databases(), []);
+  await assert.rejects(db.exec('DELETE FROM t'), { code: 'CLOSED' });
+  await assert.rejects(connect({ servers: db.servers, database: db.database, acquireTimeoutMs: 50 }));
+});
+
+test('a fork starts with the rows of its template, and does not change it', async t => {
+  const template = await createTestDatabase(t);
+  assert.deepEqual(await (await createTestDatabase(t, { template })).sql`SELECT * FROM sqlite_schema`, []);
+  await template.exec('CREATE TABLE t AS SELECT 1 AS a');
+  const forks = await Promise.all([2, 3].map(() => createTestDatabase(t, { template })));
+  await Promise.all(forks.map((db, i) => db.sql`INSERT INTO t VALUES (${i + 2})`));
+  const contents = await Promise.all([template, ...forks].map(db => column(db.sql`SELECT a FROM t`)));
+  assert.deepEqual(contents, [[1], [1, 2], [1, 3]]);
+});
+
+test('migrations run once, and again after their files change', async t => {
+  const migrations = temporaryDirectory(t);
+  const valueAfter = async (): Promise<unknown[]> =>
+    column((await createTestDatabase(t, { migrations })).sql`SELECT a FROM t`);
+  writeFileSync(path.join(migrations, '1_t.sql'), 'CREATE TABLE t AS SELECT hex(randomblob(16)) AS a');
+  assert.deepEqual(await valueAfter(), await valueAfter());
+  writeFileSync(path.join(migrations, '1_t.sql'), 'CREATE TABLE');
+  await assert.rejects(valueAfter(), /1_t/);
+  writeFileSync(path.join(migrations, '1_t.sql'), 'CREATE TABLE t AS SELECT 7 AS a');
+  assert.deepEqual(await valueAfter(), [7]);
+});
+
+test('rejects wrong arguments', async t => {
+  const closed = await createTestDatabase();
+  await closeTestDatabases();
+  const wrong: [unknown[], RegExp][] = [
+    [['app'], /expected a test context/],
+    [[() => {}], /expected a test context/],
+    [[{}, {}], /expected a test context/],
+    [[{ template: closed }], /must be an open database/],
+    [[t, { template: closed, migrations: 'a' }], /mutually exclusive/],
+    [[{ migrations: 'no-such-directory' }], /no-such-directory/],
+    [[{ database: 'app' }], /set automatically/],
+    [[{ migration: 'a' }], /unknown option "migration"/],
+  ];
+  for (const [values, message] of wrong) await assert.rejects(createTestDatabase(...(values as [])), message);
+  await assert.rejects(createTestCluster({ size: 0 }), /size must be/);
+});
+
+for (const [ending, signal] of [
+  ['', null],
+  ["await createTestCluster(); process.kill(process.pid, 'SIGKILL');", 'SIGKILL'],
+] as const) {
+  test(`a process that ends ${signal ? 'by a kill' : 'without closing'} leaves no file, and waits for long statements`, async t => {
+    const directory = temporaryDirectory(t);
+    const program = `
+      import { writeSync } from 'node:fs';
+      import { createTestCluster, createTestDatabase } from 'dqlite-node/testing';
+      const db = await createTestDatabase();
+      await db.exec('CREATE TABLE t AS ${NUMBERS} SELECT n FROM c WHERE n % 1000 = 0');
+      const [{ count }] = await db.query('${NUMBERS} SELECT count(*) AS count FROM c JOIN t USING (n)');
+      const closed = await createTestDatabase();
+      await closed.reserve();
+      await closed.close();
+      writeSync(1, String(count));
+      ${ending}`;
+    const env = { ...process.env, TMPDIR: directory, TEMP: directory };
+    const args = ['--input-type=module', '-e', program];
+    const ended = await run(t, process.execPath, args, { cwd: ROOT, env, deadlineMs: 120_000 });
+    assert.deepEqual([ended.stdout, ended.stderr, readdirSync(directory)], ['1000', '', []]);
+    if (signal === null) assert.equal(ended.code, 0);
+  });
+}
