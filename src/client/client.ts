@@ -8,6 +8,8 @@ import {
   migrate,
   migrationStatus,
   once,
+  readMigrations,
+  type MigrationDirectory,
   type LockOptions,
   type MigrateOptions,
   type MigrationStatus,
@@ -23,6 +25,7 @@ import { Cluster } from './admin/cluster.ts';
 import { changeFeed } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import type { ChangeEvent, ChangesOptions } from './changes/types.ts';
+import type { NodeSockets } from './databases/node-sockets.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
 import { Executor } from './query/executor.ts';
 import type { Fragment } from './values/fragment.ts';
@@ -34,6 +37,7 @@ import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { checkCallOptions, settingsOf, type Settings } from './options.ts';
 import { Plan, Plans, type Bound } from './query/plan.ts';
+import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import { askToken } from './local/read-token.ts';
 import { Reserved } from './pool/reserved.ts';
@@ -66,6 +70,25 @@ const DEFAULT_CLOSE_MS = 10_000;
  */
 const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
+/** What the clients of many databases share. @internal */
+export interface SharedParts {
+  readonly finder: LeaderFinder;
+  readonly plans: Plans;
+  /** Undefined without multiplexing. */
+  readonly sockets: NodeSockets | undefined;
+  readonly limit: ConnectionLimit;
+  /** The separate limit for the connections of distributed locks. */
+  readonly lockLimit: ConnectionLimit;
+}
+
+interface Surroundings {
+  readonly closed?: (() => void) | undefined;
+  readonly embedded?: EmbeddedNode | undefined;
+  readonly shared?: SharedParts | undefined;
+  /** The client that closes this one. */
+  readonly owner?: Client;
+}
+
 export class Client extends Executor implements AsyncDisposable {
   /** Cluster administration: membership, leadership and permissions. */
   readonly cluster: Cluster;
@@ -81,6 +104,9 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #owner: TransactionOwner;
   readonly #streams: StreamContext;
   readonly #closed: (() => void) | undefined;
+  readonly #shared: SharedParts | undefined;
+  /** Whether `Databases.get` has returned this client, so that other callers may be using it. */
+  #isBorrowed = false;
   #live: ClientLiveQueries | undefined = undefined;
   #messages: MessageFeed | undefined = undefined;
   #locks: Locks | undefined = undefined;
@@ -98,22 +124,39 @@ export class Client extends Executor implements AsyncDisposable {
    * @internal
    */
   static create(options: ConnectOptions, host: ClientHost, closed?: () => void, embedded?: EmbeddedNode): Client {
-    return new Client(settingsOf(options), host, closed, embedded);
+    return new Client(settingsOf(options), host, { closed, embedded });
   }
 
-  private constructor(settings: Settings, host: ClientHost, closed?: () => void, embedded?: EmbeddedNode) {
-    const plans = new Plans();
+  /** Returns a client that only `end` closes. @internal */
+  static sharing(settings: Settings, host: ClientHost, shared: SharedParts): Client {
+    const client = new Client(settings, host, { shared });
+    client.#isBorrowed = true;
+    return client;
+  }
+
+  private constructor(settings: Settings, host: ClientHost, { closed, embedded, shared, owner }: Surroundings = {}) {
+    const plans = shared?.plans ?? new Plans();
     super(plans, settings);
     const channels = clientChannels();
     const { servers, connectTimeoutMs } = settings;
-    const finder = new LeaderFinder(host, servers, connectTimeoutMs, channels);
+    const finder = shared?.finder ?? new LeaderFinder(host, servers, connectTimeoutMs, channels);
     this.#settings = settings;
     this.#host = host;
     this.#channels = channels;
     this.#closed = closed;
+    this.#shared = shared;
     const temporaryObjects = new TemporaryObjects(settings.maxConnections);
     this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller(temporaryObjects) : undefined;
-    this.#pool = new Pool({ ...settings, host, soleCaller: this.#soleCaller, temporaryObjects }, finder, channels);
+    const { sockets, limit } = shared ?? {};
+    const parts = {
+      host,
+      soleCaller: this.#soleCaller,
+      temporaryObjects,
+      connector: sockets,
+      limit,
+      owner: owner ?? this,
+    };
+    this.#pool = new Pool({ ...settings, ...parts }, finder, channels);
     this.#replica = embedded && new LocalReplica(settings, embedded, host, finder, channels);
     const retries = new Retries(settings, host, channels, this.#pool, this.#replica);
     this.#statements = new StatementRunner({
@@ -142,7 +185,7 @@ export class Client extends Executor implements AsyncDisposable {
         this.#publishTransaction(startMs, failure);
       },
     };
-    this.#streams = { host, finder, settings, streams: new Set() };
+    this.#streams = { host, finder, settings, sockets, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
     host.watch?.(this);
   }
@@ -395,7 +438,8 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   #addKeeper(): Client {
-    const keeper = new Client({ ...this.#settings, ...KEEPER }, this.#host);
+    const shared = this.#shared && { ...this.#shared, limit: this.#shared.lockLimit };
+    const keeper = new Client({ ...this.#settings, ...KEEPER }, this.#host, { shared, owner: this });
     this.#keepers.push(keeper);
     return keeper;
   }
@@ -407,10 +451,15 @@ export class Client extends Executor implements AsyncDisposable {
    *
    *     await db.migrate('migrations');
    */
-  migrate(folder: string, options?: MigrateOptions): Promise<string[]> {
+  async migrate(folder: string, options?: MigrateOptions): Promise<string[]> {
+    return this.migrateFrom(await readMigrations(folder), options);
+  }
+
+  /** @internal */
+  migrateFrom(directory: MigrationDirectory, options?: MigrateOptions): Promise<string[]> {
     const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true };
-    const lenient = (): Client => new Client(settings, this.#host);
-    return migrate({ db: this, lenient }, this.#host, folder, options);
+    const lenient = (): Client => new Client(settings, this.#host, { shared: this.#shared });
+    return migrate({ db: this, lenient }, this.#host, directory, options);
   }
 
   /** Returns the state of each file in a migrations directory, without changing anything. */
@@ -447,9 +496,16 @@ export class Client extends Executor implements AsyncDisposable {
 
   /**
    * Closes the client: aborts the signals of held locks, rejects new calls, waits for running calls (up to `timeoutMs`,
-   * default 10 s), and closes all connections.
+   * default 10 s), and closes all connections. A client from `Databases.get` only closes its idle connections, and stays
+   * usable.
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
+    if (!this.#isBorrowed) return this.end({ timeoutMs });
+    this.releaseIdle();
+  }
+
+  /** @internal */
+  async end({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number }): Promise<void> {
     this.#isClosing = true;
     this.#messages?.stop();
     for (const stream of this.#streams.streams) stream.close();

@@ -9,10 +9,11 @@
 import { hostOfClient, nodeHost, type Dial, type Protection } from '../host/index.ts';
 import { Client } from './client.ts';
 import { Cluster } from './admin/cluster.ts';
+import { Databases, type ConnectManyOptions } from './databases/databases.ts';
 import { replacePrevious } from './pool/hot-reload.ts';
 import { clientChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
-import { checkServers } from './options.ts';
+import { checkServers, refuse } from './options.ts';
 import type { ConnectOptions } from './types.ts';
 
 export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../host/index.ts';
@@ -49,6 +50,10 @@ export {
   type ServerDescription,
   type StatisticsOptions,
 } from './admin/cluster.ts';
+export type { DatabaseChanges } from '../lib/feed-position.ts';
+export type { DatabaseChangesOptions } from './databases/changes.ts';
+export { Databases, type ConnectManyOptions, type MigrateManyOptions } from './databases/databases.ts';
+export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
 export type { QueryTag } from './query/executor.ts';
 export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './values/fragment.ts';
@@ -94,6 +99,22 @@ export async function connect(options: ConnectOptions): Promise<Client> {
   const client = await Client.connect(options, hostOfClient(nodeHost(), options));
   replacePrevious(options, client);
   return client;
+}
+
+/**
+ * Returns a client for many databases, which share one socket per node. Close it when you are done. Rejects with
+ * DqliteError USAGE or NO_LEADER, like `connect`.
+ *
+ *     await using tenants = await connectMany({ servers: ['127.0.0.1:9001'], create: false });
+ *     const users = await tenants.get('tenant-1').sql`SELECT * FROM user`;
+ */
+export async function connectMany(options: ConnectManyOptions): Promise<Databases> {
+  if (typeof options !== 'object' || options === null)
+    refuse('connectMany() requires an options object', 'pass { servers }');
+  const databases = new Databases(options, hostOfClient(nodeHost(), options), true);
+  await databases.cluster.leader();
+  replacePrevious({ ...options, database: '' }, databases);
+  return databases;
 }
 
 /** Returns the cluster administration API without opening a database. It keeps no connection open. */

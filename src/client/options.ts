@@ -15,6 +15,7 @@ export type Settings = {
 } & Pick<ConnectOptions, WithoutDefault>;
 
 const DEFAULTS: Omit<Settings, 'servers' | 'database'> = {
+  create: true,
   minConnections: 0,
   maxConnections: 16,
   multiplex: true,
@@ -50,6 +51,7 @@ const RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, nu
 };
 
 const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
+  create: [true, false],
   multiplex: [true, false],
   doubleQuotedStrings: [true, false],
   integers: ['number', 'bigint', 'string'],
@@ -58,7 +60,7 @@ const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>
   dateParameters: ['sqlite', 'iso'],
 };
 
-function refuse(message: string, hint?: string): never {
+export function refuse(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
@@ -96,15 +98,16 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
   if (dial !== undefined && typeof dial !== 'function')
     refuse('the "dial" option must be a function that connects to an address');
   const addresses = checkServers(servers, areDialled && dial === undefined);
-  if (typeof database !== 'string' || database === '' || database.includes('\0')) {
-    refuse('the "database" option must be a database name, such as "app.db"');
-  }
+  if (!isDatabaseName(database)) refuse('the "database" option must be a database name, such as "app.db"');
   const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
   const settings = { ...DEFAULTS, ...given, servers: addresses } as Settings;
   if (settings.minConnections > settings.maxConnections)
     refuse('minConnections must not be greater than maxConnections');
   return settings;
 }
+
+export const isDatabaseName = (name: unknown): boolean =>
+  typeof name === 'string' && name !== '' && !name.includes('\0');
 
 const CALL_OPTIONS: readonly string[] = [
   'signal',

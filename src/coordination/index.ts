@@ -9,3 +9,4 @@ export { checkChannel, notify } from './message-table.ts';
 export { once, type OnceOptions } from './once.ts';
 export type { KeyFor, OnceResult } from './once-result.ts';
 export { KEEP_SECONDS, ONCE } from './once-table.ts';
+export { readDirectory as readMigrations, type MigrationDirectory } from './migrations/directory.ts';

@@ -16,6 +16,7 @@ import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/i
 import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
 import { decodeCommand, isFork, type FramesCommand } from '../protocol/disk/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
+import { ChangeIndex } from './database/change-index.ts';
 import { DatabaseImage } from './database/database-image.ts';
 import { Databases, type DatabaseSize } from './database/databases.ts';
 import { Flusher } from './database/flusher.ts';
@@ -70,6 +71,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
   readonly catalog: Databases = new Databases(this.pool, key => this.#newDatabase(key), isSystemDatabase);
+  readonly changeIndex: ChangeIndex = new ChangeIndex(this.catalog);
   readonly flusher: Flusher = new Flusher(this);
   readonly forks: Forks = new Forks(this);
   readonly live: LiveQueries = new LiveQueries(this);
@@ -434,6 +436,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#appliedIndex = index;
     if (own !== undefined) {
       own.database.changedIndex = index;
+      this.changeIndex.add(own.database.key, index);
       this.receipts.add(own.database.key, index, own.piece.receipts);
       const obstacle = own.database.committed(own.piece);
       this.#maintenance.recycle(own.database.store);
@@ -444,8 +447,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     assert(data !== undefined, `entry ${index} has no data`);
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
+    const key = bytesKey(command.name);
+    this.changeIndex.add(key, index);
     if (command.source !== undefined) return this.forks.apply(index, command);
-    const database = this.catalog.tryOpen(bytesKey(command.name));
+    const database = this.catalog.tryOpen(key);
     if (database === undefined) return this.#applyUnreadable(index, command);
     database.changedIndex = index;
     this.receipts.add(database.key, index, command.receipts);
@@ -519,6 +524,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.isInstalling = false;
     this.receipts.restored(index);
     this.catalog.restored(index);
+    this.changeIndex.restart(index);
     this.live.resume();
   }
 

@@ -6,6 +6,7 @@
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
+  SQLITE_CANTOPEN,
   SQLITE_ERROR,
   SQLITE_INTERRUPT,
   SQLITE_IOERR_LEADERSHIP_LOST,
@@ -42,6 +43,9 @@ export const emptyStatement = (): SqliteError => new SqliteError(SQLITE_OK, 'emp
 export const statementTail = (): SqliteError => new SqliteError(SQLITE_ERROR, 'nonempty statement tail');
 
 export const noDatabase = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, 'no database opened');
+
+export const missingDatabase = (name: string): SqliteError =>
+  new SqliteError(SQLITE_CANTOPEN, `the database ${JSON.stringify(name)} does not exist`);
 
 export const noStatement = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, 'no statement with the given id');
 

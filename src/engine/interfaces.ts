@@ -107,6 +107,8 @@ export interface DatabaseUser {
   rightsChanged(): void;
   /** Ends the session if its epoch is ending. */
   epochChanged(): void;
+  /** Must be called when a deletion of the database was published, before the write lock is released. */
+  databaseDeleted(): void;
 }
 
 /** The database as its write group sees it. */

@@ -76,6 +76,7 @@ export class Rights {
   #state = OFF;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
+  readonly #fingerprints = new Map<string, string>();
 
   constructor(engine: RightsEngine) {
     this.#engine = engine;
@@ -119,6 +120,17 @@ export class Rights {
     return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabase();
   }
 
+  /** Returns a string that changes whenever the permissions of a client do. */
+  fingerprintOf(client: string): string {
+    if (!this.#state.isOn) return '';
+    let fingerprint = this.#fingerprints.get(client);
+    if (fingerprint === undefined) {
+      fingerprint = JSON.stringify([client, EVERYBODY].map(one => [...(this.#levels.get(one) ?? [])]));
+      this.#fingerprints.set(client, fingerprint);
+    }
+    return fingerprint;
+  }
+
   mayAdminister(client: string): boolean {
     return this.levelOf(client, '') >= LEVEL.admin;
   }
@@ -144,6 +156,7 @@ export class Rights {
   #set(state: RightsState): void {
     this.#state = state;
     this.#levels = new Map();
+    this.#fingerprints.clear();
     for (const { client, database, right } of state.grants) {
       const levels = this.#levels.get(client) ?? new Map<string, number>();
       levels.set(bytesKey(encodeUtf8(database)), LEVEL[right]);

@@ -1,5 +1,6 @@
 /** The change feed: turns the committed versions of a database into row changes (design rules, "The change feed"). */
 
+export { DatabaseWatch, type DatabaseWatchSink } from './database-watch.ts';
 export {
   oncePer,
   slicesOfValue,

@@ -4,6 +4,7 @@
  * is known. Positions are untrusted input.
  */
 
+import { patternDefect } from './name-pattern.ts';
 import { formatToken, parseToken, type ReadToken } from './read-token.ts';
 
 /** A point inside a step. */
@@ -76,4 +77,28 @@ export function feedOptionsDefect({
     return `"after" must be the position of an earlier event or a read token, not ${given}`;
   }
   return initial === undefined || typeof initial === 'boolean' ? undefined : '"initial" must be true or false';
+}
+
+/** What a subscriber to the names of changed databases asks for. */
+export interface DatabaseWatchOptions {
+  readonly match: string;
+  readonly after?: string | undefined;
+}
+
+/** The databases that have changed since the previous event. A name can be reported again without another change. */
+export interface DatabaseChanges {
+  /** The databases that were written to or created. */
+  readonly changed: readonly string[];
+  readonly deleted: readonly string[];
+  /** If true, `changed` lists all matching databases, and any other one has been deleted or is not readable. */
+  readonly reset: boolean;
+  /** Pass it as `after` to continue after this event. It is also a read token. */
+  readonly position: string;
+}
+
+/** Returns what is wrong with such a subscriber's options, or undefined. */
+export function databaseWatchDefect({ match, after, ...others }: DatabaseWatchOptions): string | undefined {
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) return `unknown option ${JSON.stringify(unknown.slice(0, 100))}`;
+  return patternDefect(match) ?? feedOptionsDefect({ after });
 }

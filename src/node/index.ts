@@ -30,6 +30,6 @@ export type {
 export type { Finding } from '../lib/finding.ts';
 export type { ApplicationStatus, MachineState, MachineStatus } from '../lease/index.ts';
 export { Node, type NodeEvent } from './node.ts';
-export type { OwnClientOptions } from './own-clients.ts';
+export type { OwnClientOptions, OwnDatabasesOptions } from './own-clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';
 export { FOUNDER_IDS } from './directory/identity.ts';

@@ -1,6 +1,6 @@
 /** The API for applications that embed a node. The node runs in a worker thread or in the application's thread. */
 
-import type { Client } from '../client/index.ts';
+import type { Client, Databases } from '../client/index.ts';
 import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';
 import {
   absolutePath,
@@ -16,7 +16,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { withTextIds } from '../lib/json.ts';
 import type { Configuration, Peer, Role, ServerId } from '../raft/index.ts';
 import { checkedOptions, checkHttp, type NodeOptions } from './options.ts';
-import { OwnClients, type OwnClientOptions } from './own-clients.ts';
+import { OwnClients, type OwnClientOptions, type OwnDatabasesOptions } from './own-clients.ts';
 import type { ReplicaEvent } from '../replica/index.ts';
 import type { RunningNode } from './running-node.ts';
 
@@ -89,6 +89,15 @@ export class Node {
    */
   connect(database: string, options: OwnClientOptions = {}): Promise<Client> {
     return this.#clients.connect(database, options);
+  }
+
+  /**
+   * Like `connect`, for many databases. Reads always go to the leader.
+   *
+   *     const tenants = await node.connectMany({ create: false });
+   */
+  connectMany(options: OwnDatabasesOptions = {}): Promise<Databases> {
+    return this.#clients.connectMany(options);
   }
 
   /** Whether this node is the leader and is serving SQL. */

@@ -3,7 +3,7 @@
  * way this node does.
  */
 
-import type { Client, ConnectOptions } from '../client/index.ts';
+import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
 import { hostOfClient, nodeHost, NodeThreads, withNet, type Host, type Net, type Protection } from '../host/index.ts';
 import type { LocalReader } from '../engine/local.ts';
 import { DqliteError } from '../lib/errors.ts';
@@ -27,6 +27,9 @@ export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'data
   readonly maxStalenessMs?: number | undefined;
 }
 
+/** The options of `node.connectMany`: the `connectMany` options that the node does not set itself. */
+export type OwnDatabasesOptions = Omit<ConnectManyOptions, 'servers' | 'dial' | keyof Protection>;
+
 const KNOWN: readonly string[] = ['servers', 'database', 'dial', 'secret', 'secretFile', 'tls'] satisfies Exclude<
   keyof ConnectOptions,
   keyof OwnClientOptions
@@ -36,6 +39,12 @@ const refuse = (message: string): never => {
   throw new DqliteError('USAGE', message);
 };
 
+function checkOwn(method: string, options: object): void {
+  const known = KNOWN.find(name => name in options);
+  if (known !== undefined)
+    refuse(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
+}
+
 /** When the node stops, running calls get this long to finish. */
 const CLOSE_MS = 5000;
 
@@ -43,7 +52,7 @@ export class OwnClients {
   readonly #node: RunningNode;
   readonly #options: NodeOptions;
   readonly #host: Host;
-  readonly #clients = new Set<Client>();
+  readonly #clients = new Set<Client | Databases>();
   /** The credentials for new connections to other members. */
   #protection: Protection;
   /** Connects to other members. Created on first use. */
@@ -70,9 +79,7 @@ export class OwnClients {
 
   /** Rejects with DqliteError USAGE or CLOSED. */
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
-    const known = KNOWN.find(name => name in options);
-    if (known !== undefined)
-      refuse(`node.connect does not accept the option "${known}", because the node sets it automatically`);
+    checkOwn('connect', options);
     if (reads !== 'leader' && reads !== 'local')
       refuse(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
     if (maxStalenessMs !== undefined) {
@@ -81,15 +88,12 @@ export class OwnClients {
         refuse(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
     }
     const { Client } = await import('../client/index.ts');
-    if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');
-    const { self, state } = this.#node;
-    // The order of `join` matters for `cluster.found`.
-    const members = state.configuration.servers.map(({ address }) => address);
-    const servers = [...new Set([...(this.#options.join ?? []), self.address, ...members])];
+    const { servers, host } = this.#access();
+    const { self } = this.#node;
     const limit = { maxStalenessMs: maxStalenessMs ?? Infinity };
     const client: Client = Client.create(
       { ...options, servers, database },
-      { ...this.#host, nearest: self.address, sameThread: this.#options.thread === false ? self.address : undefined },
+      host,
       () => this.#clients.delete(client),
       reads === 'local'
         ? {
@@ -103,6 +107,29 @@ export class OwnClients {
     );
     this.#clients.add(client);
     return client;
+  }
+
+  /** Rejects with DqliteError USAGE or CLOSED. */
+  async connectMany(options: OwnDatabasesOptions): Promise<Databases> {
+    checkOwn('connectMany', options);
+    const { Databases } = await import('../client/index.ts');
+    const { servers, host } = this.#access();
+    const databases: Databases = new Databases({ ...options, servers }, host, false, () =>
+      this.#clients.delete(databases),
+    );
+    this.#clients.add(databases);
+    return databases;
+  }
+
+  /** Throws DqliteError CLOSED. */
+  #access(): { readonly servers: string[]; readonly host: Host & { nearest: string; sameThread: string | undefined } } {
+    if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');
+    const { self, state } = this.#node;
+    // The order of `join` matters for `cluster.found`.
+    const members = state.configuration.servers.map(({ address }) => address);
+    const servers = [...new Set([...(this.#options.join ?? []), self.address, ...members])];
+    const sameThread = this.#options.thread === false ? self.address : undefined;
+    return { servers, host: { ...this.#host, nearest: self.address, sameThread } };
   }
 
   /** Lets this thread read a database directly. The simulator has one thread and no shared memory. */

@@ -5,7 +5,7 @@
 
 import { parseEpoch, type Epoch } from '../lease/index.ts';
 import { assert } from '../lib/assert.ts';
-import { encodeUtf8 } from '../lib/bytes.ts';
+import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
 import {
   DQLITE_PARSE,
   SQLITE_BUSY,
@@ -16,6 +16,7 @@ import {
 } from '../lib/sqlite-codes.ts';
 import {
   bytesKey,
+  missingDatabase,
   nameDefect,
   executionRequest,
   noDatabase,
@@ -35,6 +36,7 @@ import {
 } from '../protocol/client/index.ts';
 import { CopySender } from './copy-sender.ts';
 import { answerDriverRequest } from './driver-requests.ts';
+import { DatabaseWatchSender } from './database-watch-sender.ts';
 import { DumpStream, type PieceSource } from './dump.ts';
 import { agree, type Agreement } from './features.ts';
 import { FeedSender, retain } from './feed-sender.ts';
@@ -50,8 +52,8 @@ const HEARTBEAT_TIMEOUT_MS = 15_000;
 /** The maximum delay that a timer supports. */
 const MAX_TIME_MS = 2 ** 31 - 1;
 
-/** The requests that switch a connection to another protocol. */
-const TAKEOVERS = new Set<Request['kind']>(['connect', 'http', 'follow', 'watch', 'live', 'multiplex']);
+/** The requests that switch a connection to a protocol that channels do not carry. */
+const TAKEOVERS = new Set<Request['kind']>(['connect', 'http', 'follow', 'multiplex']);
 
 type StatementRequest = Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
 
@@ -177,7 +179,7 @@ export class Dispatcher implements Answer {
       case 'follow':
         return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
       case 'watch':
-        return this.#attempt(() => this.#inbound.takeOver(FeedSender.prepare(node, this.#requester, request)));
+        return this.#attempt(() => this.#watch(request));
       case 'live':
         return this.#attempt(() => this.#serveLive(request));
       case 'retain':
@@ -276,7 +278,8 @@ export class Dispatcher implements Answer {
     this.#inbound.multiplex();
   }
 
-  #open({ name, flags }: Extract<Request, { kind: 'open' }>): void {
+  #open(request: Extract<Request, { kind: 'open' }>): void {
+    const { name, flags } = request;
     if (this.#openSession() !== undefined) {
       return this.fail(SQLITE_BUSY, 'a database for this connection is already open');
     }
@@ -285,9 +288,25 @@ export class Dispatcher implements Answer {
     this.#key = bytesKey(name);
     const { user, peer } = this.#requester;
     this.#node.archived?.prepare(this.#key);
+    if (this.#agreement.dialect.mustExist === true && !this.#requireDatabase(this.#key, request)) return;
     this.session = this.#node.engine.open(this.#key, { ...this.#agreement.dialect, epoch: this.#epoch }, user, peer);
     if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
     return this.#respond({ kind: 'db', database: 0 });
+  }
+
+  /** Returns true if the database exists. Otherwise it rejects the request, or repeats it once that is certain. */
+  #requireDatabase(key: string, request: Extract<Request, { kind: 'open' }>): boolean {
+    const { engine, clock, archived } = this.#node;
+    engine.rights.check(this.#requester.user, key, 'read');
+    const database = engine.databases.get(key);
+    const missing = (): SqliteError => missingDatabase(decodeUtf8(request.name));
+    if (database?.isExistenceUncertain === true)
+      database.whenAllCommitted(() => clock.defer(() => this.#responder.isGone || this.dispatch(request)));
+    else if (archived !== undefined || engine.catalog.exists(key)) return true;
+    else if (this.#agreement.dialect.isLocal === true) this.failed(missing());
+    // A deposed leader may not have the database yet.
+    else engine.whenSendable(error => this.failed(error ?? missing()));
+    return false;
   }
 
   /**
@@ -361,6 +380,11 @@ export class Dispatcher implements Answer {
     const session = this.#openSession();
     if (session === undefined || session.isLocal) return this.failed(noDatabase());
     answerDriverRequest(request, session, this.#node, this.#respond);
+  }
+
+  #watch(request: Extract<Request, { kind: 'watch' }>): void {
+    const sender = request.name.length === 0 ? DatabaseWatchSender : FeedSender;
+    this.#inbound.takeOver(sender.prepare(this.#node, this.#requester, request));
   }
 
   #serveLive(request: Extract<Request, { kind: 'live' }>): void {

@@ -38,6 +38,7 @@ export function agree(id: bigint, wanted: number | undefined, clusterId: string 
       storedValues: has(feature.storedValues),
       strictNames: has(feature.strictNames),
       isLocal: has(feature.localReads),
+      mustExist: has(feature.mustExist),
     },
     statesKeptRows: has(feature.keptRows),
     hasLockTimeout: has(feature.lockTimeout),

@@ -12,7 +12,7 @@ import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { Successor } from './stream.ts';
 
 /** The feed pauses while more than this many bytes are pending. */
-const MAX_PENDING_BYTES = 64 * 1024;
+export const MAX_PENDING_BYTES: number = 64 * 1024;
 
 export class FeedSender implements Successor, FeedSink {
   #connection!: Connection;
@@ -115,12 +115,12 @@ export function retain(node: GatewayNode, { user }: Requester, json: string): { 
   return { kind: 'empty' };
 }
 
-function feedsOf({ feeds }: GatewayNode): Feeds {
+export function feedsOf({ feeds }: GatewayNode): Feeds {
   if (feeds === undefined) throw new SqliteError(SQLITE_READONLY, 'a restore point has no change feed');
   return feeds;
 }
 
-function parsed(json: string): object {
+export function parsed(json: string): object {
   try {
     const value: unknown = JSON.parse(json);
     if (typeof value === 'object' && value !== null) return value;

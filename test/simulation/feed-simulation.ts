@@ -119,7 +119,7 @@ export async function simulateFeed(seed: number, kills: number): Promise<Record<
   return counts;
 }
 
-async function killLeader(world: ClusterWorld, how: 'kill' | 'crash', downMs: number): Promise<void> {
+export async function killLeader(world: ClusterWorld, how: 'kill' | 'crash', downMs: number): Promise<void> {
   while (world.leader() === undefined) await world.sleep(50);
   const leader = world.leader()!;
   leader.end(how);
@@ -128,7 +128,12 @@ async function killLeader(world: ClusterWorld, how: 'kill' | 'crash', downMs: nu
 }
 
 /** The node keeps its clients. */
-async function cutOff(world: ClusterWorld, number: number, durationMs: number, needsSnapshot: boolean): Promise<void> {
+export async function cutOff(
+  world: ClusterWorld,
+  number: number,
+  durationMs: number,
+  needsSnapshot: boolean,
+): Promise<void> {
   // Clients would wait a long time for a leader that is cut off.
   if (needsSnapshot && world.members[number] === world.leader()) return;
   const machines = world.members.map(({ machine }) => machine);

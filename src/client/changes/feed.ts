@@ -37,12 +37,17 @@ export interface FeedSource {
 export function changeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
   const defect = optionsDefect(options);
   if (defect !== undefined) throw new DqliteError('USAGE', `changes(): ${defect}`);
+  return endable(left => eventsOf(source, options, left));
+}
+
+/** Returns a generator whose `return` aborts the controller that it was created with. */
+export function endable<T>(create: (left: AbortController) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
   const left = new AbortController();
-  const events = eventsOf(source, options, left);
+  const events = create(left);
   // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
   const finish = events.return.bind(events);
   events.return = value => {
-    left.abort();
+    left.abort(null);
     return finish(value);
   };
   return events;

@@ -25,6 +25,8 @@ export interface StreamContext {
   readonly host: ClientHost;
   readonly finder: LeaderFinder;
   readonly settings: { readonly connectTimeoutMs: number; readonly acquireTimeoutMs: number };
+  /** Set if streams share sockets. */
+  readonly sockets?: { openStream(address: string): Promise<ServerConnection> } | undefined;
   /** The open streams, which the client closes with itself. */
   readonly streams: Set<{ close(): void }>;
 }
@@ -36,6 +38,8 @@ export interface StreamOptions {
   readonly wishes?: number;
   /** The name of the feature in error messages, such as "change feeds". */
   readonly what: string;
+  /** The first version that has the feature. Default 0.5.0. */
+  readonly since?: string;
   /** Called for each connection. */
   readonly request: () => Request;
   readonly signal?: AbortSignal | undefined;
@@ -216,9 +220,9 @@ export class NodeStream {
   }
 
   #error(isUnsupported: boolean): DqliteError {
-    const { what } = this.#options;
+    const { what, since = '0.5.0' } = this.#options;
     const reasons = Array.from(this.#errors, ([address, { message }]) => `${address}: ${message}`).join('; ');
-    const hint = 'upgrade at least one voter or standby to dqlite-node 0.5.0 or later';
+    const hint = `upgrade at least one voter or standby to dqlite-node ${since} or later`;
     if (isUnsupported) return new DqliteError('UNSUPPORTED', `no server supports ${what} (${reasons})`, { hint });
     return new DqliteError('NO_LEADER', `no node can serve ${what} now (${reasons})`, {
       hint: 'check the cluster with dqlite-node status, then start again from the last position',
@@ -226,10 +230,12 @@ export class NodeStream {
   }
 
   async #open(address: string): Promise<void> {
-    const { host, settings, finder } = this.#context;
+    const { host, settings, finder, sockets } = this.#context;
+    const { since = '0.5.0' } = this.#options;
     let connection: ServerConnection | undefined;
     try {
-      connection = await ServerConnection.open(host.net, address, settings.connectTimeoutMs);
+      connection = await (sockets?.openStream(address) ??
+        ServerConnection.open(host.net, address, settings.connectTimeoutMs));
       if (this.closed.aborted) return connection.close();
       this.#connection = connection;
       const timer = connection.closeAfter(host.clock, settings.connectTimeoutMs);
@@ -237,7 +243,7 @@ export class NodeStream {
         timer.cancel(),
       );
       finder.checkCluster(connection);
-      if (!isSupported) throw new DqliteError('UNSUPPORTED', 'it runs C dqlite or a version before 0.5.0');
+      if (!isSupported) throw new DqliteError('UNSUPPORTED', `it runs C dqlite or a version before ${since}`);
       if (connection.error !== undefined) throw connection.error;
       this.#listen(connection);
     } catch (error) {

@@ -8,7 +8,7 @@ import { abortError, DqliteError } from '../../lib/errors.ts';
 import { isForeign, parseToken } from '../../lib/read-token.ts';
 import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/client/index.ts';
 import { STORED_ROWS_SCHEMA, type Request } from '../../protocol/client/index.ts';
-import type { FeedSource } from '../changes/feed.ts';
+import { endable, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
 import type { Bound } from '../query/plan.ts';
 import { ofKind, type AnswerOf } from '../transport/connection.ts';
@@ -58,15 +58,7 @@ export class ClientLiveQueries {
   }
 
   open(bound: Bound, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
-    const ended = new AbortController();
-    const results = this.#results(bound, format, signal, ended);
-    // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
-    const finish = results.return.bind(results);
-    results.return = value => {
-      ended.abort(null);
-      return finish(value);
-    };
-    return results;
+    return endable(ended => this.#results(bound, format, signal, ended));
   }
 
   async *#results(

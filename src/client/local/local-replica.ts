@@ -10,7 +10,7 @@
 import type { Timer } from '../../host/types.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../lib/read-token.ts';
-import { SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
+import { SQLITE_CANTOPEN, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
 import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { ServerConnection } from '../transport/connection.ts';
@@ -183,6 +183,8 @@ export class LocalReplica {
       plan.needsLeader = true;
       return true;
     }
+    // The replica may not have a new database yet.
+    if (error.sqliteCode === SQLITE_CANTOPEN) return true;
     if (error.code !== 'NOT_LEADER' && error.code !== 'CONNECTION' && error.code !== 'TIMEOUT') return false;
     // The embedded node has stopped, or no longer replicates data.
     this.#forget();

@@ -17,12 +17,20 @@ import { sleep, within } from '../host.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import { LeaderSession, type SessionOptions } from '../transport/session.ts';
-import { SharedSocket } from './shared-socket.ts';
+import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
+import { SharedSocket, type Connector } from './shared-socket.ts';
 import { Sharing } from './sharing.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Traces } from '../tracing/traces.ts';
 
-type PoolSettings = Settings & SessionOptions;
+type PoolSettings = Settings &
+  SessionOptions & {
+    /** These two are set if the pools of many databases share their sockets and a limit. */
+    readonly connector?: Connector | undefined;
+    readonly limit?: ConnectionLimit | undefined;
+    /** The client, which must not be garbage-collected while the pool has connections for it to close. */
+    readonly owner?: object;
+  };
 
 /** A snapshot of the connection pool's counters. */
 export interface PoolState {
@@ -50,10 +58,10 @@ const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
 const FRESH_MS = 100;
 
-export class Pool {
+export class Pool implements LimitedPool {
   #settings: PoolSettings;
   readonly #finder: Finder;
-  readonly #connector: Pick<Finder, 'connect'>;
+  readonly #connector: Connector;
   readonly #channels: Channels;
   /** Traces all calls on these connections. */
   readonly traces: Traces;
@@ -81,7 +89,7 @@ export class Pool {
     this.#sharing = new Sharing(settings.host.clock);
     this.#finder = finder;
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
-    this.#connector = multiplexes ? new SharedSocket(finder, settings.host) : finder;
+    this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
     this.#channels = channels;
     this.traces = new Traces(settings.database, () => finder.leader);
   }
@@ -159,13 +167,13 @@ export class Pool {
       };
       if (cancellation !== undefined) cancellation.handler = error => leave(withEffect(error, { committed: false }));
       this.#waiters.push(waiter);
-      this.#grow();
+      this.grow();
     });
   }
 
   /** The error for a call that has waited too long. */
   #late(): DqliteError {
-    const { acquireTimeoutMs, maxConnections } = this.#settings;
+    const { acquireTimeoutMs, maxConnections, limit } = this.#settings;
     if (this.#opening > 0) {
       if (this.#failure instanceof DqliteError) return this.#failure;
       return new DqliteError('TIMEOUT', `no server responded within ${acquireTimeoutMs} ms`, {
@@ -173,11 +181,13 @@ export class Pool {
         committed: false,
       });
     }
+    const isTotal = limit !== undefined && this.size < maxConnections;
+    const option = isTotal ? `maxTotalConnections (${limit.max})` : `maxConnections (${maxConnections})`;
     return new DqliteError(
       'TIMEOUT',
-      `no connection became available within ${acquireTimeoutMs} ms: ${this.#all.size} are in use`,
+      `no connection became available within ${acquireTimeoutMs} ms: ${isTotal ? limit.max : this.#all.size} are in use`,
       {
-        hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise maxConnections (${maxConnections})`,
+        hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise ${option}`,
         committed: false,
       },
     );
@@ -204,7 +214,9 @@ export class Pool {
     if (session.temporary.length > 0 && this.#settings.maxConnections > 1 && !this.#isHome(session)) {
       return this.#setAside(session);
     }
-    const { host, checkIntervalMs } = this.#settings;
+    const { host, checkIntervalMs, limit } = this.#settings;
+    const isRetired = this.#connector.isRetired?.(session.connection) === true;
+    if (isRetired || limit?.isNeededElsewhere(this, this.#waiters.length > 0) === true) return this.discard(session);
     session.usedMs = host.clock.monotonicMs();
     this.#finder.learn(session.connection, checkIntervalMs);
     this.#offer(session);
@@ -220,7 +232,8 @@ export class Pool {
     this.#leftover = session;
     session.usedMs = this.#settings.host.clock.monotonicMs();
     this.#all.delete(session);
-    this.#grow();
+    this.#settings.limit?.release(this);
+    this.grow();
   }
 
   /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
@@ -229,6 +242,7 @@ export class Pool {
     if (leftover?.isBroken !== false || this.#settings.soleCaller?.claims(leftover, error) !== true) return false;
     this.#leftover = undefined;
     this.#all.add(leftover);
+    this.#settings.limit?.add();
     this.#offer(leftover);
     return true;
   }
@@ -236,10 +250,11 @@ export class Pool {
   /** Closes a borrowed connection instead of returning it to the pool. */
   discard(session: LeaderSession): void {
     this.#remove(session);
-    this.#grow();
+    this.grow();
   }
 
   #offer(session: LeaderSession): void {
+    const { limit } = this.#settings;
     const waiter = this.#waiters.shift();
     if (waiter !== undefined) {
       const isShared = waiter.shares && session.mayBeShared;
@@ -248,13 +263,19 @@ export class Pool {
       while (isShared && this.#waiters.peek()?.shares === true && this.#sharing.join(() => true) !== undefined) {
         this.#waiters.shift()!.give(session);
       }
-    } else if (this.#phase !== 'open') {
+    } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
       this.#remove(session);
-    } else if (this.#isHome(this.#idle.at(-1))) {
-      this.#idle.splice(-1, 0, session);
     } else {
-      this.#idle.push(session);
+      if (this.#isHome(this.#idle.at(-1))) this.#idle.splice(-1, 0, session);
+      else this.#idle.push(session);
+      limit?.idled(this);
     }
+  }
+
+  closeIdle(): boolean {
+    const session = this.#idle.shift();
+    if (session !== undefined) this.#remove(session);
+    return session !== undefined;
   }
 
   /**
@@ -290,19 +311,26 @@ export class Pool {
   }
 
   #remove(session: LeaderSession): void {
-    this.#all.delete(session);
+    const wasMember = this.#all.delete(session);
     if (!session.isBroken) session.close();
+    if (wasMember) this.#settings.limit?.release(this);
     this.#settleClose();
   }
 
   // --- Opening --------------------------------------------------------------------------------------------------
 
-  #grow(): void {
+  get size(): number {
+    return this.#all.size + this.#opening;
+  }
+
+  get wantsMore(): boolean {
     const { minConnections, maxConnections } = this.#settings;
-    const wanted = (): boolean =>
-      this.#opening < this.#waiters.length ||
-      (this.#phase === 'open' && this.#all.size + this.#opening < minConnections);
-    while (wanted() && this.#all.size + this.#opening < maxConnections) void this.#open();
+    const isWanted = this.#opening < this.#waiters.length || (this.#phase === 'open' && this.size < minConnections);
+    return isWanted && this.size < maxConnections;
+  }
+
+  grow(): void {
+    while (this.wantsMore && this.#settings.limit?.take(this) !== false) void this.#open();
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
@@ -331,6 +359,7 @@ export class Pool {
       if (this.#waiters.length < this.#opening) break;
     }
     this.#opening--;
+    this.#settings.limit?.release(this);
     this.#startChecking();
   }
 
@@ -396,7 +425,7 @@ export class Pool {
         void this.#examine(session);
       }
     }
-    this.#grow();
+    this.grow();
   }
 
   /**

@@ -4,6 +4,14 @@ import { within, type ClientHost } from '../host.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import { HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
 
+/** Opens the connections of pools. */
+export interface Connector {
+  /** Returns a connection to the leader. Rejects like `Finder.connect`. */
+  connect(): Promise<ServerConnection>;
+  /** Whether a connection should be closed after its call, so that its socket can close. */
+  isRetired?(connection: ServerConnection): boolean;
+}
+
 export class SharedSocket {
   readonly #finder: Finder;
   readonly #host: ClientHost;

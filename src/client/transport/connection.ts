@@ -57,6 +57,8 @@ export class ServerConnection implements ConnectionHandlers {
   clusterId: string | undefined = undefined;
   /** Whether the server has granted the feature `multiplex`. */
   canMultiplex = false;
+  /** Whether the server accepts change feeds and live queries on channels. */
+  streamsOnChannels = false;
   /** The connection that owns the socket: this one, unless it is a channel. */
   readonly socket: ServerConnection;
   #multiplexer: Multiplexer | undefined = undefined;

@@ -10,6 +10,7 @@ import {
   SQLITE_AUTH,
   SQLITE_BUSY,
   SQLITE_BUSY_SNAPSHOT,
+  SQLITE_CANTOPEN,
   SQLITE_CONSTRAINT,
   SQLITE_IOERR,
   SQLITE_IOERR_LEADERSHIP_LOST,
@@ -91,6 +92,8 @@ function requestHint({ code, message }: Failure): string | undefined {
       ? 'connect with a certificate or a secret that the cluster accepts'
       : 'connect with the cluster secret: --secret-file FILE, or connect({ secret })';
   }
+  if (code === SQLITE_CANTOPEN && /^the database ".*" does not exist$/.test(message))
+    return 'check the name, which is case-sensitive, or create the database without create: false (--no-create)';
   if (message.startsWith('no connection to remote server')) {
     return 'check that the server is running and that the leader can reach it at its address in the cluster configuration';
   }

@@ -294,10 +294,11 @@ export async function clusterOf(connection: ServerConnection): Promise<string | 
   const answer = await connection.call({
     kind: 'client',
     id: EXTENSION_ID,
-    features: feature.clusterId | feature.multiplex,
+    features: feature.clusterId | feature.multiplex | feature.manyDatabases,
   });
   if (answer.kind !== 'welcome') return undefined;
   connection.canMultiplex = ((answer.features ?? 0) & feature.multiplex) !== 0;
+  connection.streamsOnChannels = ((answer.features ?? 0) & feature.manyDatabases) !== 0;
   return answer.cluster;
 }
 

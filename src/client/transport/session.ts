@@ -58,6 +58,8 @@ export interface SessionOptions extends Fencing {
   readonly dateParameters?: DateParameters;
   /** See `ConnectOptions`. */
   readonly lockTimeoutMs?: number | undefined;
+  /** See `ConnectOptions`. */
+  readonly create?: boolean | undefined;
   /** Set if the session's pool can have several connections. */
   readonly soleCaller?: SoleCaller | undefined;
   readonly temporaryObjects?: TemporaryObjects;
@@ -141,11 +143,17 @@ export class LeaderSession {
         feature.lazyBegin |
         (options.doubleQuotedStrings ? 0 : feature.strictNames) |
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
+        (options.create === false ? feature.mustExist : 0) |
         (options.readsLocally === true ? feature.localReads : 0);
       const greeting = { kind: 'client', id: EXTENSION_ID, features } as const;
       const [welcome, answer] = await Promise.all([connection.call(greeting), connection.call(open)]);
       ofKind('db', answer);
       if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
+      if (options.create === false && (granted & feature.mustExist) === 0) {
+        throw new DqliteError('UNSUPPORTED', `${connection.address} cannot check whether a database exists`, {
+          hint: 'upgrade all members to dqlite-node 0.8.0 or later, or remove create: false (--no-create)',
+        });
+      }
     } catch (error) {
       connection.close();
       noteFenced(options, error);

@@ -4,7 +4,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import type { CallOptions, Statements, World } from '../database.ts';
 import { withTable } from '../helper-table.ts';
 import { apply, commit, type Context } from './apply.ts';
-import { readDirectory } from './directory.ts';
+import { readDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
 import { isProblem, planOf, type MigrationStatus, type Step } from './plan.ts';
@@ -45,7 +45,7 @@ export async function migrationStatus(
 export async function migrate(
   clients: Pick<Context, 'db' | 'lenient'>,
   world: World,
-  folder: string,
+  directory: MigrationDirectory,
   options: MigrateOptions = {},
 ): Promise<string[]> {
   const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
@@ -53,7 +53,6 @@ export async function migrate(
   const { db } = clients;
   const call = { signal, timeoutMs };
   const context = { ...clients, world, call, warn };
-  const directory = await readDirectory(folder);
   const applied: string[] = [];
   /** Migrations that must not be tried again, even if the local replica does not have their records yet. */
   const done = new Set<Migration>();

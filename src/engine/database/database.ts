@@ -213,12 +213,21 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   /** The committed size in bytes; 0 if nothing was ever written, or the database was deleted. */
   get committedBytes(): number {
+    return this.#bytesAt(this.store.committed);
+  }
+
+  /** Whether a write that creates or deletes the database is not committed yet. */
+  get isExistenceUncertain(): boolean {
+    return (this.committedBytes === 0) !== (this.#bytesAt(this.store.newest) === 0);
+  }
+
+  #bytesAt(version: number): number {
     const { store } = this;
     // Version 1 is the template of a database that was only opened.
-    if (store.committed === 1) return 0;
-    const pages = store.sizeAt(store.committed);
+    if (version === 1) return 0;
+    const pages = store.sizeAt(version);
     if (pages !== 1) return pages * PAGE_SIZE;
-    return sizeField(store.firstPage(store.committed)) === 0 ? 0 : PAGE_SIZE;
+    return sizeField(store.firstPage(version)) === 0 ? 0 : PAGE_SIZE;
   }
 
   /** Whether nothing reads or writes the database, or has it open. */
@@ -458,6 +467,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
    */
   deleteContent(): number {
     this.changes.publish(this.#deletion());
+    for (const session of this.sessions) session.databaseDeleted();
     return this.store.newest;
   }
 

@@ -60,6 +60,11 @@ export class Databases {
     ];
   }
 
+  /** Whether a database has committed content. Does not wake it. */
+  exists(key: string): boolean {
+    return (this.#active.get(key)?.committedBytes ?? this.#dormant.get(key)?.stored.size ?? 0) > 0;
+  }
+
   /** Returns the size in pages, with the parts of a transaction that are applied so far; 0 if there is no database. */
   growingSizeOf(key: string): number {
     const dormant = this.#dormant.get(key);

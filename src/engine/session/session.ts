@@ -12,7 +12,7 @@ import type { TransactionStatus } from '../../protocol/client/index.ts';
 import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { Execution } from './execution.ts';
-import { noStatement, resultUnwanted } from '../failure.ts';
+import { noDatabase, noStatement, resultUnwanted } from '../failure.ts';
 import type { ConnectionHolder, DatabaseUser, SessionEngine } from '../interfaces.ts';
 import type { Answer, ExecutionRequest } from '../request.ts';
 import { LEVEL, lacksRight } from '../rights.ts';
@@ -28,6 +28,8 @@ export interface Dialect {
   readonly isLocal?: boolean;
   /** The client may only read, regardless of its permissions. */
   readonly isReader?: boolean;
+  /** The session ends when the database is deleted, so that it cannot create it again. */
+  readonly mustExist?: boolean;
   /** The epoch of the supervised application that the client belongs to. */
   readonly epoch?: Epoch | undefined;
 }
@@ -41,6 +43,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
   readonly #isReader: boolean;
+  readonly #mustExist: boolean;
   readonly #epoch: Epoch | undefined;
   /** The identity that the client's permissions are granted to. */
   readonly #user: string;
@@ -62,7 +65,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   constructor(
     engine: SessionEngine,
     database: ReplicatedDatabase,
-    { storedValues, strictNames, isLocal = false, isReader = false, epoch }: Dialect,
+    { storedValues, strictNames, isLocal = false, isReader = false, mustExist = false, epoch }: Dialect,
     user: string,
     peer?: string,
   ) {
@@ -71,6 +74,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#database = database;
     this.#strictNames = strictNames;
     this.#isReader = isReader;
+    this.#mustExist = mustExist;
     this.#epoch = epoch;
     this.#user = user;
     this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#level);
@@ -165,6 +169,10 @@ export class Session implements DatabaseUser, ConnectionHolder {
   execute(request: ExecutionRequest, answer: Answer): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
     if (this.client.level < LEVEL.read) return answer.failed(lacksRight(this.#database.key, 'read'));
+    if (this.#mustExist && this.#database.committedBytes === 0) {
+      this.forget(noDatabase());
+      return answer.failed(noDatabase());
+    }
     if (this.#engine.observer !== undefined) {
       const startMs = this.#engine.clock.monotonicMs();
       this.#observed = { sql: request.sql, startMs, changes: this.client.totalChanges };
@@ -322,6 +330,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.client.level = LEVEL.none;
     this.#execution?.response.endStream(error);
     this.forget(error);
+  }
+
+  /** The deletion may still be undone, so the client must ask again with OPEN. The deleting session gets its response. */
+  databaseDeleted(): void {
+    if (this.#mustExist && !this.client.deleteOnCommit) this.forget(noDatabase());
   }
 
   #rightsLost(): void {

@@ -129,6 +129,10 @@ export const feature = {
   lazyBegin: 262_144,
   /** The server answers EPOCH and LEASE. */
   fencing: 1_048_576,
+  /** OPEN fails if the database does not exist, and deleting the database ends the session. */
+  mustExist: 16_777_216,
+  /** WATCH accepts a pattern of database names, and channels accept WATCH and LIVE. */
+  manyDatabases: 33_554_432,
 } as const;
 
 /** What a LIVE request does. */

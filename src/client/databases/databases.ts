@@ -1,0 +1,165 @@
+/** The public API of a client for many databases. */
+
+import { readMigrations, type MigrateOptions } from '../../coordination/index.ts';
+import { DqliteError } from '../../lib/errors.ts';
+import type { DatabaseChanges } from '../../lib/feed-position.ts';
+import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
+import type { StreamContext } from '../changes/node-stream.ts';
+import { Client, type SharedParts } from '../client.ts';
+import type { ClientHost } from '../host.ts';
+import { isDatabaseName, refuse, settingsOf, type Settings } from '../options.ts';
+import { ConnectionLimit } from '../pool/connection-limit.ts';
+import { Plans } from '../query/plan.ts';
+import { clientChannels } from '../tracing/events.ts';
+import { LeaderFinder } from '../transport/leader.ts';
+import type { CallOptions, ConnectOptions } from '../types.ts';
+import { databaseChanges, type DatabaseChangesOptions } from './changes.ts';
+import { eachDatabase, listMatching, type EachOptions } from './each.ts';
+import { NodeSockets } from './node-sockets.ts';
+
+/** The options of `connect`, which apply to each database, and a limit for all of them. */
+export interface ConnectManyOptions extends Omit<ConnectOptions, 'database' | 'minConnections'> {
+  /**
+   * The maximum number of connections to all databases together. A new connection replaces the least recently used idle
+   * one, and calls wait if all are busy. Default 128.
+   */
+  readonly maxTotalConnections?: number | undefined;
+}
+
+export interface MigrateManyOptions extends EachOptions, Omit<MigrateOptions, 'applying' | 'warning'> {
+  /** Called before each migration that this instance applies. */
+  readonly applying?: ((name: string, database: string) => void) | undefined;
+  /** As in `MigrateOptions`, but called only for the first database that causes each message. */
+  readonly warning?: ((message: string, database: string) => void) | undefined;
+}
+
+const DEFAULT_TOTAL_CONNECTIONS = 128;
+const MAX_TOTAL_CONNECTIONS = 10_000;
+
+export class Databases implements AsyncDisposable {
+  /** Cluster administration: membership, leadership and permissions. */
+  readonly cluster: Cluster;
+  readonly #settings: Settings;
+  readonly #host: ClientHost;
+  readonly #shared: SharedParts;
+  readonly #streams: StreamContext;
+  readonly #closed: (() => void) | undefined;
+  /** Connections, streams and timers keep their client alive, so only an idle one that nobody holds is collected. */
+  readonly #clients = new Map<string, WeakRef<Client>>();
+  readonly #collected = new FinalizationRegistry<string>(key => {
+    if (this.#clients.get(key)?.deref() === undefined) this.#clients.delete(key);
+  });
+  #isClosing = false;
+
+  /** Connects on first use. Calls `closed` when it is closed. Throws DqliteError USAGE. @internal */
+  constructor(options: ConnectManyOptions, host: ClientHost, areDialled = false, closed?: () => void) {
+    const { maxTotalConnections: max = DEFAULT_TOTAL_CONNECTIONS, ...others } = options;
+    if (!Number.isInteger(max) || max < 1 || max > MAX_TOTAL_CONNECTIONS)
+      refuse(`maxTotalConnections must be an integer from 1 to ${MAX_TOTAL_CONNECTIONS}, not ${String(max)}`);
+    for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
+      if (name in options) refuse(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
+    const settings = settingsOf({ ...others, database: '*' }, areDialled);
+    const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientChannels());
+    const sockets = settings.multiplex ? new NodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
+    const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
+    this.#settings = settings;
+    this.#host = host;
+    this.#closed = closed;
+    this.#shared = { finder, sockets, limit, lockLimit, plans: new Plans() };
+    this.#streams = { host, finder, settings, sockets, streams: new Set() };
+    this.cluster = new Cluster(host, finder, settings);
+  }
+
+  /**
+   * Returns the client of a database, without contacting the cluster. Call it whenever you need one: the client needs no
+   * `close`, and uses no resources while it is idle. `create` overrides the option of `connectMany`.
+   *
+   *     const users = await tenants.get(`tenant-${id}`).sql`SELECT * FROM user`;
+   */
+  get(database: string, { create = this.#settings.create }: { readonly create?: boolean | undefined } = {}): Client {
+    this.#checkOpen();
+    if (!isDatabaseName(database)) refuse('get() requires a database name, such as "tenant-1"');
+    if (typeof create !== 'boolean') refuse(`create must be true or false, not ${String(create)}`);
+    const key = `${Number(create)}${database}`;
+    let client = this.#clients.get(key)?.deref();
+    if (client === undefined) {
+      client = Client.sharing({ ...this.#settings, database, create }, this.#host, this.#shared);
+      this.#clients.set(key, new WeakRef(client));
+      this.#collected.register(client, key);
+    }
+    return client;
+  }
+
+  /** Lists the databases that match a pattern and that this client may read, sorted by name. */
+  async list(match: string = '*', options?: CallOptions): Promise<DatabaseSummary[]> {
+    this.#checkOpen();
+    return listMatching(this.cluster, match, options);
+  }
+
+  /**
+   * Reports which matching databases have changed, including those created later. It misses no change, also across
+   * failovers, and merges the changes that the application has not read yet. The loop ends when the client is closed.
+   *
+   *     for await (const { changed } of tenants.changes({ match: 'tenant-*' })) console.log(changed);
+   */
+  changes(options: DatabaseChangesOptions): AsyncGenerator<DatabaseChanges, void> {
+    return databaseChanges(this.#streams, { ...options }, () => this.#checkOpen());
+  }
+
+  /**
+   * Runs a function on each matching database, and resolves with the results by name. It continues after a failure, and
+   * then rejects with a DatabasesError that lists all failures. It never creates a database.
+   *
+   *     const counts = await tenants.each({ match: 'tenant-*' }, db => db.sql`SELECT count(*) FROM user`);
+   */
+  async each<T>(options: EachOptions, work: (db: Client, name: string) => PromiseLike<T>): Promise<Map<string, T>> {
+    const { match = '', signal } = { ...options };
+    const names = (await this.list(match, { signal })).map(({ name }) => name);
+    return eachDatabase(names, options, async name => work(this.get(name, { create: false }), name));
+  }
+
+  /**
+   * Applies the pending migrations to each matching database, like `each` with `Client.migrate`. Resolves with the names
+   * of the migrations that this call applied, by database. To resume after a failure or an abort, call it again.
+   *
+   *     await tenants.migrate('migrations', { match: 'tenant-*' });
+   */
+  async migrate(folder: string, options: MigrateManyOptions): Promise<Map<string, string[]>> {
+    const directory = await readMigrations(folder);
+    const { applying, warning = (message: string) => process.emitWarning(message, 'DqliteMigrationWarning') } = {
+      ...options,
+    };
+    const warned = new Set<string>();
+    return this.each(options, (db, database) =>
+      db.migrateFrom(directory, {
+        ...options,
+        applying: name => applying?.(name, database),
+        warning: message => {
+          if (!warned.has(message)) warning(message, database);
+          warned.add(message);
+        },
+      }),
+    );
+  }
+
+  /** See `hot-reload.ts`. @internal */
+  releaseIdle(): void {
+    for (const client of this.#clients.values()) client.deref()?.releaseIdle();
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
+  }
+
+  /** Closes the clients of all databases, as `Client.close` does for one. */
+  async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
+    this.#isClosing = true;
+    for (const stream of this.#streams.streams) stream.close();
+    await Promise.all(Array.from(this.#clients.values(), async client => client.deref()?.end(options)));
+    this.#closed?.();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

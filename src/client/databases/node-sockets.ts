@@ -1,0 +1,140 @@
+/**
+ * One socket per node for the pools and streams of many databases (design rules, "Multiplexing"). Unlike `SharedSocket`,
+ * it keeps a socket whose node was merely slow, because hundreds of channels would otherwise each open their own.
+ */
+
+import { within, type ClientHost } from '../host.ts';
+import type { Connector } from '../pool/shared-socket.ts';
+import { ServerConnection } from '../transport/connection.ts';
+import { clusterOf, HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
+
+/** The key of the attempt to reach the leader, whose address is not known yet. */
+const LEADER = '';
+
+/** A channel, and the leader that its server has just named. */
+interface Checked {
+  readonly channel: ServerConnection;
+  readonly leader: string;
+}
+
+export class NodeSockets implements Connector {
+  readonly #finder: Finder;
+  readonly #host: ClientHost;
+  readonly #timeoutMs: number;
+  /** The socket for new channels, by address. A socket closes with its last channel. */
+  readonly #sockets = new Map<string, ServerConnection>();
+  /** The attempts in progress. Each resolves with whether its connection can be shared. */
+  readonly #dialing = new Map<string, Promise<boolean>>();
+
+  constructor(finder: Finder, host: ClientHost, connectTimeoutMs: number) {
+    this.#finder = finder;
+    this.#host = host;
+    this.#timeoutMs = connectTimeoutMs;
+  }
+
+  connect(): Promise<ServerConnection> {
+    const finder = this.#finder;
+    const reuse = async (): Promise<ServerConnection | undefined> => {
+      const checked = await this.#openChannel(finder.leader);
+      if (checked === undefined) return undefined;
+      if (finder.isLeader(checked.channel) && finder.leadsStill(checked.channel, checked.leader))
+        return checked.channel;
+      checked.channel.close();
+      return undefined;
+    };
+    return this.#open(LEADER, reuse, () => finder.connect());
+  }
+
+  /** Returns a connection to any node, for a change feed or live queries. Rejects with DqliteError. */
+  openStream(address: string): Promise<ServerConnection> {
+    const dial = (): Promise<ServerConnection> => ServerConnection.open(this.#host.net, address, this.#timeoutMs);
+    if (this.#sockets.get(address)?.streamsOnChannels === false && this.#isOpen(address)) return dial();
+    const reuse = async (): Promise<ServerConnection | undefined> => (await this.#openChannel(address))?.channel;
+    return this.#open(address, reuse, async () => this.#greet(await dial()));
+  }
+
+  isRetired({ address, socket }: ServerConnection): boolean {
+    return this.#isOpen(address) && this.#sockets.get(address) !== socket;
+  }
+
+  #isOpen(address: string): boolean {
+    const socket = this.#sockets.get(address);
+    return socket !== undefined && socket.error === undefined;
+  }
+
+  async #greet(connection: ServerConnection): Promise<ServerConnection> {
+    const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
+    try {
+      connection.clusterId = await clusterOf(connection);
+      connection.canMultiplex &&= connection.streamsOnChannels;
+      return connection;
+    } catch (error) {
+      connection.close();
+      throw error;
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  /** Lets one caller at a time dial a destination. The others then use its socket. */
+  async #open(
+    key: string,
+    reuse: () => Promise<ServerConnection | undefined>,
+    dial: () => Promise<ServerConnection>,
+  ): Promise<ServerConnection> {
+    for (;;) {
+      const channel = await reuse();
+      if (channel !== undefined) return channel;
+      const dialing = this.#dialing.get(key);
+      if (dialing === undefined) break;
+      if (!(await dialing)) return dial();
+    }
+    const opened = dial().then(connection => this.#share(connection));
+    const isShared = opened.finally(() => this.#dialing.delete(key)).then(channel => channel.socket !== channel);
+    this.#dialing.set(key, isShared);
+    await isShared;
+    return opened;
+  }
+
+  /** The node has just responded on `fresh`. If its earlier socket responds too, that one stays. */
+  async #share(fresh: ServerConnection): Promise<ServerConnection> {
+    const { address, memberAddress } = fresh;
+    if (!fresh.canMultiplex || address === this.#host.sameThread) return fresh;
+    let earlier: ServerConnection | undefined;
+    // Another attempt may replace the socket meanwhile.
+    while (earlier !== this.#sockets.get(address)) {
+      earlier = this.#sockets.get(address);
+      const channel = (await this.#openChannel(address))?.channel;
+      if (channel === undefined) continue;
+      fresh.close();
+      // Only the search for the leader learns a node's address in the cluster.
+      if (memberAddress !== address) channel.memberAddress = channel.socket.memberAddress = memberAddress;
+      return channel;
+    }
+    if (fresh.error !== undefined) throw fresh.error;
+    for (const [other, { error }] of this.#sockets) if (error !== undefined) this.#sockets.delete(other);
+    this.#sockets.set(address, fresh);
+    return fresh.multiplex(this.#host.clock);
+  }
+
+  /** Resolves with undefined unless the node responds on a new channel. A socket can die without any error. */
+  async #openChannel(address: string | undefined): Promise<Checked | undefined> {
+    const channel = address === undefined ? undefined : this.#sockets.get(address)?.openChannel();
+    if (channel === undefined) return undefined;
+    const { socket } = channel;
+    const checked = leaderNamedBy(channel).then(
+      leader => ({ channel, leader }),
+      () => undefined,
+    );
+    // The request may be queued behind those of other channels, whose responses show that the socket works.
+    for (let [waitedMs, heardBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += HEAD_START_MS) {
+      if (socket.receivedBytes === heardBytes) break;
+      heardBytes = socket.receivedBytes;
+      const outcome = await within(this.#host.clock, HEAD_START_MS, checked);
+      if (outcome === undefined) break;
+      if (outcome !== 'late') return outcome;
+    }
+    channel.close();
+    return undefined;
+  }
+}

@@ -1,0 +1,43 @@
+/** Records the last log entry that changed each database, also for databases that were deleted since. */
+
+/** Beyond this many names of deleted databases, the index starts over. */
+const MAX_DELETED = 10_000;
+
+export class ChangeIndex {
+  /** Changes up to this entry are not recorded. */
+  horizon = 0;
+  readonly #entries = new Map<string, number>();
+  readonly #listeners = new Set<(key: string) => void>();
+  readonly #catalog: { readonly count: number };
+
+  constructor(catalog: { readonly count: number }) {
+    this.#catalog = catalog;
+  }
+
+  /** Must be called for each command that is applied. */
+  add(key: string, index: number): void {
+    if (this.#entries.size > this.#catalog.count + MAX_DELETED) this.restart(index - 1);
+    this.#entries.set(key, index);
+    for (const listener of this.#listeners) listener(key);
+  }
+
+  /** Must be called when the databases have the content of a snapshot that ends with this entry. */
+  restart(index: number): void {
+    this.#entries.clear();
+    this.horizon = index;
+  }
+
+  /** Returns the databases that entries after `index` have changed, or undefined if that is unknown. */
+  since(index: number): string[] | undefined {
+    if (index < this.horizon) return undefined;
+    const keys: string[] = [];
+    for (const [key, last] of this.#entries) if (last > index) keys.push(key);
+    return keys;
+  }
+
+  /** Calls `listener` while a command is being applied, until the returned function is called. */
+  listen(listener: (key: string) => void): () => void {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+}
