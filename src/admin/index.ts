@@ -6,7 +6,12 @@ export { assess, type State } from './directory/assess.ts';
 export { clusterListText, shortId } from './restore/cluster-list.ts';
 export { convert } from './directory/convert.ts';
 export { dumpDatabase, type DumpOptions } from './directory/dump.ts';
-export { exportDatabase } from './transfer/export-database.ts';
+export {
+  exportDatabase,
+  exportMatching,
+  type ExportedDatabase,
+  type ExportManyOptions,
+} from './transfer/export-database.ts';
 export { fts5Obstacle, indexedRows } from './transfer/fts5-rows.ts';
 export {
   importDatabase,

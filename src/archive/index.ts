@@ -10,7 +10,7 @@ export { ARCHIVE_FORMAT } from './format/names.ts';
 export { main as packerMain } from './pack-program.ts';
 export { openPlace, type ArchiveOptions, type PlaceOptions } from './place.ts';
 export { Archive, type AbandonedHistory, type Moment, type RestorePoint } from './read/archive.ts';
-export { commitsBetween, type Change, type Commit } from './read/changes.ts';
+export { commitsBetween, type Change, type Commit, type Selection } from './read/changes.ts';
 export { clustersIn, listClusters, type ArchivedCluster } from './read/clusters.ts';
 export { ArchivePageCache, type PagePiece } from './read/page-cache.ts';
 export { PageOverlay, wholePair, type VersionPages, type VersionPair } from './read/page-overlay.ts';

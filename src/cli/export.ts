@@ -1,29 +1,52 @@
 /** `dqlite-node export`: saves a database from a running server as a plain SQLite file. */
 
-import { exportDatabase } from '../admin/index.ts';
+import { exportDatabase, exportMatching, type ExportedDatabase } from '../admin/index.ts';
 import { bytesText } from '../lib/bytes-text.ts';
+import { counted } from '../lib/counted.ts';
+import { MATCH_OPTIONS, MATCH_USAGE, matchOption, runMatching } from './match.ts';
 import { withProgress } from './progress.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { namedWords, readArguments } from './usage.ts';
+import { namedWords, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node export -s <host:port,...> <database> <file> [--force]
+dqlite-node export -s <host:port,...> --match <pattern> <directory> [--force | --resume]
 
 Saves a consistent snapshot of a database as a standard SQLite file in rollback-journal mode. Works with dqlite-node and
-C dqlite servers.
+C dqlite servers. With --match, it saves one file per database, and lists the databases that failed (dqlite-node only).
 
   --force                  overwrite the file if it exists
+${MATCH_USAGE}
+  --resume                 with --match, keep the existing files and export only the missing ones
 ${CONNECTION_USAGE}`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
+  ...MATCH_OPTIONS,
+  resume: { type: 'boolean' },
   force: { type: 'boolean' },
 } as const;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = readArguments(args, OPTIONS);
   const { servers, host } = connectionOf(values);
+  const { force = false, resume = false } = values;
+  if (force && resume) throw new UsageError('--force cannot be combined with --resume');
+  if (matchOption(values) !== undefined) {
+    const [directory] = namedWords(positionals, ['directory']);
+    return runMatching<ExportedDatabase>(values, {
+      title: 'exporting',
+      resume: force ? 'run the command again' : 'to continue, run the command again with --resume',
+      run: options => exportMatching(host, { ...options, servers, directory, force, resume }),
+      linesOf: ({ file, isKept }) => (isKept ? [] : [file]),
+      summary: results => {
+        const kept = results.filter(({ isKept }) => isKept).length;
+        const others = kept === 0 ? '' : `, and kept ${counted(kept, 'existing file')}`;
+        return `Exported ${counted(results.length - kept, 'database')}${others}.`;
+      },
+    });
+  }
+  if (resume) throw new UsageError('--resume requires --match');
   const [database, path] = namedWords(positionals, ['database', 'file']);
-  const force = values.force === true;
   const pages = await withProgress('exporting', update => {
     const onProgress = (written: number, total: number): void => update(written, total, bytesText(written));
     return exportDatabase({ host, servers, database, path, force, onProgress });

@@ -8,6 +8,7 @@ import {
   openEntry,
   rowJson,
   type EntryRow,
+  type HistoryDatabases,
   type HistoryOptions,
   type PastOptions,
 } from '../point-in-time/internal.ts';
@@ -15,18 +16,21 @@ import type { Change, HistoryEntry } from '../point-in-time/index.ts';
 import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
+import { matchOption } from './match.ts';
 import { momentOption } from './moment.ts';
 import { printed } from './printed.ts';
 import { withProgress } from './progress.ts';
 import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
+dqlite-node history -s <host:port,...> --match <pattern> [--table <name>] [--since <time>] [--min-rows <n>]
 dqlite-node history -s <host:port,...> <database> --entry <n> [--table <name>]
 
 Lists the commits of a database, newest first, with the numbers of inserted, updated and deleted rows in each table. With
 --entry, it shows the rows of one commit. It requires an archive (serve --archive). To revert a commit, use "undo --entry".
 The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only with --table or --json.
 
+  --match PATTERN          list the commits of all databases whose name matches, such as 'tenant-*', including deleted ones
   --table NAME             show only this table, and only the commits that changed it; can be repeated
   --min-rows N             show only the commits that changed at least N rows
   --since TIME             the oldest commit to show: "10 minutes ago", 2026-12-24T09:30 (local time), or a log entry number
@@ -39,6 +43,7 @@ ${CONNECTION_USAGE}
 ${PAST_USAGE}`;
 
 const OPTIONS = {
+  match: { type: 'string' },
   table: { type: 'string', multiple: true },
   'min-rows': { type: 'string' },
   since: { type: 'string' },
@@ -61,7 +66,9 @@ interface Output {
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = readArguments(args, OPTIONS);
-  const [database] = namedWords(positionals, ['database']);
+  const match = matchOption(values);
+  if (match !== undefined) namedWords(positionals, []);
+  const database = match === undefined ? namedWords(positionals, ['database'])[0] : { match };
   const count = (name: 'entry' | 'limit' | 'min-rows', min: number): number | undefined =>
     numberOption(name, values[name], [min, Number.MAX_SAFE_INTEGER]);
   const [entry, minRows, tables, isJson] = [
@@ -75,6 +82,7 @@ export async function run(args: string[]): Promise<number> {
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   const options = { ...pastOptionsOf(values, until), onLag: warnOfLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
+  else if (typeof database !== 'string') throw new UsageError('--entry requires a database name instead of --match');
   else if ((since ?? until ?? minRows) === undefined) await showRows(options, database, { entry, tables }, output);
   else throw new UsageError('--entry cannot be combined with --since, --until or --min-rows');
   return 0;
@@ -86,35 +94,37 @@ function warnOfLag(entry = 0): void {
 
 async function showCommits(
   options: PastOptions,
-  database: string,
+  database: HistoryDatabases,
   filter: HistoryOptions,
   { limit, isJson }: Output,
 ): Promise<void> {
   let [count, isFirst] = [0, true];
+  const subject = typeof database === 'string' ? database : `databases that match "${database.match}"`;
   const showNext = ({ isAbandoned, timeMs, entry }: Change): void =>
     (isJson ? console.error : console.log)(`For earlier commits, add --until ${isAbandoned ? timeOf(timeMs) : entry}.`);
   for await (const { entries, absentTables, oldest, nextLarge } of windowsWithProgress(options, database, filter)) {
-    for (const name of isFirst ? absentTables : []) {
-      console.error(`${database} has no table "${name}" at this point: searching for a dropped table of that name`);
+    for (const name of isFirst && typeof database === 'string' ? absentTables : []) {
+      console.error(`${subject} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
     isFirst = false;
     const showsAll = isJson || filter.tables !== undefined;
     for (const entry of showsAll ? entries : entries.flatMap(entry => withoutHelpers(entry, filter))) {
       if (count++ === limit) return showNext(entry);
       const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
-      const text = `entry ${entry.entry}${earlier}, ${timeOf(entry.timeMs)}: ${countsText(entry)}`;
+      const where = entry.database === undefined ? '' : `, ${entry.database}`;
+      const text = `entry ${entry.entry}${earlier}, ${timeOf(entry.timeMs)}${where}: ${countsText(entry)}`;
       if (!(await printed(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
     }
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
     if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${timeOf(oldest.timeMs)}`);
   }
-  if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${database}`);
+  if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
 }
 
 /** The bar is erased before each window is yielded. */
 async function* windowsWithProgress(
   options: PastOptions,
-  database: string,
+  database: HistoryDatabases,
   filter: HistoryOptions,
 ): ReturnType<typeof historyWindows> {
   let report: Parameters<typeof historyWindows>[3];

@@ -1,16 +1,22 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
-import { connect, type Client, type MigrateOptions, type MigrationState } from '../client/index.ts';
+import { connect, connectMany, type Client, type Databases, type MigrateOptions } from '../client/index.ts';
+import type { ConnectOptions, MigrationState, MigrationStatus } from '../client/index.ts';
 import { counted } from '../lib/counted.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOf } from './connection-options.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { MATCH_OPTIONS, MATCH_USAGE, matchOption, printLine, runMatching } from './match.ts';
+import { namedWords, readArguments, UsageError, type Values } from './usage.ts';
 
 export const USAGE: string = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
+dqlite-node migrate -s <host:port,...> [options] --match <pattern> <directory>
 
 Applies the pending migrations in a directory and prints their names. Each migration runs exactly once, even if
 several instances migrate at the same time. The directory contains numbered .sql files, or migrations from Prisma,
 Drizzle, dbmate, goose, golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
+With --match, it continues after a failure and lists the databases that failed. To resume, run it again.
 
+${MATCH_USAGE}
+  --no-create              fail if the database does not exist, instead of creating it
   --status                 print each migration's state and change nothing; exit with 1 if migrate would refuse to run
   --dry-run                print what would be applied (or marked, with --baseline) and change nothing
   --baseline               mark the migrations as applied without running them
@@ -21,6 +27,8 @@ ${CONNECTION_USAGE}`;
 
 const OPTIONS = {
   ...CONNECTION_OPTIONS,
+  ...MATCH_OPTIONS,
+  'no-create': { type: 'boolean' },
   status: { type: 'boolean' },
   'dry-run': { type: 'boolean' },
   baseline: { type: 'boolean' },
@@ -36,13 +44,18 @@ export async function run(args: string[]): Promise<number> {
   const { status = false, baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
   if (to !== undefined && !baseline) throw new UsageError('--to requires --baseline');
   if (status && (baseline || dryRun)) throw new UsageError('--status cannot be combined with --baseline or --dry-run');
-  const [database, directory] = namedWords(positionals, ['database', 'directory']);
-  await using db = await connect({
+  const access = (): Omit<ConnectOptions, 'database'> => ({
     servers: serversOf(values),
-    database,
     doubleQuotedStrings: values['double-quoted-strings'],
     ...clientProtectionOf(values),
   });
+  if (matchOption(values) !== undefined) {
+    const [directory] = namedWords(positionals, ['directory']);
+    await using databases = await connectMany(access());
+    return await (status ? printStatuses : migrateMatching)(databases, directory, values);
+  }
+  const [database, directory] = namedWords(positionals, ['database', 'directory']);
+  await using db = await connect({ ...access(), database, create: values['no-create'] !== true });
   if (status) return await printStatus(db, directory, { ignoreHistory });
   const names = await db.migrate(directory, {
     baseline: to ?? baseline,
@@ -63,9 +76,48 @@ export async function run(args: string[]): Promise<number> {
 
 async function printStatus(db: Client, directory: string, options: MigrateOptions): Promise<number> {
   const entries = await db.migrationStatus(directory, options);
-  for (const { state, name, reason, hint } of entries) {
-    console.log(`${state.padEnd(8)} ${name}${reason === undefined ? '' : ` ${reason}`}`);
-    if (hint !== undefined) console.log(`${''.padEnd(8)} hint: ${hint}`);
-  }
-  return entries.some(({ state }) => PROBLEMS.includes(state)) ? 1 : 0;
+  for (const line of entries.flatMap(statusLines)) console.log(line);
+  return entries.some(isProblem) ? 1 : 0;
+}
+
+const isProblem = ({ state }: MigrationStatus): boolean => PROBLEMS.includes(state);
+
+const statusLines = ({ state, name, reason, hint }: MigrationStatus): string[] => [
+  `${state.padEnd(8)} ${name}${reason === undefined ? '' : ` ${reason}`}`,
+  ...(hint === undefined ? [] : [`${''.padEnd(8)} hint: ${hint}`]),
+];
+
+function migrateMatching(databases: Databases, directory: string, values: Values<typeof OPTIONS>): Promise<number> {
+  const { baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
+  const warning = (message: string, database: string): void =>
+    printLine(console.error, `dqlite-node: warning: ${database}: ${message}`);
+  const [present, past] = baseline ? ['mark migrations in', 'Marked migrations in'] : ['migrate', 'Migrated'];
+  return runMatching<string[]>(values, {
+    title: 'migrating',
+    resume: 'to continue, run the command again',
+    run: each => databases.migrate(directory, { ...each, baseline: to ?? baseline, dryRun, ignoreHistory, warning }),
+    linesOf: names => names,
+    summary: results => {
+      const share = `${results.filter(({ length }) => length > 0).length} of ${counted(results.length, 'database')}`;
+      return dryRun ? `Dry run: would ${present} ${share}. Nothing was changed.` : `${past} ${share}.`;
+    },
+  });
+}
+
+/** Prints only the migrations that are pending or have a problem. */
+async function printStatuses(databases: Databases, directory: string, values: Values<typeof OPTIONS>): Promise<number> {
+  const isOpen = (entry: MigrationStatus): boolean => entry.state === 'pending' || isProblem(entry);
+  const options = { ignoreHistory: values['ignore-history'] };
+  let hasProblem = false;
+  const code = await runMatching<MigrationStatus[]>(values, {
+    title: 'checking',
+    resume: 'their state is unknown',
+    run: each => databases.each(each, async db => (await db.migrationStatus(directory, options)).filter(isOpen)),
+    linesOf: entries => entries.flatMap(statusLines),
+    summary: results => {
+      hasProblem = results.some(entries => entries.some(isProblem));
+      return `Up to date: ${results.filter(({ length }) => length === 0).length} of ${counted(results.length, 'database')}.`;
+    },
+  });
+  return code || Number(hasProblem);
 }

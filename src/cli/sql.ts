@@ -22,6 +22,7 @@ standard input as a script and stops at the first error.
                            (default: box on a terminal, otherwise list)
   --json, --csv            short for --mode json and --mode csv
   --headers on|off         print column names (default: on in csv mode, off in list mode)
+  --no-create              fail if the database does not exist, instead of creating it with the first write
   --double-quoted-strings  treat a double-quoted name that is not a column as a string (needed for old dumps)
   --foreign-keys on|off    enforce foreign keys (default: on, but a script that defines tables may load child rows
                            first and rebuild tables)
@@ -41,6 +42,7 @@ const OPTIONS = {
   json: { type: 'boolean' },
   csv: { type: 'boolean' },
   headers: { type: 'string' },
+  'no-create': { type: 'boolean' },
   'double-quoted-strings': { type: 'boolean' },
   'foreign-keys': { type: 'string' },
   encoding: { type: 'string' },
@@ -80,6 +82,7 @@ export async function run(args: string[]): Promise<number> {
     mode: chosenMode(values) ?? (output.isTerminal ? 'box' : 'list'),
     headers: onOrOff('headers', values.headers),
     doubleQuotedStrings: values['double-quoted-strings'] === true,
+    create: values['no-create'] !== true,
     foreignKeys: onOrOff('foreign-keys', values['foreign-keys']),
     encoding: values.encoding,
     isInteractive,

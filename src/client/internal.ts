@@ -47,3 +47,4 @@ export {
   type OwnTransaction,
 } from './transactions/shipped-transactions.ts';
 export type { Reserved } from './pool/reserved.ts';
+export { eachDatabase, listMatching } from './databases/each.ts';

@@ -3,6 +3,7 @@
  * spec section 4.6.
  */
 
+import { missingText } from '../lib/name-pattern.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -44,8 +45,7 @@ export const statementTail = (): SqliteError => new SqliteError(SQLITE_ERROR, 'n
 
 export const noDatabase = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, 'no database opened');
 
-export const missingDatabase = (name: string): SqliteError =>
-  new SqliteError(SQLITE_CANTOPEN, `the database ${JSON.stringify(name)} does not exist`);
+export const missingDatabase = (name: string): SqliteError => new SqliteError(SQLITE_CANTOPEN, missingText(name));
 
 export const noStatement = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, 'no statement with the given id');
 

@@ -29,3 +29,6 @@ function matches(pattern: readonly string[], name: readonly string[]): boolean {
   while (pattern[p] === '*') p++;
   return p === pattern.length;
 }
+
+/** The message of the error for a database that must exist. */
+export const missingText = (name: string): string => `the database ${JSON.stringify(name)} does not exist`;

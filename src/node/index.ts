@@ -29,6 +29,8 @@ export type {
 } from '../cluster/index.ts';
 export type { Finding } from '../lib/finding.ts';
 export type { ApplicationStatus, MachineState, MachineStatus } from '../lease/index.ts';
+export type { ExportedDatabase, ExportManyOptions } from '../admin/index.ts';
+export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions, OwnDatabasesOptions } from './own-clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';

@@ -18,7 +18,11 @@ import {
 import type { SpoolOptions } from '../archive/index.ts';
 import { nodeHost, temporaryDirectory } from '../host/index.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { nameMatcher, patternDefect } from '../lib/name-pattern.ts';
 import { currentArchiveOf, momentOf, undoTarget, type PastOptions } from './locate.ts';
+
+/** A database name, or a pattern in which `*` matches any number of characters and `?` matches one. */
+export type HistoryDatabases = string | { readonly match: string };
 
 export interface HistoryOptions extends HistoryFilter {
   /** The oldest entry to list: a time, a log index, or any string that `--at` accepts. Default: the oldest one. */
@@ -27,11 +31,11 @@ export interface HistoryOptions extends HistoryFilter {
 
 /**
  * Yields the log entries that changed a database, with their tables and row counts, newest first, starting from `at`.
- * Rejects with DqliteError.
+ * With a pattern, each entry has its `database`, which may have been deleted since. Rejects with DqliteError.
  */
 export async function* listHistory(
   options: PastOptions,
-  database: string,
+  database: HistoryDatabases,
   filter: HistoryOptions = {},
 ): AsyncGenerator<HistoryEntry> {
   for await (const { entries } of historyWindows(options, database, filter)) yield* entries;
@@ -40,10 +44,13 @@ export async function* listHistory(
 /** Like `listHistory`, for callers that show or limit how far the search has come. */
 export async function* historyWindows(
   options: PastOptions,
-  database: string,
+  databases: HistoryDatabases,
   filter: HistoryOptions,
   onProgress?: Parameters<typeof historyOf>[0]['onProgress'],
 ): ReturnType<typeof historyOf> {
+  const defect = typeof databases === 'string' ? undefined : patternDefect(databases?.match);
+  if (defect !== undefined) throw new DqliteError('USAGE', defect);
+  const database = typeof databases === 'string' ? databases : nameMatcher(databases.match);
   const range = { since: momentOf({ at: filter.since }, 'since'), until: momentOf(options) };
   const { archive } = await currentArchiveOf(options);
   yield* historyOf({ archive, database, spool: spoolFor(options), onProgress }, range, filter);

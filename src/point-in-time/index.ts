@@ -19,6 +19,6 @@ export type {
   UndoOptions,
   UndoPreview,
 } from '../admin/index.ts';
-export { listHistory, openEntry, PastEntry, type HistoryOptions } from './history.ts';
+export { listHistory, openEntry, PastEntry, type HistoryDatabases, type HistoryOptions } from './history.ts';
 export type { PastOptions, PastPlace } from './locate.ts';
 export { listChanges, listClusters, listMoments, openPast, Past, type PastClientOptions } from './past.ts';

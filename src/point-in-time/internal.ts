@@ -2,5 +2,5 @@
 
 export type { EntryRow } from '../admin/index.ts';
 export { entryJson, rowJson } from './history-pages.ts';
-export { historyWindows, openEntry, type HistoryOptions } from './history.ts';
+export { historyWindows, openEntry, type HistoryDatabases, type HistoryOptions } from './history.ts';
 export type { PastOptions } from './locate.ts';

@@ -196,6 +196,15 @@ test('migrate continues after failures, lists them, and resumes after an abort',
   assert.equal((await tenants.get('other').query('PRAGMA table_info(t)')).length, 1);
 });
 
+test('each skips a database that is deleted before its turn', async t => {
+  const { tenants } = await start(t, 3);
+  const results = await tenants.each({ ...MATCH, concurrency: 1 }, async (db, name) => {
+    if (name === 'tenant-0') await tenants.get('tenant-1').exec(DELETE);
+    await db.exec('CREATE TABLE u (v)');
+  });
+  assert.deepEqual([...results.keys()], ['tenant-0', 'tenant-2']);
+});
+
 test('rejects invalid options', async t => {
   const { servers, tenants } = await start(t, 0);
   for (const options of [{ database: 'a' }, { maxTotalConnections: 0 }, { create: 'no' }, { reads: 'local' }])

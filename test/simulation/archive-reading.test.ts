@@ -40,7 +40,7 @@ test('every page at every kind of commit is read through ranges, and the commits
   t.diagnostic(`seed ${seed}`);
   const world = new ArchiveWorld({ seed, nodes: 1, oddities: 0.3, secret: new Uint8Array(32) });
   const states = new Map<number, Model['databases']>();
-  const commits: (Commit & { name: string })[] = [];
+  const commits: (Omit<Commit, 'name'> & { name: string })[] = [];
   await world.run(async () => {
     for (let i = 0; i < 600; i++) {
       if (world.random.chance(0.02)) world.elect(world.nodes[0]!);
@@ -72,11 +72,12 @@ test('every page at every kind of commit is read through ranges, and the commits
       }
     }
     const { timeline } = await archive.logAt(undefined);
-    for (const name of DATABASES) {
+    for (const selection of [...DATABASES, (name: string) => name !== DATABASES[0]]) {
       const found = [];
-      for await (const commit of commitsBetween(archive.reader, timeline, 0, world.lastIndex, name))
-        found.push({ name, ...commit });
-      assert.deepEqual(found, commits.filter(commit => commit.name === name).toReversed());
+      for await (const commit of commitsBetween(archive.reader, timeline, 0, world.lastIndex, selection))
+        found.push({ ...commit, name: decodeUtf8(commit.name) });
+      const isWanted = typeof selection === 'string' ? (name: string) => name === selection : selection;
+      assert.deepEqual(found, commits.filter(({ name }) => isWanted(name)).toReversed());
     }
   });
 });

@@ -1,6 +1,14 @@
-/** Lists the commits of a database with their row counts, newest first. */
+/** Lists the commits of some databases with their row counts, newest first. */
 
-import type { Archive, Change, Moment, RestorePoint, SpoolOptions, VersionStep } from '../../archive/index.ts';
+import type {
+  Archive,
+  Change,
+  Moment,
+  RestorePoint,
+  Selection,
+  SpoolOptions,
+  VersionStep,
+} from '../../archive/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { fold } from '../../lib/sql/quote.ts';
 import { byPrimaryKey } from '../../row-diff/index.ts';
@@ -53,10 +61,11 @@ const PAGES_PER_COMMIT = 16;
 const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;
 /** Each written page is read from the log, fetched in its earlier version, and compared. */
 const STEPS_PER_PAGE = 3;
+const MAX_DIFFERS = 1000;
 
-export interface HistorySource {
+export interface HistorySource<Databases extends Selection = string> {
   readonly archive: Archive;
-  readonly database: string;
+  readonly database: Databases;
   readonly spool: SpoolOptions;
   /** Reports an estimate from 0 to 1 of how much of the current window is done. `largest` is its largest commit. */
   readonly onProgress?: ((share: number, largest: Change) => void) | undefined;
@@ -64,7 +73,7 @@ export interface HistorySource {
 
 /** Covers the commits from `since` up to `until`, both inclusive. Rejects with DqliteError. */
 export async function* historyOf(
-  source: HistorySource,
+  source: HistorySource<Selection>,
   { since, until }: { readonly since: Moment; readonly until: Moment },
   filter: HistoryFilter,
 ): AsyncGenerator<HistoryWindow> {
@@ -105,13 +114,13 @@ export function tableFilter(tables: readonly string[] | undefined): (name: strin
 
 /** `changes` are newest first. */
 async function windowOf(
-  { archive, database, spool, onProgress }: HistorySource,
+  { archive, database, spool, onProgress }: HistorySource<Selection>,
   timeline: RestorePoint['timeline'],
   changes: readonly Change[],
   { tables, minRows = 0 }: HistoryFilter,
 ): Promise<HistoryWindow> {
   const [oldest, byEntry] = [changes.at(-1)!, new Map(changes.map(change => [change.entry, change]))];
-  const [differ, isWanted] = [new StepDiffer(), tableFilter(tables)];
+  const [differs, isWanted] = [new Map<string, StepDiffer>(), tableFilter(tables)];
   const entries: HistoryEntry[] = [];
   let [examined, absentTables] = [0, [] as string[]];
   const largest = changes.reduce((a, b) => (b.pages > a.pages ? b : a));
@@ -121,6 +130,10 @@ async function windowOf(
   const point = { timeline, lastIndex: oldest.entry - 1 };
   for await (const step of archive.stepsIn(point, changes[0]!.entry, database, spool, onPages)) {
     const page: VersionStep['after']['page'] = number => (onPages(1), step.after.page(number));
+    const differ = differs.get(step.database) ?? new StepDiffer();
+    // A differ holds a parsed schema, so keep only those of the databases that changed last.
+    differs.delete(step.database);
+    if (differs.set(step.database, differ).size > MAX_DIFFERS) differs.delete(differs.keys().next().value!);
     const { names, ...summary } = await summaryOf(differ, { ...step, after: { ...step.after, page } }, isWanted);
     const rows = summary.tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
     const isRelevant = tables === undefined || Object.values(summary).some(({ length }) => length > 0);

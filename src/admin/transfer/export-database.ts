@@ -1,13 +1,27 @@
-/** Streams a database from a running server to a plain SQLite file. */
+/** Streams databases from a running server to plain SQLite files. */
 
-import type { File, Timer } from '../../host/index.ts';
-import { absentDatabase, Dump, LeaderAccess } from '../../client/internal.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { DQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
+import type { File, Host, Timer } from '../../host/index.ts';
+import type { EachOptions } from '../../client/index.ts';
+import {
+  absentDatabase,
+  Dump,
+  eachDatabase,
+  LeaderAccess,
+  listMatching,
+  type ServerConnection,
+} from '../../client/internal.ts';
+import { encodeUtf8 } from '../../lib/bytes.ts';
+import { abortError, DqliteError } from '../../lib/errors.ts';
+import { missingText } from '../../lib/name-pattern.ts';
+import { DQLITE_NOTFOUND, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
+import { fileNamesFor } from '../restore/file-names.ts';
 import { dumpedPages } from './dumped-pages.ts';
 import type { DatabaseAddress } from './server.ts';
+
+/** One frozen server must not hold up the export of all other databases. */
+const STALL_MS = 60_000;
 
 export interface ExportOptions extends DatabaseAddress {
   readonly path: string;
@@ -19,16 +33,71 @@ export interface ExportOptions extends DatabaseAddress {
 }
 
 /** Returns the number of pages. Rejects with DqliteError or `FileError`, and creates no file in that case. */
-export async function exportDatabase({ host, servers, database, path, ...options }: ExportOptions): Promise<number> {
-  const output = { files: host.files, random: host.random, path, force: options.force };
-  await checkOutput(output);
+export async function exportDatabase(options: ExportOptions): Promise<number> {
+  const { host, servers, database, path, force } = options;
+  await checkOutput({ files: host.files, path, force });
   const access = new LeaderAccess(host, servers);
-  const connection = await access.connect();
   const noDatabase = async (): Promise<DqliteError> =>
     (await absentDatabase(access.cluster, database)) ??
     new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
       hint: 'database names are case-sensitive',
     });
+  return save(await access.connect(), options, noDatabase);
+}
+
+export interface ExportedDatabase {
+  readonly file: string;
+  /** True if `resume` has kept an existing file. */
+  readonly isKept: boolean;
+}
+
+export interface ExportManyOptions extends EachOptions<ExportedDatabase> {
+  /** The servers to ask for the leader. */
+  readonly servers: readonly string[];
+  /** It is created if necessary. Each file is named after its database, as far as the file system allows. */
+  readonly directory: string;
+  /** Whether to replace existing files. */
+  readonly force?: boolean | undefined;
+  /** Whether to keep existing files, in order to finish an interrupted export. */
+  readonly resume?: boolean | undefined;
+}
+
+/** Rejects with DqliteError, DatabasesError or `FileError`. */
+export async function exportMatching(host: Host, options: ExportManyOptions): Promise<Map<string, ExportedDatabase>> {
+  const { servers, match, directory, force = false, resume = false, signal } = options;
+  if (force && resume) throw new DqliteError('USAGE', '"force" cannot be combined with "resume"');
+  if (typeof directory !== 'string' || directory === '') throw new DqliteError('USAGE', '"directory" must be a path');
+  const { files } = host;
+  const access = new LeaderAccess(host, servers);
+  const names = (await listMatching(access.cluster, match, { signal })).map(({ name }) => name);
+  if (names.length > 0) await files.makeDirectory(directory);
+  const fileNames = await fileNamesFor(host, directory, names.map(encodeUtf8));
+  const paths = new Map(names.map((name, i) => [name, files.join(directory, fileNames[i]!)]));
+  if (!resume) for (const path of paths.values()) await checkOutput({ files, path, force });
+  return eachDatabase(names, options, async (database, signal) => {
+    const path = paths.get(database)!;
+    if (resume && (await files.kindOf?.(path)) === 'file') return { file: path, isKept: true };
+    const missing = async (): Promise<DqliteError> =>
+      new DqliteError('SQLITE', missingText(database), { sqliteCode: SQLITE_CANTOPEN });
+    const connection = await access.openChannel();
+    const abort = (): void => connection.close(abortError(signal));
+    signal.addEventListener('abort', abort);
+    try {
+      await save(connection, { host, database, path, force, onProgress() {}, stallMs: STALL_MS }, missing);
+    } finally {
+      signal.removeEventListener('abort', abort);
+    }
+    return { file: path, isKept: false };
+  });
+}
+
+/** Closes the connection. Returns the number of pages. */
+async function save(
+  connection: ServerConnection,
+  { host, database, path, ...options }: Omit<ExportOptions, 'servers'>,
+  noDatabase: () => Promise<DqliteError>,
+): Promise<number> {
+  const output = { files: host.files, random: host.random, path, force: options.force };
   const stalled = (): void =>
     connection.close(new DqliteError('TIMEOUT', `${connection.address} stopped sending the database "${database}"`));
   let timer: Timer | undefined;

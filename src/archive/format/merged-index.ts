@@ -79,19 +79,20 @@ export interface CommitTable {
 
 export const FIRST_DATABASE: number = ENTRY_TYPES.length;
 
-/** Yields the entry and the page numbers of each command of one database. `database` is its position in the index. */
+/** Yields the entry, the page numbers and the database of each command of some databases, given by their positions in the index. */
 export function* commandsOf(
   { first }: MergedIndex,
   { kinds, counts, pages }: CommitTable,
-  database: number,
+  databases: ReadonlySet<number>,
   range: { readonly first: Index; readonly last: Index },
-): Generator<[Index, number[]]> {
+): Generator<[Index, number[], number]> {
   for (let entry = first, command = 0, offset = 0; entry <= range.last; entry++) {
     const kind = kinds[entry - first]!;
     if (kind < FIRST_DATABASE) continue;
     const start = offset;
     offset += counts[command++]!;
-    if (entry >= range.first && kind === FIRST_DATABASE + database) yield [entry, pages.slice(start, offset)];
+    const database = kind - FIRST_DATABASE;
+    if (entry >= range.first && databases.has(database)) yield [entry, pages.slice(start, offset), database];
   }
 }
 

@@ -11,7 +11,7 @@ import { readRecord } from '../cluster-record.ts';
 import { localRunner } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
-import { changesBetween, type Change } from './changes.ts';
+import { changesBetween, type Change, type Selection } from './changes.ts';
 import { newestExtent } from './clusters.ts';
 import { entryAt, SKEW_MS } from './moments.ts';
 import type { SpoolOptions } from './page-spool.ts';
@@ -120,7 +120,7 @@ export class Archive {
   }
 
   /** Like `changesUpTo`, with the timeline of each change. */
-  async *locatedChangesUpTo(moment: Moment, database: string): AsyncGenerator<[Timeline, Change]> {
+  async *locatedChangesUpTo(moment: Moment, database: Selection): AsyncGenerator<[Timeline, Change]> {
     const [archive, timeline] = await this.#locate(moment);
     const { lastIndex } = (await archive.#logsIn(timeline, moment)).at(-1)!;
     for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
@@ -150,10 +150,10 @@ export class Archive {
   async *stepsIn(
     { timeline, lastIndex }: RestorePoint,
     last: Index,
-    database: string,
+    database: Selection,
     spool: SpoolOptions,
     onPages?: (count: number) => void,
-  ): AsyncGenerator<VersionStep> {
+  ): ReturnType<typeof stepsOf> {
     if (timeline.cluster !== this.cluster) {
       const earlier = await this.#archiveOf((await this.#from())!);
       return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool, onPages);
@@ -236,7 +236,10 @@ export class Archive {
     }
   }
 
-  async *#changesUpTo({ timeline, lastIndex }: RestorePoint, database: string): AsyncGenerator<[RestorePoint, Change]> {
+  async *#changesUpTo(
+    { timeline, lastIndex }: RestorePoint,
+    database: Selection,
+  ): AsyncGenerator<[RestorePoint, Change]> {
     for await (const change of changesBetween(this.reader, timeline, 0, lastIndex, database)) {
       yield [{ timeline, lastIndex: change.entry }, change];
     }

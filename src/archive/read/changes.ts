@@ -1,7 +1,8 @@
-/** Walks the commits of one database, newest first. It reads only the index and commit table of merged objects and large chunks. */
+/** Walks the commits of some databases, newest first. It reads only the index and commit table of merged objects and large chunks. */
 
-import { encodeUtf8 } from '../../lib/bytes.ts';
+import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
+import { Queue } from '../../lib/queue.ts';
 import { statedSize } from '../../pages/index.ts';
 import type { Index } from '../../raft/index.ts';
 import { commitTimes, type Chunk } from '../format/chunk.ts';
@@ -14,7 +15,22 @@ import type { ArchiveReader } from './reader.ts';
 import type { Stored } from './sorted-folder.ts';
 import type { Timeline } from './timeline.ts';
 
+/** The name of one database, or a test for names. */
+export type Selection = string | ((name: string) => boolean);
+
+export type NameTest = (name: Uint8Array) => boolean;
+
+export function nameTest(selection: Selection): NameTest {
+  if (typeof selection !== 'string') return name => selection(decodeUtf8(name));
+  const wanted = encodeUtf8(selection);
+  return name => isSameName(name, wanted);
+}
+
+export const keyOf = (name: Uint8Array): string => String.fromCharCode(...name);
+
 export interface Change {
+  /** Set if the databases were selected by a pattern. */
+  readonly database?: string;
   /** The log index. Writes from several clients can share an entry. */
   readonly entry: number;
   /** The commit time, in milliseconds since the Unix epoch. */
@@ -27,6 +43,7 @@ export interface Change {
 
 /** A large transaction is reported at its last part, where it takes effect, with the page count of all its parts. */
 export interface Commit {
+  readonly name: Uint8Array;
   readonly entry: Index;
   readonly timeMs: number;
   readonly pageNumbers: readonly number[];
@@ -47,27 +64,32 @@ export async function* commitsBetween(
   timeline: Timeline,
   after: Index,
   last: Index,
-  database: string,
+  selection: Selection,
 ): AsyncGenerator<Commit> {
-  let parts: Command[] = [];
-  const whole = (): Commit => {
-    const { entry, timeMs } = parts[0]!;
-    return { entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
+  const whole = (parts: readonly Command[]): Commit => {
+    const { name, entry, timeMs } = parts[0]!;
+    return { name, entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
   };
-  for await (const command of commandsBetween(reader, timeline, after, last, encodeUtf8(database))) {
+  // The commits of other databases between the parts of a transaction wait for it, so that the order is kept.
+  const waiting = new Queue<Command[]>();
+  const incomplete = new Map<string, Command[]>();
+  for await (const command of commandsBetween(reader, timeline, after, last, nameTest(selection))) {
+    const key = keyOf(command.name);
+    const parts = command.isLast ? [] : incomplete.get(key);
     // If the last part is missing, the transaction never took effect.
-    if (command.isLast) parts = [command];
-    else if (parts.length > 0) parts.push(command);
-    if (!command.isFirst || parts.length === 0) continue;
-    yield whole();
-    parts = [];
+    if (parts === undefined) continue;
+    if (parts.push(command) === 1) waiting.push(parts);
+    if (command.isFirst) incomplete.delete(key);
+    else incomplete.set(key, parts);
+    while (waiting.peek()?.at(-1)!.isFirst === true) yield whole(waiting.shift()!);
   }
-  if (parts.length > 0) yield whole();
+  for (const parts of waiting.drain()) yield whole(parts);
 }
 
 export async function* changesBetween(...range: Parameters<typeof commitsBetween>): AsyncGenerator<Change> {
-  for await (const { entry, timeMs, pageNumbers } of commitsBetween(...range)) {
-    yield { entry, timeMs, pages: pageNumbers.length };
+  for await (const { name, entry, timeMs, pageNumbers } of commitsBetween(...range)) {
+    const change = { entry, timeMs, pages: pageNumbers.length };
+    yield typeof range[4] === 'string' ? change : { database: decodeUtf8(name), ...change };
   }
 }
 
@@ -76,9 +98,9 @@ export async function startOfTransaction(
   reader: ArchiveReader,
   timeline: Timeline,
   last: Index,
-  database: string,
+  isWanted: NameTest,
 ): Promise<Index> {
-  for await (const { entry, isFirst } of commandsBetween(reader, timeline, 0, last, encodeUtf8(database))) {
+  for await (const { entry, isFirst } of commandsBetween(reader, timeline, 0, last, isWanted)) {
     if (isFirst) return entry;
   }
   throw new DqliteError('DAMAGED', `${reader.objects.name} is missing the start of the transaction at entry ${last}`);
@@ -89,7 +111,7 @@ async function* commandsBetween(
   timeline: Timeline,
   after: Index,
   last: Index,
-  name: Uint8Array,
+  isWanted: NameTest,
 ): AsyncGenerator<Command> {
   let [end, reach] = [last, 0];
   const retry = reader.retries(() => end);
@@ -106,7 +128,7 @@ async function* commandsBetween(
       reach = Math.floor((end + 1 - slices.at(-1)!.first) * Math.min(GROWTH, MAX_LISTED / slices.length));
       const indexes = await reader.chunkIndexes(timeline, slices);
       const read = (slice: Slice): Promise<Command[]> =>
-        commandsIn(reader, slice, indexes.get(slice.object.path), name);
+        commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, commands] of prefetched(slices, reader.parallel, memoryOf, read)) {
         yield* (await commands).toReversed();
         end = slice.first - 1;
@@ -125,45 +147,54 @@ async function commandsIn(
   reader: ArchiveReader,
   slice: Slice,
   chunkIndex: Stored<ChunkName> | undefined,
-  name: Uint8Array,
+  isWanted: NameTest,
 ): Promise<Command[]> {
   const { object } = slice;
   if (object.kind === 'merged') {
     const index = await reader.index(object);
-    const number = positionOf(index, name);
-    return number === -1 ? [] : commandsInTable(index, await reader.commits(object, index), number, slice);
+    const positions = positionsOf(index, isWanted);
+    return positions.length === 0 ? [] : commandsInTable(index, await reader.commits(object, index), positions, slice);
   }
   if (chunkIndex !== undefined) {
     const { index, commits } = await reader.chunkIndex(chunkIndex);
-    const number = positionOf(index, name);
-    if (number === -1) return [];
-    if (commits !== undefined) return commandsInTable(index, commits, number, slice);
+    const positions = positionsOf(index, isWanted);
+    if (positions.length === 0) return [];
+    if (commits !== undefined) return commandsInTable(index, commits, positions, slice);
   }
-  return commandsInChunk(await reader.chunk(object), name, slice);
+  return commandsInChunk(await reader.chunk(object), isWanted, slice);
 }
 
-function commandsInChunk(chunk: Chunk, name: Uint8Array, { first, last }: Slice): Command[] {
+function commandsInChunk(chunk: Chunk, isWanted: NameTest, { first, last }: Slice): Command[] {
   const commands: Command[] = [];
   const timeOf = commitTimes(chunk.moments);
   for (let entry = first; entry <= last; entry++) {
     const command = framesOf(chunk.entries[entry - chunk.first]!);
-    if (command === undefined || !isSameName(command.name, name)) continue;
+    if (command === undefined || !isWanted(command.name)) continue;
     const pageNumbers =
       command.source === undefined
         ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
         : allPages(statedSize(command.pageData(0)));
     const { pagesBefore = 0, isLast = true } = command.part ?? {};
-    commands.push({ entry, timeMs: timeOf(entry), pageNumbers, isFirst: pagesBefore === 0, isLast });
+    // A view of the name would keep the whole chunk in memory.
+    commands.push({
+      name: Uint8Array.from(command.name),
+      entry,
+      timeMs: timeOf(entry),
+      pageNumbers,
+      isFirst: pagesBefore === 0,
+      isLast,
+    });
   }
   return commands;
 }
 
-function commandsInTable(index: MergedIndex, commits: CommitTable, number: number, slice: Slice): Command[] {
-  const boundaries = new Map(index.databases[number]!.boundaries.map(boundary => [boundary.entry, boundary]));
+function commandsInTable(index: MergedIndex, commits: CommitTable, positions: number[], slice: Slice): Command[] {
+  const boundaries = new Map(positions.flatMap(i => index.databases[i]!.boundaries).map(one => [one.entry, one]));
   const timeOf = commitTimes(commits.moments);
-  return Array.from(commandsOf(index, commits, number, slice), ([entry, pages]) => {
+  return Array.from(commandsOf(index, commits, new Set(positions), slice), ([entry, pages, position]) => {
     const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
     return {
+      name: index.databases[position]!.name,
       entry,
       timeMs: timeOf(entry),
       pageNumbers: source === undefined ? pages : allPages(size),
@@ -173,9 +204,9 @@ function commandsInTable(index: MergedIndex, commits: CommitTable, number: numbe
   });
 }
 
-/** Returns the position of a database in an index, or -1. */
-export const positionOf = ({ databases }: MergedIndex, name: Uint8Array): number =>
-  databases.findIndex(database => isSameName(database.name, name));
+/** Returns the positions of the wanted databases in an index. */
+export const positionsOf = ({ databases }: MergedIndex, isWanted: NameTest): number[] =>
+  [...databases.keys()].filter(position => isWanted(databases[position]!.name));
 
 /** A fork counts as a write of all its pages. */
 const allPages = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);

@@ -28,7 +28,8 @@ export async function excerptOf(
     return undefined;
   const commits = await reader.commits(object, index);
   const written = new Set<number>();
-  for (const [, pages] of commandsOf(index, commits, database, slice)) for (const page of pages) written.add(page);
+  for (const [, pages] of commandsOf(index, commits, new Set([database]), slice))
+    for (const page of pages) written.add(page);
   const { pages, blocks } = index.databases[database]!;
   const needed = new Set(blocks.filter((_, position) => written.has(pages[position]!)));
   if (2 * needed.size > index.blockSizes.length) return undefined;

@@ -34,6 +34,7 @@ export class ArchivePageCache {
   readonly #reader: PageReader;
   readonly #spool: PageSpool;
   readonly #databases = new Map<string, CachedDatabase>();
+  #existing: ReadonlySet<string> | undefined = undefined;
   readonly #sink: PageSink = {
     wants: (key, page) => {
       const database = this.#databases.get(key);
@@ -78,9 +79,13 @@ export class ArchivePageCache {
     return sizes;
   }
 
+  exists(key: string): boolean {
+    return (this.#existing ??= new Set(this.#reader.keys)).has(key);
+  }
+
   /** Opens a database. If it did not exist, the result has no pages. */
   async version(key: string): Promise<VersionPages> {
-    const [size = 0] = await this.open(this.#reader.keys.includes(key) ? [key] : []);
+    const [size = 0] = await this.open(this.exists(key) ? [key] : []);
     return {
       size,
       page: page => {
@@ -122,8 +127,15 @@ export class ArchivePageCache {
   }
 
   /** Fetches scattered pages with as few requests as possible. */
-  async fetchPages(key: string, pages: Iterable<number>): Promise<void> {
-    const runs = [...pages].filter(page => this.#sink.wants(key, page)).map(first => ({ key, first, count: 1 }));
+  fetchPages(key: string, pages: Iterable<number>): Promise<void> {
+    return this.fetchAll([[key, pages]]);
+  }
+
+  /** Like `fetchPages`, for several databases. */
+  async fetchAll(wanted: Iterable<readonly [key: string, pages: Iterable<number>]>): Promise<void> {
+    const runs = [...wanted].flatMap(([key, pages]) =>
+      [...pages].filter(page => this.#sink.wants(key, page)).map(first => ({ key, first, count: 1 })),
+    );
     if (runs.length > 0) await this.#reader.read(runs, this.#sink);
   }
 

@@ -92,9 +92,10 @@ export class PageOverlay {
   #stagedSize: number;
   #missed = 0;
 
-  constructor(base: VersionPages, spool: SpoolOptions) {
+  /** Overlays can share a spool. Its owner then closes it, instead of calling `close`. */
+  constructor(base: VersionPages, spool: SpoolOptions | PageSpool) {
     this.#base = base;
-    this.#spool = new PageSpool(spool);
+    this.#spool = spool instanceof PageSpool ? spool : new PageSpool(spool);
     this.#size = this.#stagedSize = base.size;
   }
 

@@ -6,7 +6,7 @@ import type { Index } from '../../raft/index.ts';
 import type { Archive } from './archive.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
-import { commitsBetween, positionOf, type Commit } from './changes.ts';
+import { commitsBetween, isSameName, type Commit } from './changes.ts';
 import type { VersionPages } from './page-overlay.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
@@ -59,7 +59,7 @@ async function hasLargeTransaction({ reader, timeline, after, last, database }: 
     const listed = chunkIndexes.get(object.path);
     const index =
       object.kind === 'merged' ? await reader.index(object) : listed && (await reader.chunkIndex(listed)).index;
-    const { boundaries = [] } = index?.databases[positionOf(index, name)] ?? {};
+    const { boundaries = [] } = index?.databases.find(database => isSameName(database.name, name)) ?? {};
     return boundaries.some(({ entry, isLast }) => !isLast && entry > after && entry <= last);
   };
   for (const [, found] of prefetched(chain, reader.parallel, () => 0, hasPart)) if (await found) return true;

@@ -1,7 +1,7 @@
-/** Walks the commits of one database, oldest first, with the versions before and after each. */
+/** Walks the commits of some databases, oldest first, with the versions before and after each. */
 
 import { unpack } from '../../host/index.ts';
-import { encodeUtf8 } from '../../lib/bytes.ts';
+import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
 import type { FramesCommand } from '../../protocol/disk/index.ts';
 import type { Entry, Index, Term } from '../../raft/index.ts';
 import { commitTimes, type Moment } from '../format/chunk.ts';
@@ -11,12 +11,20 @@ import type { ChunkName } from '../format/names.ts';
 import { checkedChunk, decoding, type Packed } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
-import { isSameName, positionOf, startOfTransaction } from './changes.ts';
+import {
+  isSameName,
+  keyOf,
+  nameTest,
+  positionsOf,
+  startOfTransaction,
+  type NameTest,
+  type Selection,
+} from './changes.ts';
 import { excerptOf } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
 import { PageOverlay, wholePair, type VersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
-import type { SpoolOptions } from './page-spool.ts';
+import { PageSpool, type SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { Stored } from './sorted-folder.ts';
@@ -31,10 +39,10 @@ export interface VersionStep extends VersionPair {
 }
 
 /** The entries after `after`, up to `last`. */
-export interface DatabaseLog {
+export interface DatabaseLog<Databases extends Selection = string> {
   readonly reader: ArchiveReader;
   readonly timeline: Timeline;
-  readonly database: string;
+  readonly database: Databases;
   readonly after: Index;
   readonly last: Index;
 }
@@ -62,39 +70,35 @@ const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
  */
 export async function* stepsOf(
   base: readonly ArchivedLog[],
-  log: DatabaseLog,
+  log: DatabaseLog<Selection>,
   spool: SpoolOptions,
   onPages: (count: number) => void = () => {},
-): AsyncGenerator<VersionStep> {
-  const key = keyOf(log.database);
-  let walk = await openWalk(base, log.database, spool);
-  const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
-    await walk.cache.fetchPages(key, new Set(pages.filter(page => !walk.overlay.covers(page))));
-    onPages(pages.length);
-  };
+): AsyncGenerator<VersionStep & { readonly database: string }> {
+  const walk = new Walk(await openCache(base, spool), spool);
   try {
     for await (const batch of batchesOf(log, false)) {
-      walk.cache.trim(MAX_CACHE_BYTES);
-      await fetchEarlier(batch.flatMap(({ command }) => (isLarge(command) ? [] : pageNumbersOf(command))));
-      for (const { entry, term, timeMs, command } of batch) {
+      const small = batch.flatMap(({ command }) => (isLarge(command) ? [] : [command]));
+      await walk.prepare(small);
+      onPages(small.reduce((sum, { count }) => sum + count, 0));
+      for (const { command, ...commit } of batch) {
+        const [key, about] = [keyOf(command.name), { ...commit, database: decodeUtf8(command.name) }];
+        const state = await walk.stateOf(key);
+        const { overlay } = state;
         onPages(command.count);
+        state.isIncomplete = command.source === undefined && !overlay.add(command);
         if (command.source !== undefined) {
           // A fork does not contain its pages, so continue from the restore point after it.
-          const earlier = walk;
-          walk = await openWalk(
-            [...base, await ArchivedLog.after(log.reader, log.timeline, log.after, entry)],
-            log.database,
-            spool,
-          );
-          try {
-            yield { ...wholePair(earlier.overlay.total.after, walk.overlay.total.after), entry, term, timeMs };
-          } finally {
-            earlier.close();
-          }
-        } else if (walk.overlay.add(command)) {
-          const { step } = walk.overlay;
-          yield { ...(isLarge(command) ? withBulkFetch(step, fetchEarlier) : step), entry, term, timeMs };
-          walk.overlay.commit();
+          const later = await ArchivedLog.after(log.reader, log.timeline, log.after, commit.entry);
+          walk.continueFrom(await openCache([...base, later], spool));
+          yield { ...wholePair(overlay.total.after, (await walk.stateOf(key)).overlay.total.after), ...about };
+          walk.closeUnused();
+        } else if (!state.isIncomplete) {
+          const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
+            await state.base.cache.fetchPages(key, new Set(pages.filter(page => !overlay.covers(page))));
+            onPages(pages.length);
+          };
+          yield { ...(isLarge(command) ? withBulkFetch(overlay.step, fetchEarlier) : overlay.step), ...about };
+          overlay.commit();
         }
       }
     }
@@ -102,6 +106,73 @@ export async function* stepsOf(
     walk.close();
   }
 }
+
+/** A restore point, and the spool for the pages that later commits have written. */
+interface Base extends OpenCache {
+  readonly written: PageSpool;
+}
+
+interface DatabaseState {
+  readonly base: Base;
+  readonly overlay: PageOverlay;
+  /** Whether some parts of a transaction are staged. */
+  isIncomplete: boolean;
+}
+
+/** The current versions of the databases, which share one restore point so that the archive is indexed only once. */
+class Walk {
+  readonly #spool: SpoolOptions;
+  readonly #states = new Map<string, DatabaseState>();
+  /** The newest one is last. */
+  #bases: Base[] = [];
+
+  constructor(first: OpenCache, spool: SpoolOptions) {
+    this.#spool = spool;
+    this.continueFrom(first);
+  }
+
+  /** Moves the databases to a later restore point, except for those inside a transaction. */
+  continueFrom(next: OpenCache): void {
+    this.#bases.push({ ...next, written: new PageSpool(this.#spool) });
+    for (const [key, { isIncomplete }] of this.#states) if (!isIncomplete) this.#states.delete(key);
+  }
+
+  async stateOf(key: string): Promise<DatabaseState> {
+    let state = this.#states.get(key);
+    if (state === undefined) {
+      const base = this.#bases.at(-1)!;
+      state = { base, overlay: new PageOverlay(await base.cache.version(key), base.written), isIncomplete: false };
+      this.#states.set(key, state);
+    }
+    return state;
+  }
+
+  /** Fetches the earlier versions of the pages that these commands write, in one pass over the archive. */
+  async prepare(commands: readonly FramesCommand[]): Promise<void> {
+    const base = this.#bases.at(-1)!;
+    base.cache.trim(MAX_CACHE_BYTES);
+    const wanted = new Map(commands.map(({ name }) => [keyOf(name), new Set<number>()]));
+    await base.cache.open([...wanted.keys()].filter(key => base.cache.exists(key)));
+    for (const command of commands) {
+      const key = keyOf(command.name);
+      const { overlay } = await this.stateOf(key);
+      for (const page of pageNumbersOf(command)) if (!overlay.covers(page)) wanted.get(key)!.add(page);
+    }
+    await base.cache.fetchAll(wanted);
+  }
+
+  closeUnused(): void {
+    const used = new Set([this.#bases.at(-1), ...Array.from(this.#states.values(), ({ base }) => base)]);
+    for (const base of this.#bases) if (!used.has(base)) closeBase(base);
+    this.#bases = this.#bases.filter(base => used.has(base));
+  }
+
+  close(): void {
+    this.#bases.forEach(closeBase);
+  }
+}
+
+const closeBase = (base: Base): void => [base.written, base].forEach(part => part.close());
 
 const isLarge = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
 
@@ -117,39 +188,30 @@ function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[
   return { ...pair, fetch };
 }
 
-interface OpenVersion {
+interface OpenCache {
   readonly cache: ArchivePageCache;
-  readonly version: VersionPages;
   readonly close: () => void;
 }
 
-const keyOf = (database: string): string => String.fromCharCode(...encodeUtf8(database));
+async function openCache(logs: readonly ArchivedLog[], spool: SpoolOptions): Promise<OpenCache> {
+  const pages = await PageReader.open(logs, spool);
+  const cache = new ArchivePageCache(pages);
+  return { cache, close: () => [cache, pages].forEach(part => part.close()) };
+}
 
 /** `logs` is the result of `Archive.logsAt`. The caller must close the result. Rejects like `stepsOf`. */
 export async function openVersion(
   logs: readonly ArchivedLog[],
   database: string,
   spool: SpoolOptions,
-): Promise<OpenVersion> {
-  const pages = await PageReader.open(logs, spool);
-  const cache = new ArchivePageCache(pages);
-  const close = (): void => [cache, pages].forEach(part => part.close());
+): Promise<OpenCache & { readonly version: VersionPages }> {
+  const opened = await openCache(logs, spool);
   try {
-    return { cache, version: await cache.version(keyOf(database)), close };
+    return { ...opened, version: await opened.cache.version(keyOf(encodeUtf8(database))) };
   } catch (error) {
-    close();
+    opened.close();
     throw error;
   }
-}
-
-async function openWalk(
-  logs: readonly ArchivedLog[],
-  database: string,
-  spool: SpoolOptions,
-): Promise<{ readonly cache: ArchivePageCache; readonly overlay: PageOverlay; close(): void }> {
-  const base = await openVersion(logs, database, spool);
-  const overlay = new PageOverlay(base.version, spool);
-  return { cache: base.cache, overlay, close: () => [overlay, base].forEach(part => part.close()) };
 }
 
 /** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
@@ -166,23 +228,30 @@ const pageNumbersOf = (command: FramesCommand): number[] =>
   Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 
 /** If the log begins inside a large transaction, the batches begin with its first part. */
-async function* batchesOf(log: DatabaseLog, isCombined: boolean): AsyncGenerator<Written[]> {
+async function* batchesOf(log: DatabaseLog<Selection>, isCombined: boolean): AsyncGenerator<Written[]> {
   const { reader, timeline, after, database } = log;
-  let isFirst = true;
-  for await (const batch of readBatches(log, isCombined)) {
-    if (isFirst && (batch[0]!.command.part?.pagesBefore ?? 0) > 0) {
-      const start = await startOfTransaction(reader, timeline, after, database);
-      yield* readBatches({ ...log, after: start - 1, last: after }, isCombined);
+  const seen = new Set<string>();
+  for await (const batch of readBatches(log, nameTest(database), isCombined)) {
+    for (const { command } of batch) {
+      const key = keyOf(command.name);
+      if (!seen.has(key) && (command.part?.pagesBefore ?? 0) > 0) {
+        const isOwn: NameTest = name => isSameName(name, command.name);
+        const start = await startOfTransaction(reader, timeline, after, isOwn);
+        yield* readBatches({ reader, timeline, after: start - 1, last: after }, isOwn, isCombined);
+      }
+      seen.add(key);
     }
-    isFirst = false;
     yield batch;
   }
 }
 
 /** Merging can replace objects at any time, so a failed read continues with a new listing. */
-async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerator<Written[]> {
+async function* readBatches(
+  log: Omit<DatabaseLog, 'database'>,
+  isWanted: NameTest,
+  isCombined: boolean,
+): AsyncGenerator<Written[]> {
   const { reader, timeline, last } = log;
-  const name = encodeUtf8(log.database);
   let done = log.after;
   const retry = reader.retries(() => done);
   while (done < last) {
@@ -190,10 +259,10 @@ async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerat
       const { chain } = await ArchivedLog.after(reader, timeline, done, last);
       const indexes = await reader.chunkIndexes(timeline, chain);
       const fetch = (slice: Slice): Promise<Fetched | undefined> =>
-        fetchSlice(reader, slice, indexes.get(slice.object.path), name);
+        fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
         const fetched = await pending;
-        const batches = fetched && batchesIn(fetched, slice, name, isCombined);
+        const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
         while (batches !== undefined) {
           const next = await reader.using(slice.object.path, async () =>
             decoding(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
@@ -212,33 +281,34 @@ async function* readBatches(log: DatabaseLog, isCombined: boolean): AsyncGenerat
 
 type Fetched = Packed | MergedContent;
 
-/** Returns undefined if an index shows that the object has no commands of the database. */
+/** Returns undefined if an index shows that the object has no commands of the wanted databases. */
 async function fetchSlice(
   reader: ArchiveReader,
   slice: Slice,
   chunkIndex: Stored<ChunkName> | undefined,
-  name: Uint8Array,
+  isWanted: NameTest,
 ): Promise<Fetched | undefined> {
   const { object } = slice;
   if (object.kind === 'merged') {
     const index = await reader.index(object);
-    const database = positionOf(index, name);
-    if (database === -1) return undefined;
-    const excerpt = await excerptOf(reader, object, index, database, slice);
+    const [database, ...others] = positionsOf(index, isWanted);
+    if (database === undefined) return undefined;
+    const excerpt = others.length > 0 ? undefined : await excerptOf(reader, object, index, database, slice);
     if (excerpt !== undefined) return excerpt;
-  } else if (chunkIndex && positionOf((await reader.chunkIndex(chunkIndex)).index, name) === -1) return undefined;
+  } else if (chunkIndex && positionsOf((await reader.chunkIndex(chunkIndex)).index, isWanted).length === 0)
+    return undefined;
   return reader.using(object.path, () => reader.fetch(object.path));
 }
 
 /** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
-function* batchesIn(fetched: Fetched, slice: Slice, name: Uint8Array, isCombined: boolean): Generator<Written[]> {
+function* batchesIn(fetched: Fetched, slice: Slice, isWanted: NameTest, isCombined: boolean): Generator<Written[]> {
   const { moments, entries } = entriesIn(fetched, slice, isCombined);
   const timeOf = commitTimes(moments);
   let [entry, batch, pages] = [slice.first - 1, [] as Written[], 0];
   for (const next of entries) {
     const command = framesOf(next);
     entry++;
-    if (command === undefined || !isSameName(command.name, name)) continue;
+    if (command === undefined || !isWanted(command.name)) continue;
     batch.push({ entry, term: next.term, timeMs: timeOf(entry), command });
     if ((pages += command.count) < BATCH_PAGES) continue;
     yield batch;

@@ -34,6 +34,8 @@ export interface ShellOptions {
   readonly headers: boolean | undefined;
   /** Whether to treat a double-quoted name as a string if it does not match a column. */
   readonly doubleQuotedStrings: boolean;
+  /** If false, the database must exist. */
+  readonly create?: boolean;
   /** Whether foreign keys are enforced. By default they are, but scripts may postpone checks (`ScriptKeys`). */
   readonly foreignKeys: boolean | undefined;
   /** The encoding of scripts without a byte-order mark. Default: UTF-8. */
@@ -102,6 +104,7 @@ export class Shell {
     this.#foreignKeys = options.foreignKeys;
     this.scriptKeys = new ScriptKeys(this);
     this.#access = new LeaderAccess(options.host, options.servers, options.doubleQuotedStrings);
+    this.#access.create = options.create ?? true;
     this.format = {
       mode: options.mode,
       headers: options.headers,

@@ -26,7 +26,7 @@ export interface ConnectManyOptions extends Omit<ConnectOptions, 'database' | 'm
   readonly maxTotalConnections?: number | undefined;
 }
 
-export interface MigrateManyOptions extends EachOptions, Omit<MigrateOptions, 'applying' | 'warning'> {
+export interface MigrateManyOptions extends EachOptions<string[]>, Omit<MigrateOptions, 'applying' | 'warning'> {
   /** Called before each migration that this instance applies. */
   readonly applying?: ((name: string, database: string) => void) | undefined;
   /** As in `MigrateOptions`, but called only for the first database that causes each message. */
@@ -108,14 +108,21 @@ export class Databases implements AsyncDisposable {
 
   /**
    * Runs a function on each matching database, and resolves with the results by name. It continues after a failure, and
-   * then rejects with a DatabasesError that lists all failures. It never creates a database.
+   * then rejects with a DatabasesError that lists all failures. It skips a database that is deleted meanwhile.
    *
    *     const counts = await tenants.each({ match: 'tenant-*' }, db => db.sql`SELECT count(*) FROM user`);
    */
-  async each<T>(options: EachOptions, work: (db: Client, name: string) => PromiseLike<T>): Promise<Map<string, T>> {
+  async each<T>(options: EachOptions<T>, work: (db: Client, name: string) => PromiseLike<T>): Promise<Map<string, T>> {
+    return this.#each(options, async (db, name) => work(db, name));
+  }
+
+  async #each<T>(
+    options: EachOptions<T>,
+    work: (db: Client, name: string, signal: AbortSignal) => Promise<T>,
+  ): Promise<Map<string, T>> {
     const { match = '', signal } = { ...options };
     const names = (await this.list(match, { signal })).map(({ name }) => name);
-    return eachDatabase(names, options, async name => work(this.get(name, { create: false }), name));
+    return eachDatabase(names, options, (name, own) => work(this.get(name, { create: false }), name, own));
   }
 
   /**
@@ -130,9 +137,10 @@ export class Databases implements AsyncDisposable {
       ...options,
     };
     const warned = new Set<string>();
-    return this.each(options, (db, database) =>
+    return this.#each(options, (db, database, signal) =>
       db.migrateFrom(directory, {
         ...options,
+        signal,
         applying: name => applying?.(name, database),
         warning: message => {
           if (!warned.has(message)) warning(message, database);

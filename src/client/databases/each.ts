@@ -2,12 +2,13 @@
 
 import { counted } from '../../lib/counted.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../lib/errors.ts';
-import { nameMatcher, patternDefect } from '../../lib/name-pattern.ts';
+import { missingText, nameMatcher, patternDefect } from '../../lib/name-pattern.ts';
+import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import type { Cluster, DatabaseSummary } from '../admin/cluster.ts';
 import { refuse } from '../options.ts';
 import type { CallOptions } from '../types.ts';
 
-export interface EachOptions {
+export interface EachOptions<T = unknown> {
   /** A pattern of database names, in which `*` matches any number of characters and `?` matches one. */
   readonly match: string;
   /** The number of databases in progress at once. Default 8. */
@@ -15,7 +16,7 @@ export interface EachOptions {
   /** Once it is aborted, no further database is started. */
   readonly signal?: AbortSignal | undefined;
   /** Called when a database has succeeded or failed. */
-  readonly onProgress?: ((progress: DatabaseProgress) => void) | undefined;
+  readonly onProgress?: ((progress: DatabaseProgress<T>) => void) | undefined;
 }
 
 export interface DatabaseFailure {
@@ -23,11 +24,13 @@ export interface DatabaseFailure {
   readonly error: unknown;
 }
 
-export interface DatabaseProgress {
+export interface DatabaseProgress<T = unknown> {
   readonly database: string;
-  /** Undefined if the database has succeeded. */
+  /** Undefined if the database has failed, or was deleted before its turn. */
+  readonly result: T | undefined;
+  /** Undefined unless the database has failed. */
   readonly error: unknown;
-  /** The number of databases that have succeeded or failed so far. */
+  /** The number of databases that are finished. */
   readonly done: number;
   readonly total: number;
 }
@@ -67,37 +70,55 @@ export async function listMatching(cluster: Cluster, match: string, options?: Ca
   return (await cluster.databases(options)).filter(({ name }) => matches(name));
 }
 
-/** Resolves with the results in the order of `names`. Rejects with DatabasesError, or with an error of `onProgress`. */
+/** A listed name that is not valid UTF-8 also seems to be missing, and must be reported. */
+const wasDeleted = (database: string, error: unknown): boolean =>
+  error instanceof DqliteError &&
+  error.sqliteCode === SQLITE_CANTOPEN &&
+  error.message.includes(missingText(database)) &&
+  !database.includes('\uFFFD');
+
+/**
+ * Resolves with the results in the order of `names`, without the databases that were deleted meanwhile. Rejects with
+ * DatabasesError, or with an error of `onProgress`.
+ */
 export async function eachDatabase<T>(
   names: readonly string[],
-  { concurrency = DEFAULT_CONCURRENCY, signal, onProgress }: Omit<EachOptions, 'match'>,
-  work: (name: string) => Promise<T>,
+  { concurrency = DEFAULT_CONCURRENCY, signal, onProgress }: Omit<EachOptions<T>, 'match'>,
+  work: (name: string, signal: AbortSignal) => Promise<T>,
 ): Promise<Map<string, T>> {
   if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > MAX_CONCURRENCY)
     refuse(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${String(concurrency)}`);
   const results = new Map<string, T>();
   const errors = new Map<string, unknown>();
+  const unfinished = new Set(names);
   const isAborted = (): boolean => signal?.aborted === true;
   let next = 0;
-  const worker = async (): Promise<void> => {
+  const worker = async (own: AbortController): Promise<void> => {
     while (next < names.length && !isAborted()) {
       const database = names[next++]!;
       try {
-        results.set(database, await work(database));
+        results.set(database, await work(database, own.signal));
       } catch (error) {
         const code = error instanceof DqliteError ? error.code : undefined;
         if (code === 'ABORTED' && isAborted()) return;
         // Each of the other databases would wait for the same timeout.
         if (code === 'NO_LEADER' || code === 'CLOSED') next = names.length;
-        errors.set(database, error);
+        if (!wasDeleted(database, error)) errors.set(database, error);
       }
-      onProgress?.({ database, error: errors.get(database), done: results.size + errors.size, total: names.length });
+      unfinished.delete(database);
+      const [done, total] = [names.length - unfinished.size, names.length];
+      onProgress?.({ database, result: results.get(database), error: errors.get(database), done, total });
     }
   };
-  const workers = Array.from({ length: concurrency }, () => worker().finally(() => (next = names.length)));
-  for (const outcome of await Promise.allSettled(workers)) if (outcome.status === 'rejected') throw outcome.reason;
-  if (results.size === names.length) return new Map(names.map(name => [name, results.get(name) as T]));
+  // Each worker has its own signal, because Node warns about a signal with more than ten listeners.
+  const controllers = Array.from({ length: concurrency }, () => new AbortController());
+  const abort = (): void => controllers.forEach(own => own.abort(signal!.reason));
+  signal?.addEventListener('abort', abort);
+  const outcomes = await Promise.allSettled(controllers.map(own => worker(own).finally(() => (next = names.length))));
+  signal?.removeEventListener('abort', abort);
+  for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
+  if (errors.size + unfinished.size === 0)
+    return new Map(names.filter(name => results.has(name)).map(name => [name, results.get(name) as T]));
   const failed = names.filter(name => errors.has(name)).map(database => ({ database, error: errors.get(database) }));
-  const remaining = names.filter(name => !results.has(name) && !errors.has(name));
-  throw new DatabasesError(failed, remaining, names.length, signal);
+  throw new DatabasesError(failed, [...unfinished], names.length, signal);
 }

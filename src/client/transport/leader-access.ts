@@ -2,6 +2,7 @@
 
 import type { ClientHost } from '../host.ts';
 import { Cluster, type ClusterSettings } from '../admin/cluster.ts';
+import { NodeSockets } from '../databases/node-sockets.ts';
 import type { ServerConnection } from './connection.ts';
 import { clientChannels } from '../tracing/events.ts';
 import { LeaderFinder } from './leader.ts';
@@ -17,6 +18,9 @@ export class LeaderAccess {
   readonly #host: ClientHost;
   readonly #finder: LeaderFinder;
   readonly #doubleQuotedStrings: boolean;
+  #sockets: NodeSockets | undefined = undefined;
+  /** Whether sessions may create their database. See `ConnectOptions`. */
+  create = true;
 
   /**
    * See `ConnectOptions` for `doubleQuotedStrings`. With `clusterId`, only that cluster's leader is accepted.
@@ -56,12 +60,18 @@ export class LeaderAccess {
     return this.#finder.retry(WAIT, () => this.#finder.connect());
   }
 
+  /** Like `connect`, but connections that are open at the same time share a socket. */
+  openChannel(): Promise<ServerConnection> {
+    const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, CONNECT_MS));
+    return this.#finder.retry(WAIT, () => sockets.connect());
+  }
+
   async #open(database: string, epoch: string | undefined): Promise<LeaderSession> {
     const connection = await this.#finder.connect();
     const doubleQuotedStrings = this.#doubleQuotedStrings;
     const options = { host: this.#host, connectTimeoutMs: CONNECT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
     try {
-      return await LeaderSession.open(connection, database, { ...options, epoch });
+      return await LeaderSession.open(connection, database, { ...options, epoch, create: this.create });
     } catch (error) {
       this.#finder.forget(connection);
       throw error;

@@ -67,7 +67,7 @@ export async function migrate(
       if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
     const names = steps.map(({ name }) => name);
     if (dryRun || steps.length === 0) return [...applied, ...names];
-    await withTable(db, RECORDS, DEFINITION, async () =>
+    await withTable({ exec: sql => db.exec(sql, [], call) }, RECORDS, DEFINITION, async () =>
       db.query(`SELECT 1 FROM ${RECORDS} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
     const recorder = new Recorder(plan, history.tables);

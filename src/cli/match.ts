@@ -1,0 +1,88 @@
+/** Runs a command on the databases that `--match` selects: progress, interruption and the list of failures. */
+
+import { DatabasesError, type EachOptions } from '../client/index.ts';
+import { counted } from '../lib/counted.ts';
+import { DqliteError, messageOf } from '../lib/errors.ts';
+import { withProgress } from './progress.ts';
+import { numberOption, UsageError, type Values } from './usage.ts';
+
+export const MATCH_OPTIONS = { match: { type: 'string' }, concurrency: { type: 'string' } } as const;
+
+export const MATCH_USAGE = `  --match PATTERN          all databases whose name matches, such as 'tenant-*' (* is any text, ? is one character)
+  --concurrency N          with --match, the number of databases in progress at once (default: 8)`;
+
+const INTERRUPTED_EXIT = 130;
+/** Without a terminal, progress is a line at this interval. */
+const LINE_MS = 5000;
+
+interface Task<T> {
+  /** The label of the progress bar. */
+  readonly title: string;
+  /** How to finish an incomplete run. */
+  readonly resume: string;
+  readonly run: (options: EachOptions<T>) => Promise<Map<string, T>>;
+  /** Returns the lines for standard output. */
+  readonly linesOf: (result: T) => readonly string[];
+  readonly summary: (results: readonly T[]) => string;
+}
+
+/** Returns the pattern, if there is one. Throws UsageError. */
+export function matchOption({ match, concurrency }: Values<typeof MATCH_OPTIONS>): string | undefined {
+  if (match === '') throw new UsageError('--match requires a pattern');
+  if (match === undefined && concurrency !== undefined) throw new UsageError('--concurrency requires --match');
+  return match;
+}
+
+/** Prints a line without mixing it with the progress bar. */
+export function printLine(print: (line: string) => void, line: string): void {
+  if (process.stderr.isTTY) process.stderr.write('\r\u001B[K');
+  print(line);
+}
+
+/** Returns the exit code. */
+export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task: Task<T>): Promise<number> {
+  const [match, concurrency] = [values.match!, numberOption('concurrency', values.concurrency, [1, 1000])];
+  const controller = new AbortController();
+  const interrupt = (): void => controller.abort();
+  // A second signal ends the process at once.
+  process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
+  let lineMs = performance.now();
+  try {
+    const results = await withProgress(task.title, update =>
+      task.run({
+        ...{ match, concurrency, signal: controller.signal },
+        onProgress: ({ database, result, done, total }) => {
+          for (const line of result === undefined ? [] : task.linesOf(result))
+            printLine(console.log, `${database}: ${line}`);
+          update(done, total, `${done} of ${total}`);
+          if (process.stderr.isTTY || performance.now() - lineMs < LINE_MS) return;
+          lineMs = performance.now();
+          console.error(`${task.title}: ${done} of ${total}`);
+        },
+      }),
+    );
+    if (results.size === 0) {
+      const hint = 'names are case-sensitive: "dqlite-node cluster databases" lists those that you may read';
+      throw new DqliteError('CONFIGURATION', `no database matches "${match}"`, { hint });
+    }
+    console.error(task.summary([...results.values()]));
+    return 0;
+  } catch (error) {
+    if (error instanceof DatabasesError) printFailures(error, task.resume);
+    else if (!controller.signal.aborted) throw error;
+    return controller.signal.aborted ? INTERRUPTED_EXIT : 1;
+  } finally {
+    process.off('SIGINT', interrupt).off('SIGTERM', interrupt);
+  }
+}
+
+function printFailures({ failed, remaining }: DatabasesError, resume: string): void {
+  for (const { database, error } of failed) console.error(`failed: ${database}: ${messageOf(error)}`);
+  const hints = new Set(failed.flatMap(({ error }) => (error instanceof DqliteError && error.hint) || []));
+  for (const hint of hints) console.error(`  hint: ${hint}`);
+  const counts = [
+    ...(failed.length > 0 ? [`${counted(failed.length, 'database')} failed`] : []),
+    ...(remaining.length > 0 ? [`${counted(remaining.length, 'database')} did not finish`] : []),
+  ];
+  console.error(`dqlite-node: ${counts.join(', and ')}: ${resume}`);
+}

@@ -1,0 +1,15 @@
+/** Exports many databases from an application. */
+
+import type { ExportedDatabase, ExportManyOptions } from '../admin/index.ts';
+import { hostOfClient, nodeHost, type Protection } from '../host/index.ts';
+
+/**
+ * Saves each matching database of a running cluster as an SQLite file, and resolves with the files by database. Each file
+ * is a consistent snapshot, but of its own point in time. Rejects with a DatabasesError that lists the failures.
+ *
+ *     await exportDatabases({ servers: ['127.0.0.1:9001'], match: 'tenant-*', directory: 'tenants' });
+ */
+export async function exportDatabases(options: ExportManyOptions & Protection): Promise<Map<string, ExportedDatabase>> {
+  const { exportMatching } = await import('../admin/index.ts');
+  return exportMatching(hostOfClient(nodeHost(), options), options);
+}
