@@ -45,7 +45,7 @@ class RowWriter {
     const header = beginRow(writer, values.length);
     for (const [column, value] of values.entries()) {
       if (!isLarge(value)) {
-        const wire = wireValue(value as Value);
+        const wire = wireValue(value);
         setColumnType(writer, header, column, wire.type);
         writeValue(writer, wire);
         continue;

@@ -31,9 +31,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
   let rest: Iterator<Uint8Array> | undefined;
   let restBytes = 0;
   const pump = (): void => {
-    for (let piece = rest?.next(); piece?.done === false; piece = rest!.next()) {
-      if (!response.write(piece.value)) return unread.set(restBytes + response.writableLength);
-    }
+    if (rest !== undefined && !writePieces(response, rest)) return unread.set(restBytes + response.writableLength);
     rest = undefined;
   };
   const sink: FeedSink = {
@@ -61,12 +59,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
       // A fast reader must not keep the event loop from its other work.
       realClock.defer(() => {
         if (response.destroyed) return;
-        try {
-          pump();
-        } catch {
-          // A page is unreadable. The client reconnects, and gets the error then.
-          return void response.destroy();
-        }
+        pump();
         subscription.drained();
       });
     });
@@ -78,6 +71,20 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
     // EventSource gives up after any other status than 200, but reconnects when a stream ends.
     begin();
     sink.end(error);
+  }
+}
+
+/** Writes pieces until the response is full. Returns whether that was all of them. */
+function writePieces(response: Exchange['response'], pieces: Iterator<Uint8Array>): boolean {
+  try {
+    for (let piece = pieces.next(); piece.done !== true; piece = pieces.next()) {
+      if (!response.write(piece.value)) return false;
+    }
+    return true;
+  } catch {
+    // A page is unreadable. The client reconnects, and gets the error then.
+    response.destroy();
+    return false;
   }
 }
 
