@@ -6,13 +6,15 @@ import { nodeHost } from '../host/index.ts';
 import { isSameAddress } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { IdFile } from '../node/directory/id-file.ts';
+import { closeRecoveredWitness } from '../node/witness.ts';
 import type { Configuration, Server } from '../raft/index.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../admin/index.ts';
+import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { confirmed } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';
 import { idOption, readOptions, requiredOption, UsageError } from './usage.ts';
 
-export const USAGE = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
+export const USAGE: string = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
 
 A cluster that has permanently lost a majority of its voters cannot elect a leader. This command replaces the membership
 in the data directory of a stopped dqlite-node or C dqlite node. Writes stored only on the lost nodes are lost.
@@ -23,16 +25,20 @@ in the data directory of a stopped dqlite-node or C dqlite node. Writes stored o
   3. Run recover on that directory, with its node as the only member. "dqlite-node inspect" shows the node's id.
   4. Start that node with --join. Start the others with --join and empty directories; they copy its data.
 
-If you specify several members, recover prints how to start them.
+If you specify several members, recover prints how to start them. If the cluster has a witness, recover tells it that
+the former members must not take over. The S3 options are for that.
 
   --dir PATH               the data directory
   --member ID,ADDRESS,ROLE a member of the new cluster; ROLE is voter, standby or spare; can be repeated
-  --yes                    do not ask for confirmation`;
+  --yes                    do not ask for confirmation
+
+${S3_USAGE}`;
 
 const OPTIONS = {
   dir: { type: 'string' },
   member: { type: 'string', multiple: true },
   yes: { type: 'boolean' },
+  ...S3_OPTIONS,
 } as const;
 
 const ROLES = ['voter', 'standby', 'spare'] as const;
@@ -43,6 +49,7 @@ export async function run(args: string[]): Promise<number> {
   const values = readOptions(args, OPTIONS);
   const dir = requiredOption('dir', values.dir);
   const configuration = configurationOf(values.member ?? []);
+  const s3 = placeOf(undefined, values);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
   const { self } = await IdFile.open(host.files, dir);
@@ -58,6 +65,7 @@ export async function run(args: string[]): Promise<number> {
   }
   const index = await recover(host, dir, configuration);
   console.log(`Wrote the new membership to ${dir} as entry ${index}.`);
+  for (const warning of await closeRecoveredWitness(host, dir, index, s3)) console.error(`warning: ${warning}`);
   const goFiles = GO_FILES.filter(file => existsSync(path.join(dir, file)));
   if (goFiles.length > 0) {
     console.log(`Check the addresses in ${goFiles.join(' and ')}, which recover does not update.`);

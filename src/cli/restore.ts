@@ -98,7 +98,7 @@ function startText(dir: string, address: string, secretFile: string | undefined)
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}
 To replace a lost cluster, add the options that its nodes had, such as --archive, and list all nodes in --join.
-Then start the other nodes with the same options and empty directories.`;
+Then start the other nodes with the same options and empty directories. Never start a node of the lost cluster again.`;
 }
 
 /** Returns the path to write to. Throws UsageError. */

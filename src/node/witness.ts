@@ -2,6 +2,8 @@
 
 import { openPlace } from '../archive/index.ts';
 import { absolutePath, parseS3Url, type Host, type Objects, type S3Options } from '../host/index.ts';
+import { retireWitness } from '../replica/index.ts';
+import { IdFile } from './directory/id-file.ts';
 import { archiveOf, witnessOf, type NodeOptions } from './options.ts';
 
 type StoreOptions = Pick<NodeOptions, 'archive' | 'witness'>;
@@ -28,6 +30,22 @@ export async function openWitness(
     addressing = settings.addressing,
   } = parseS3Url(location);
   return openPlace(host, { ...settings, endpoint, region, addressing, to: location });
+}
+
+/**
+ * Must follow `recover`, which has written a membership at `index`, so that no former member can take over. Resolves
+ * with warnings.
+ */
+export async function closeRecoveredWitness(
+  host: Host,
+  directory: string,
+  index: number,
+  settings: S3Options,
+): Promise<string[]> {
+  const file = await IdFile.open(host.files, directory);
+  if (file.self === undefined) return [];
+  const open = (to: string): Promise<Objects> => openWitness({ host, options: { witness: { ...settings, to } } }, to);
+  return retireWitness(file, file.self, index, open, host.clock);
 }
 
 /** Returns the S3 options of `witness`, or those of `archive` if it has none. */

@@ -1,4 +1,4 @@
-/** Answers WITNESS and WITNESSSYNC. */
+/** Answers WITNESS and WITNESSSYNC (wire spec sections 3.50 and 3.51). */
 
 import { MEMBER } from '../engine/index.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';

@@ -5,6 +5,7 @@ import { bytesText } from '../../lib/bytes-text.ts';
 import type { Finding } from '../../lib/finding.ts';
 import type { Replica } from '../../replica/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
+import { initialWitness } from '../witness.ts';
 
 interface Inspected extends Parts {
   readonly replica: Replica;
@@ -16,9 +17,30 @@ export function findingsOf(node: Inspected): Finding[] {
   const findings: Finding[] = [];
   findings.push(...node.replica.storageFindings);
   findings.push(...(node.archiver?.findings ?? []));
+  findings.push(...witnessFindings(node.replica.witness, initialWitness(node.options)));
   const { heldSpace } = node.engine;
   if (heldSpace !== undefined) findings.push(heldSpaceFinding(heldSpace));
   return findings;
+}
+
+/** `cluster/witness-status.ts` decides whether a pair is protected, because that takes the reports of both voters. */
+function witnessFindings(
+  { state, setupProblem, isTurnedOff }: Replica['witness'],
+  option: string | undefined,
+): Finding[] {
+  if (state?.waiting !== undefined) {
+    const { address, reason, loses } = state.waiting;
+    const message = `waiting for ${address}: ${reason}. Overriding this with "dqlite-node recover" would lose ${loses}`;
+    return [{ kind: 'waiting-for-peer', severity: 'problem', message }];
+  }
+  if (option === undefined || option === state?.location) return [];
+  if (setupProblem !== undefined || (state === undefined && !isTurnedOff)) {
+    const message = `the witness ${option} is not set up: ${setupProblem ?? 'the leader does that, if it has the same option'}`;
+    return [{ kind: 'witness-missing', severity: 'problem', message }];
+  }
+  const setting = state === undefined ? 'turned off' : state.location;
+  const message = `its witness option ${option} is ignored, because the cluster's witness is ${setting}`;
+  return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
 }
 
 function heldSpaceFinding({ bytes, reads, oldestMs }: NonNullable<Parts['engine']['heldSpace']>): Finding {

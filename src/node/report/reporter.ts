@@ -53,6 +53,7 @@ export class Reporter {
       rights: { isOn: engine.rights.state.isOn },
       archive: archiver?.report,
       archiveFormat: ARCHIVE_FORMAT,
+      witness: replica.witness.state,
       pageDamage: replica.pageDamage,
       applications: this.#of.leases.status(),
       supervises: options.supervisedApplication,
