@@ -6,7 +6,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
-import { numberOption } from '../src/cli/usage.ts';
+import { choiceOption, numberOption } from '../src/cli/usage.ts';
 import { endWithOutside, inNamespaces, isInside, namespacesMissing } from '../test/chaos/namespaces.ts';
 import { freshSeed } from '../test/support/fresh-seed.ts';
 import { orUsage, scriptArguments } from './options.ts';
@@ -25,18 +25,27 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
   --c-member       an additional machine runs C dqlite (needs at most 5 nodes, and gcc, libdqlite-dev and sqlite3)
   --supervisor     instead runs an application under "dqlite-node run" on three machines, and kills, pauses and partitions
                    its supervisor, the application or both
+  --witness KIND   instead runs two machines with a witness, "s3" (needs weed) or "directory", and prints the failover
+                   times. Can be combined with --supervisor
+  --leases         with --witness: the nodes use leases
+  --fault PATTERN  with --witness: only the faults whose names match this regular expression, each at least once
   --lose-writes    replaces the directories of all nodes by older copies: the run must fail`;
 
 const TEXT = { type: 'string' } as const;
 const FLAG = { type: 'boolean' } as const;
-const flags = { mixed: FLAG, 'c-member': FLAG, supervisor: FLAG, 'lose-writes': FLAG } as const;
-const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, ...flags } as const;
+const flags = { mixed: FLAG, 'c-member': FLAG, supervisor: FLAG, 'lose-writes': FLAG, leases: FLAG } as const;
+const options = { seconds: TEXT, seed: TEXT, nodes: TEXT, witness: TEXT, fault: TEXT, ...flags } as const;
 const { values } = scriptArguments(options, USAGE);
 const seconds = orUsage(USAGE, () => numberOption('seconds', values.seconds, [1, 1_000_000])) ?? 600;
 const seed = orUsage(USAGE, () => numberOption('seed', values.seed, [0, 2 ** 32])) ?? freshSeed();
 const isMixed = values.mixed === true;
 const hasCMember = values['c-member'] === true;
 const nodes = orUsage(USAGE, () => numberOption('nodes', values.nodes, [isMixed ? 4 : 3, hasCMember ? 5 : 9])) ?? 5;
+const store = orUsage(USAGE, () =>
+  values.witness === undefined ? undefined : choiceOption('witness', values.witness, ['s3', 'directory'] as const),
+);
+const only = values.fault === undefined ? undefined : new RegExp(values.fault);
+const leases = values.leases === true;
 
 /** Names the folder for the program inside. */
 const FOLDER = 'DQLITE_NODE_CHAOS_FOLDER';
@@ -58,13 +67,18 @@ async function inside(): Promise<void> {
   endWithOutside(() => console.error('interrupted'));
   const { Chaos } = await import('../test/chaos/chaos.ts');
   const { SupervisedChaos } = await import('../test/chaos/supervised.ts');
+  const { PairChaos } = await import('../test/chaos/pair.ts');
+  const { PairApplicationChaos } = await import('../test/chaos/pair-application.ts');
   // The namespaces end with this process, and take everything in them along.
   const scope = { after(): void {} };
   const common = { seconds, seed, folder: process.env[FOLDER]!, report: console.log };
   const isSupervised = values.supervisor === true;
-  const chaos = isSupervised
-    ? new SupervisedChaos(scope, common)
-    : new Chaos(scope, { ...common, nodes, isMixed, hasCMember, losesWrites: values['lose-writes'] === true });
+  const chaos =
+    store !== undefined
+      ? new (isSupervised ? PairApplicationChaos : PairChaos)(scope, { ...common, store, leases, only })
+      : isSupervised
+        ? new SupervisedChaos(scope, common)
+        : new Chaos(scope, { ...common, nodes, isMixed, hasCMember, losesWrites: values['lose-writes'] === true });
   console.log(`seed ${seed}`);
   let failure: unknown;
   try {
@@ -76,7 +90,11 @@ async function inside(): Promise<void> {
   if (failure !== undefined) {
     console.error(failure);
     const versions = `${isMixed ? ' --mixed' : ''}${hasCMember ? ' --c-member' : ''}`;
-    const kind = isSupervised ? '--supervisor' : `--nodes ${nodes}${versions}`;
+    const pair =
+      store === undefined
+        ? ''
+        : ` --witness ${store}${leases ? ' --leases' : ''}${only ? ` --fault '${only.source}'` : ''}`;
+    const kind = isSupervised ? `--supervisor${pair}` : pair.trim() || `--nodes ${nodes}${versions}`;
     console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}`);
   }
   process.exit(failure === undefined ? 0 : 1);

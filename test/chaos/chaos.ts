@@ -13,12 +13,11 @@ import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
 import { survey } from '../../src/cluster/survey.ts';
-import { DqliteError, type Client } from '../../src/client/index.ts';
+import type { Client } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
 import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
-import { SimulatedClient } from '../simulation/simulated-client.ts';
 import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
 import { Failure } from '../support/client/connection.ts';
 import { AnyCluster } from '../support/cluster/cluster.ts';
@@ -31,7 +30,7 @@ import { until } from '../support/wait.ts';
 import { Accidents } from './accidents.ts';
 import { ApplicationMachine } from './application-machine.ts';
 import { CMachine } from './c-machine.ts';
-import { Clients, type ClientsOptions } from './clients.ts';
+import { Clients, withLeader, type ClientsOptions } from './clients.ts';
 import { Faults } from './faults.ts';
 import { Lan } from './lan.ts';
 import { loseCluster } from './lost-cluster.ts';
@@ -281,13 +280,13 @@ export class Chaos extends AnyCluster {
   async #newHistory(): Promise<History> {
     const history = new History(`round-${this.#histories.length + 1}.db`);
     this.#histories.push(history);
-    await this.#withLeader(history.name, client => client.exec(`BEGIN; ${SCHEMA} COMMIT`));
+    await withLeader(this.admin, history.name, client => client.exec(`BEGIN; ${SCHEMA} COMMIT`));
     return history;
   }
 
   /** Everything that clients were told about a database is true, and all members have the same. */
   async #verify(history: History): Promise<void> {
-    await this.#withLeader(history.name, client => history.verify(client));
+    await withLeader(this.admin, history.name, client => history.verify(client));
     await this.same(history.name);
     for (const { address } of this.#machines) {
       await until(
@@ -322,23 +321,6 @@ export class Chaos extends AnyCluster {
     const newest = writer.acknowledged.at(-1)!;
     const row = await db.query<{ n: number }>('SELECT max(number) AS n FROM row').first();
     if (row!.n < newest) throw new Violation(`the client sees rows up to ${row!.n}, and has written ${newest}`);
-  }
-
-  /** Repeats the work until the leader does not change meanwhile. */
-  async #withLeader(database: string, work: (client: SimulatedClient) => Promise<unknown>): Promise<void> {
-    const endMs = performance.now() + VERIFIED_MS;
-    for (;;) {
-      try {
-        const { address } = await this.admin.leader();
-        const client = await SimulatedClient.open(nodeHost().net, address, database);
-        await work(client).finally(() => client.close());
-        return;
-      } catch (error) {
-        if (!(error instanceof DqliteError) || performance.now() > endMs) throw error;
-        this.#note(`${database}: ${error.message}`);
-        await sleep(POLL_MS);
-      }
-    }
   }
 
   /** A short run has one of the accidents that are noticed quickly. A long run has all of them. */

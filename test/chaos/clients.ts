@@ -1,10 +1,12 @@
 /** The clients of the simulation on a real network, where a connection may be silent for as long as a machine is away. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
+import { DqliteError, type Cluster } from '../../src/client/index.ts';
 import { nodeHost } from '../../src/host/node.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
 import { SharedSockets } from '../simulation/shared-sockets.ts';
+import { SimulatedClient } from '../simulation/simulated-client.ts';
 import { SyncWorker, type SyncApplication } from '../simulation/sync-worker.ts';
 import { Worker } from '../simulation/worker.ts';
 import { CuttableNet } from '../support/cluster/cluster.ts';
@@ -18,6 +20,7 @@ const ANSWER_MS = 30_000;
 const PACE = 4;
 const MAX_REST_MS = 40;
 const MAX_IDLE_MS = 8000;
+const RETRY_MS = 100;
 
 export interface ClientsOptions {
   readonly count: number;
@@ -78,6 +81,23 @@ export class Clients {
     for (const worker of this.#workers) worker.stop();
     for (const worker of this.#syncWorkers) worker.isOver = true;
     return this.#ended;
+  }
+}
+
+/** Retries the work until the leader does not change meanwhile. */
+export async function withLeader(
+  admin: Cluster,
+  database: string,
+  work: (client: SimulatedClient) => Promise<unknown>,
+): Promise<void> {
+  for (const endMs = performance.now() + ANSWER_MS; ; await sleep(RETRY_MS)) {
+    try {
+      const client = await SimulatedClient.open(nodeHost().net, (await admin.leader()).address, database);
+      await work(client).finally(() => client.close());
+      return;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || performance.now() > endMs) throw error;
+    }
   }
 }
 

@@ -59,6 +59,10 @@ export class Machine {
     return notes.some(line => line.startsWith('state ')) ? undefined : BigInt(first.split(' ')[0]!);
   }
 
+  get pid(): number {
+    return this.#child!.pid!;
+  }
+
   protected command(): string[] {
     const { main, args, servers } = this.#options;
     const place = ['--address', this.address, '--dir', this.directory, '--join', servers().join(',')];
