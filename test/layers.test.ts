@@ -315,6 +315,7 @@ const SECOND_EXITS: Readonly<Record<string, readonly string[] | undefined>> = {
   'sync/cluster/options.ts': ['register'],
   'sync/cluster/pragmas.ts': ['register'],
   'node/directory/id-file.ts': ['cli'],
+  'node/witness.ts': ['cli'],
   'node/directory/restored-identity.ts': ['point-in-time'],
   'client/internal.ts': [
     'node/testing',
