@@ -227,8 +227,11 @@ export function apiReference(dist: string): string {
   const seen = new Set<string>();
   for (const module of MODULES) {
     parts.push(`## ${module.name}`, module.summary);
-    // A type and a value may share a name.
-    const names = listedIn(dist, module).filter(({ name }) => !seen.has(name) && seen.add(name));
+    // A type and a value may share a name, and several modules may export one declaration.
+    const names = listedIn(dist, module).filter(exported => {
+      const key = `${exported.name} ${declarationOf(dist, exported).code}`;
+      return !seen.has(key) && seen.add(key);
+    });
     for (const { name, doc, code } of inOrder(names.map(exported => declarationOf(dist, exported)))) {
       parts.push(`### ${name}`);
       if (doc !== '') parts.push(doc);

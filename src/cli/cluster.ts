@@ -33,6 +33,9 @@ Commands:
                            or the absolute path of a shared directory (docs/guides/two-machines.md)
   describe [ADDRESS]       show the failure domain and weight of one server, or of all
   databases                list the databases and their sizes
+  freeze DATABASE          make a database reject all writes, for example to move it to another cluster
+  unfreeze DATABASE        make it accept writes again
+  frozen                   list the frozen databases
   rights [on|off]          list client permissions, or turn their enforcement on or off
   grant CLIENT RIGHT [DATABASE]
                            grant read, write or owner on a database (default: on all), or admin on the cluster
@@ -62,6 +65,9 @@ const COMMANDS: Readonly<Record<string, string>> = {
   witness: '[LOCATION|off]',
   describe: '[ADDRESS]',
   databases: '',
+  freeze: 'DATABASE',
+  unfreeze: 'DATABASE',
+  frozen: '',
   rights: '[on|off]',
   grant: 'CLIENT RIGHT [DATABASE]',
   revoke: 'CLIENT [DATABASE]',
@@ -138,6 +144,13 @@ async function runStep(
       await print(mode, mode === 'box' ? { columns: ['name', 'size'], rows } : table);
       break;
     }
+    case 'freeze':
+    case 'unfreeze':
+      await cluster[command](first!);
+      break;
+    case 'frozen':
+      await print(mode, { columns: ['name'], rows: (await cluster.frozen()).map(name => [name]) });
+      break;
     case 'rights': {
       if (first !== undefined && first !== 'on' && first !== 'off') {
         throw new UsageError(`cluster rights: expected on or off, not "${first}"`);

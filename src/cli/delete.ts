@@ -3,6 +3,7 @@
 import { absentDatabase, LeaderAccess } from '../client/internal.ts';
 import { bytesText } from '../lib/bytes-text.ts';
 import { DqliteError } from '../lib/errors.ts';
+import { SQLITE_READONLY_FROZEN } from '../lib/sqlite-codes.ts';
 import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { SqlSession } from './shell/session.ts';
@@ -12,6 +13,7 @@ export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [
 
 Deletes a database from all nodes, after asking for confirmation. Clients that are still connected see an empty database,
 and their next write recreates it. If the cluster has an archive, the data stays restorable for the retention period.
+The name of a frozen database stays frozen, so no client can recreate it.
 
   --yes                    do not ask for confirmation
 ${CONNECTION_USAGE}`;
@@ -44,6 +46,9 @@ export async function run(args: string[]): Promise<number> {
   try {
     await session.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
     if (listed === undefined) await checkEmpty(session, database);
+  } catch (error) {
+    if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_READONLY_FROZEN) throw error;
+    await access.cluster.deleteFrozen(database);
   } finally {
     session.close();
   }

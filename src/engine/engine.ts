@@ -389,7 +389,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       runners: this.readRunners,
       clock: this.clock,
       refusal: () => this.writeRefusal(),
-      rightRefusal: () => this.epochs.refusal(epoch) ?? this.rights.refusal(user, key, 'owner'),
+      rightRefusal: () => this.epochs.refusal(epoch) ?? this.rights.replacementRefusal(user, key),
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,
         Math.min(maxWholePages, maxResidentPages) * PAGE_SIZE,

@@ -16,6 +16,7 @@ export { LongWrite } from './session/long-write.ts';
 export { bufferBytesOf, defaultEngineOptions, type EngineOptions } from './options.ts';
 export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
+export { changeFreeze, FREEZE_KINDS, type FreezeChange } from './freeze.ts';
 export { changeRights, type RightsChange } from './rights-change.ts';
 export {
   EVERYBODY,

@@ -188,7 +188,11 @@ export interface SessionEngine extends StreamEngine {
   /** Returns why a write is rejected now, or undefined. */
   writeRefusal(): SqliteError | undefined;
   /** What each client may do with each database. */
-  readonly rights: { levelOf(client: string, key: string): number };
+  readonly rights: {
+    sessionLevelOf(client: string, key: string): number;
+    isFrozen(key: string): boolean;
+    denial(key: string, right: 'write' | 'owner'): SqliteError;
+  };
   readonly epochs: { refusal(epoch: Epoch | undefined): SqliteError | undefined };
   readonly observer: Observer | undefined;
   readonly statistics: StatisticsStore;

@@ -12,7 +12,7 @@ export type RightsChange =
   | { readonly kind: 'revoke'; readonly client: string; readonly database: string | undefined }
   | { readonly kind: 'enforce'; readonly isOn: boolean };
 
-const TABLES = `
+export const RIGHTS_TABLES: string = `
   CREATE TABLE IF NOT EXISTS grants (
     client TEXT NOT NULL, database TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL, PRIMARY KEY (client, database)
   ) WITHOUT ROWID;
@@ -20,7 +20,7 @@ const TABLES = `
 
 /** `finished` is called when the change is committed and in force on this node, or with an error. Texts must have no NUL. */
 export function changeRights(engine: Engine, change: RightsChange, finished: Callback): void {
-  writeAsNode(engine, RIGHTS_DATABASE, `${TABLES} ${statementOf(change)}`, finished);
+  writeAsNode(engine, RIGHTS_DATABASE, `${RIGHTS_TABLES} ${statementOf(change)}`, finished);
 }
 
 function statementOf(change: RightsChange): string {

@@ -2,11 +2,13 @@
  * Client permissions. The grants are stored in a database with a reserved name, so they are replicated and included in
  * snapshots like all other data. Each node keeps a parsed copy, which it reloads after each commit to that database.
  *
+ * The same database lists the frozen databases, which no client may change (design rules, "Frozen databases").
+ *
  * Sessions cache their level, so requests need no lookup (`Session.rightsChanged`).
  */
 
 import { decodeUtf8, encodeUtf8 } from '../lib/bytes.ts';
-import { SQLITE_PERM } from '../lib/sqlite-codes.ts';
+import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../lib/sqlite-codes.ts';
 import { SqliteError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
@@ -77,6 +79,8 @@ export class Rights {
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
   readonly #fingerprints = new Map<string, string>();
+  /** The keys of the frozen databases. */
+  #frozen: ReadonlySet<string> = new Set();
 
   constructor(engine: RightsEngine) {
     this.#engine = engine;
@@ -84,6 +88,33 @@ export class Rights {
 
   get state(): RightsState {
     return this.#state;
+  }
+
+  /** The names of the frozen databases, sorted. */
+  get frozen(): string[] {
+    return [...this.#frozen].map(key => decodeUtf8(keyBytes(key)));
+  }
+
+  isFrozen(key: string): boolean {
+    return this.#frozen.has(key);
+  }
+
+  /** Like `levelOf`, but a frozen database can only be read. */
+  sessionLevelOf(client: string, key: string): number {
+    const level = this.levelOf(client, key);
+    return this.isFrozen(key) && client !== NODE ? Math.min(level, LEVEL.read) : level;
+  }
+
+  /** Returns the error for a session whose level is too low for a write. */
+  denial(key: string, right: 'write' | 'owner'): SqliteError {
+    if (!this.isFrozen(key)) return lacksRight(key, right);
+    const name = JSON.stringify(decodeUtf8(keyBytes(key)));
+    return new SqliteError(SQLITE_READONLY_FROZEN, `the database ${name} is frozen, and rejects all writes`);
+  }
+
+  /** Returns the error for a client that may not replace the contents of a database, or undefined. */
+  replacementRefusal(client: string, key: string): SqliteError | undefined {
+    return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.denial(key, 'owner') : undefined);
   }
 
   /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
@@ -139,11 +170,13 @@ export class Rights {
   renew(): void {
     const database = this.#engine.databases.get(RIGHTS_DATABASE);
     if (database === undefined || database.isEmpty) {
+      this.#frozen = new Set();
       if (this.#state !== OFF) this.#set(OFF);
       return;
     }
     this.#engine.guard(() => {
       try {
+        this.#frozen = readFrozen(this.#engine.sqlite, database);
         this.#set(read(this.#engine.sqlite, database));
       } catch (error) {
         if (!(error instanceof SqliteError)) throw error;
@@ -178,6 +211,14 @@ function read(sqlite: Sqlite, database: ReplicatedDatabase): RightsState {
       return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
     }),
   };
+}
+
+/** Throws SqliteError. */
+function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
+  if (readTexts(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
+    return new Set();
+  const names = readTexts(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
+  return new Set(names.map(([name]) => bytesKey(encodeUtf8(name!))));
 }
 
 /** The error for a client that lacks a permission. `key` is the database name as a byte string. */

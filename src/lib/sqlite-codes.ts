@@ -111,6 +111,8 @@ export const SQLITE_IOERR_NOT_LEADER = 10250;
 export const SQLITE_IOERR_LEADERSHIP_LOST = 10506;
 /** Only in dqlite-node: the client belongs to an instance of an application that has been replaced. */
 export const SQLITE_PERM_FENCED = 10243;
+/** Only in dqlite-node: an administrator has frozen the database. The statement had no effect. */
+export const SQLITE_READONLY_FROZEN = 10248;
 /** The same two codes in dqlite servers before 1.0. */
 export const LEGACY_IOERR_NOT_LEADER = 8202;
 export const LEGACY_IOERR_LEADERSHIP_LOST = 8458;

@@ -19,6 +19,15 @@ import type { Reporter } from './report/reporter.ts';
 export const getsData = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
+function freezeObstacle(raft: Raft): string | undefined {
+  for (const { id, address, role } of raft.configuration.servers) {
+    const freezes = id === raft.id || role === 'spare' || raft.progress?.get(id)?.freezes;
+    if (freezes === undefined) return `${address} has not responded to this leader: start it or remove it`;
+    if (!freezes) return `${address} runs a version that would accept writes to it: upgrade all members`;
+  }
+  return undefined;
+}
+
 const NOT_ADMINISTRATOR = 'a client without the right to administer the cluster tried to change it';
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
@@ -86,6 +95,7 @@ export function gatewayNode(
         ),
       ];
     },
+    freezeObstacle: () => freezeObstacle(raft),
     greeted: id => joiner?.greeted(id),
     readerCame: () => replica.readerCame(),
     found: (question, finished) => {

@@ -11,6 +11,7 @@
  * Bit 5 allows the leader to send page deltas. The core never sets it: `peers` does (design rules, "Page deltas").
  * Bit 9 allows snapshots that contain shared pages once (design rules, "Forks").
  * Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules, "Fencing").
+ * Bit 15 promises that the member, as a leader, rejects writes to frozen databases (design rules, "Frozen databases").
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
@@ -26,11 +27,12 @@ const IS_DAMAGED = 16n;
 const ACCEPTS_DELTAS = 32n;
 const ACCEPTS_SHARED_PAGES = 1n << 9n;
 const FENCES = 1n << 12n;
+const FREEZES = 1n << 15n;
 
 export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, isDamaged = false): bigint {
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
   const requests = (wantsCommits ? WANTS_COMMITS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
-  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | ACCEPTS_SHARED_PAGES | FENCES | requests;
+  const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | ACCEPTS_SHARED_PAGES | FENCES | FREEZES | requests;
   return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
@@ -70,6 +72,10 @@ export function acceptsDeltas(features: bigint | undefined): boolean {
 
 export function fences(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & FENCES) !== 0n;
+}
+
+export function freezes(features: bigint | undefined): boolean {
+  return isDqliteNode(features) && (features & FREEZES) !== 0n;
 }
 
 export function isDamaged(features: bigint | undefined): boolean {

@@ -20,6 +20,7 @@ import {
   acceptsParts,
   electionTimeoutOf,
   fences,
+  freezes,
   hasPageFile,
   isDamaged,
   wantsCommits,
@@ -103,6 +104,8 @@ export class Progress {
   hasPageFile: boolean | undefined = undefined;
   /** Undefined until the member has answered this leader. */
   fences: boolean | undefined = undefined;
+  /** Undefined until the member has answered this leader. */
+  freezes: boolean | undefined = undefined;
   /** Whether the member wants to know of each commit at once, because clients read its copy. */
   wantsCommits = false;
   /** The commit index in the last message to the member. */
@@ -187,6 +190,7 @@ export class Progress {
     if (!this.isDamaged) this.failedRepairs = 0;
     this.hasPageFile = hasPageFile(features);
     this.fences = fences(features);
+    this.freezes = freezes(features);
     this.wantsCommits = wantsCommits(features);
     return true;
   }

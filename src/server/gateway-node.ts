@@ -81,6 +81,8 @@ export interface GatewayNode {
   administered(by: Requester, request: Request, isRefused: boolean): void;
   /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
   rightsObstacles(): Promise<readonly string[]>;
+  /** Returns why a future leader might accept writes to a frozen database, or undefined. */
+  freezeObstacle?(): string | undefined;
   /** Called when a client has sent CLIENT with this id. */
   greeted(id: bigint): void;
   /**

@@ -1,7 +1,11 @@
-/** Answers RIGHTS: lists what each client may do, and changes it (wire spec section 3.21; design rules, "Rights"). */
+/**
+ * Answers RIGHTS: lists and changes the permissions and the frozen databases (wire spec section 3.21; design rules,
+ * "Rights" and "Frozen databases").
+ */
 
-import { changeRights, EVERYBODY, MEMBER, nameDefect, RIGHTS, RIGHTS_DATABASE } from '../engine/index.ts';
-import type { Grant, RightsChange, RightsState } from '../engine/index.ts';
+import { changeFreeze, changeRights, EVERYBODY, FREEZE_KINDS, MEMBER, nameDefect } from '../engine/index.ts';
+import { RIGHTS, RIGHTS_DATABASE } from '../engine/index.ts';
+import type { FreezeChange, Grant, RightsChange, RightsState } from '../engine/index.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { messageOf } from '../lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../lib/sqlite-codes.ts';
@@ -18,27 +22,28 @@ const MAX_GRANTS = 10_000;
  */
 export function answerRights(
   text: string,
-  node: Pick<GatewayNode, 'engine' | 'rightsObstacles'>,
+  node: Pick<GatewayNode, 'engine' | 'rightsObstacles' | 'freezeObstacle'>,
   user: string,
   finished: (answer: string | Failure) => void,
 ): void {
   const { engine } = node;
   const { rights } = engine;
-  const list = (): void => finished(JSON.stringify(rights.state));
+  const list = (): void => finished(JSON.stringify({ ...rights.state, frozen: rights.frozen }));
+  const changed = (error: Failure | undefined): void => (error === undefined ? list() : finished(error));
   if (text === '') return list();
-  let change: RightsChange;
+  let parsed: RightsChange | FreezeChange;
   try {
-    change = changeOf((JSON.parse(text) ?? {}) as Record<string, unknown>);
+    const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
+    parsed = freezeChangeOf(fields) ?? changeOf(fields);
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
   }
+  if ('frozen' in parsed) return changeFreeze(engine, parsed, node.freezeObstacle?.(), changed);
+  const change = parsed;
   const apply = (): void => {
     const refusal = refusalOf(change, rights.state, user);
     if (refusal !== undefined) return finished(refusal);
-    return changeRights(engine, withName(change, rights.state), error => {
-      if (error === undefined) list();
-      else finished(error);
-    });
+    return changeRights(engine, withName(change, rights.state), changed);
   };
   if (change.kind !== 'enforce' || !change.isOn || rights.state.isOn) return apply();
   node.rightsObstacles().then(
@@ -48,6 +53,16 @@ export function answerRights(
     },
     (error: unknown) => finished({ code: SQLITE_ERROR, message: messageOf(error) }),
   );
+}
+
+/** Returns undefined for other kinds of changes. Throws an Error if the name is not valid. */
+function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {
+  const known = FREEZE_KINDS.find(each => each === kind);
+  if (known === undefined) return undefined;
+  if (typeof frozen !== 'string' || /\0/.test(frozen)) throw new Error('invalid database name');
+  const defect = nameDefect(encodeUtf8(frozen));
+  if (defect !== undefined) throw new Error(defect);
+  return { kind: known, frozen };
 }
 
 /** Throws an Error if the value is not a valid change. */

@@ -11,7 +11,7 @@ import { Dump } from './dump.ts';
 import { allServersAt, sleep, type ClientHost } from '../host.ts';
 import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
 import { answersReport, askReport } from './report.ts';
-import { readRights, type ClusterRights, type Grant } from './rights.ts';
+import { readFrozen, readRights, type ClusterRights, type Grant } from './rights.ts';
 import type { CallOptions, Server, ServerRole } from '../types.ts';
 
 /** The result of verifying the archive against a server's databases. */
@@ -298,6 +298,43 @@ export class Cluster {
   /** Turns permission checks on or off. Nodes and holders of the cluster secret always have full access. */
   enforceRights(isOn: boolean, options?: CallOptions): Promise<ClusterRights> {
     return this.#rights({ kind: 'enforce', isOn }, options);
+  }
+
+  /**
+   * Makes a database reject all writes with SQLITE_READONLY_FROZEN, and rolls back its open write transactions. When
+   * this resolves, the database has every write that was or will be acknowledged. Call it again if it rejects. This
+   * method, `unfreeze`, `deleteFrozen` and `frozen` require `admin`.
+   */
+  async freeze(database: string, options?: CallOptions): Promise<void> {
+    await this.#freezing({ kind: 'freeze', frozen: database }, options);
+  }
+
+  /** Makes a database accept writes again. Does nothing if it is not frozen. */
+  async unfreeze(database: string, options?: CallOptions): Promise<void> {
+    await this.#freezing({ kind: 'unfreeze', frozen: database }, options);
+  }
+
+  /** Deletes a frozen database. Its name stays frozen, so no client can create it again. */
+  async deleteFrozen(database: string, options?: CallOptions): Promise<void> {
+    await this.#freezing({ kind: 'deleteFrozen', frozen: database }, options);
+  }
+
+  /** Returns the names of the frozen databases, including deleted ones, sorted. */
+  frozen(options?: CallOptions): Promise<string[]> {
+    return this.#freezing(undefined, options);
+  }
+
+  async #freezing(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
+    const defect = 'cannot freeze databases';
+    const ask = async (text: string): Promise<string[] | undefined> =>
+      readFrozen(await this.#askForJson({ kind: 'rights', change: text }, defect, options));
+    // An older leader would reject the change with a message about permissions.
+    const known = await ask('');
+    const frozen = known === undefined || change === undefined ? known : await ask(JSON.stringify(change));
+    if (frozen !== undefined) return frozen;
+    throw new DqliteError('UNSUPPORTED', `the leader ${defect}: it runs an older version`, {
+      hint: 'upgrade all members',
+    });
   }
 
   async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterRights> {

@@ -47,3 +47,12 @@ export function readRights(json: string): ClusterRights {
     throw new DqliteError('PROTOCOL', 'the server sent an invalid list of permissions', { cause: error });
   }
 }
+
+/** Parses the frozen databases in the response to RIGHTS. Undefined for an older server. Throws DqliteError PROTOCOL. */
+export function readFrozen(json: string): string[] | undefined {
+  try {
+    return (JSON.parse(json) as { frozen?: string[] }).frozen;
+  } catch (error) {
+    throw new DqliteError('PROTOCOL', 'the server sent an invalid list of frozen databases', { cause: error });
+  }
+}

@@ -17,6 +17,7 @@ import {
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_NOTFOUND,
   SQLITE_PERM,
+  SQLITE_READONLY_FROZEN,
 } from '../../lib/sqlite-codes.ts';
 import type { Failure } from '../../protocol/client/index.ts';
 
@@ -56,6 +57,9 @@ const HINTS: Readonly<Partial<Record<ErrorCode, string>>> = {
 
 const KEPT_ROWS_HINT =
   'rows changed before the error remain changed, because the statement or the schema uses a FAIL conflict clause';
+
+const FROZEN_HINT =
+  'if it has moved, connect to its new cluster. Otherwise an administrator can run: dqlite-node cluster unfreeze DATABASE';
 
 /** The `admin` permission is cluster-wide, so it is granted without a database name. */
 function noRightHint(message: string): string {
@@ -144,6 +148,7 @@ function errorForProgram(code: ErrorCode, message: string, options: DqliteErrorO
 function hintFor(failure: Failure, code: ErrorCode, sent: Sent | undefined): string | undefined {
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
   if (failure.code === SQLITE_PERM) return noRightHint(failure.message);
+  if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
   if (failure.message === TOO_SLOW) return TOO_SLOW_HINT;
   if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return QUEUE_HINT;
   if (failure.code === SQLITE_AUTH && sent !== undefined) return notAuthorizedHint(sent.sql);

@@ -87,7 +87,8 @@ export class Forks {
     const refusal = this.#engine.writeRefusal() ?? fenced();
     if (refusal !== undefined) throw refusal;
     rights.check(user, source, 'read');
-    rights.check(user, target, 'owner');
+    const denial = rights.replacementRefusal(user, target);
+    if (denial !== undefined) throw denial;
   }
 
   #propose(fork: Fork): void {

@@ -276,7 +276,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   get #level(): number {
-    const level = this.#engine.rights.levelOf(this.#user, this.#database.key);
+    const level = this.#engine.rights.sessionLevelOf(this.#user, this.#database.key);
     return this.#isReader ? Math.min(level, LEVEL.read) : level;
   }
 
@@ -344,8 +344,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
       this.#execution?.response.endStream(error);
       this.forget(error);
     } else {
-      this.#execution?.endLongWrite(new SqliteError(SQLITE_PERM, RIGHTS_CHANGED));
-      if (client.ownsWriteLock) this.#abort(RIGHTS_CHANGED);
+      const { rights } = this.#engine;
+      const { key } = this.#database;
+      const error = rights.isFrozen(key) ? rights.denial(key, 'write') : new SqliteError(SQLITE_PERM, RIGHTS_CHANGED);
+      this.#execution?.endLongWrite(error);
+      if (client.ownsWriteLock) this.#abort(error.message);
     }
   }
 

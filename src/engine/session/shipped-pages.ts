@@ -16,7 +16,7 @@ import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from
 import type { Request } from '../../protocol/client/index.ts';
 import { databasesFull, sizeRefusal, SqliteError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
-import { LEVEL, lacksRight } from '../rights.ts';
+import { LEVEL } from '../rights.ts';
 import type { ClientState } from './client-state.ts';
 
 /** Adds pages to the open transaction. Throws SqliteError. */
@@ -26,7 +26,8 @@ export function shipPages(
   commitIndex: number,
 ): void {
   const { database, engine, level } = client;
-  const refusal = engine.writeRefusal() ?? (level < LEVEL.owner ? lacksRight(database.key, 'owner') : undefined);
+  const refusal =
+    engine.writeRefusal() ?? (level < LEVEL.owner ? engine.rights.denial(database.key, 'owner') : undefined);
   if (refusal !== undefined) throw refusal;
   if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
   const file = client.openConnection?.file;

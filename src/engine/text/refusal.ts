@@ -59,6 +59,12 @@ function spillObstacle({ engine, isBound }: ClientState): string | undefined {
   return isBound ? 'this connection has temporary objects or settings that a worker thread cannot use' : undefined;
 }
 
+/** A runner has no `engine`. */
+interface Writer extends Partial<Pick<ClientState, 'engine'>> {
+  readonly database: { readonly key: string };
+  readonly level: number;
+}
+
 const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];
 
 /**
@@ -66,12 +72,12 @@ const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'co
  * and VACUUM require the owner permission.
  */
 export function rightRefusal(
-  { database, level }: { readonly database: { readonly key: string }; readonly level: number },
+  { database, engine, level }: Writer,
   { facts }: Statement,
   kind: StatementKind,
 ): SqliteError | undefined {
   if (level >= LEVEL.owner) return undefined;
-  if (level < LEVEL.write) return lacksRight(database.key, 'write');
+  if (level < LEVEL.write) return engine?.rights.denial(database.key, 'write') ?? lacksRight(database.key, 'write');
   const changesOnlyRows = kind === 'change' && (facts & (FACT_DEFINES | FACT_MAY_WRITE)) === 0;
   return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : lacksRight(database.key, 'owner');
 }
@@ -84,17 +90,17 @@ export function commitRefusal({
   level,
   pagesRefusal,
 }: ClientState): SqliteError | undefined {
-  if (level < LEVEL.write) return lacksRight(database.key, 'write');
+  if (level < LEVEL.write) return engine.rights.denial(database.key, 'write');
   if (pagesRefusal !== undefined) return pagesRefusal;
   return engine.writeRefusal() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
 }
 
 /** Checks `PRAGMA delete_database` (wire spec section 5.12). `isWriting` is true if its transaction holds the lock. */
 export function deletionRefusal(
-  { database, transactionWrites, level }: ClientState,
+  { database, engine, transactionWrites, level }: ClientState,
   isWriting: boolean,
 ): SqliteError | undefined {
-  if (level < LEVEL.owner) return lacksRight(database.key, 'owner');
+  if (level < LEVEL.owner) return engine.rights.denial(database.key, 'owner');
   if (!isWriting) {
     const message = 'PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.';
     return new SqliteError(SQLITE_ERROR, message);
