@@ -26,6 +26,7 @@ const PLAYED = [
     'guides/live-queries',
     'operations/import-and-export',
     'guides/orms',
+    'guides/postgresql',
     'operations/undo',
     'operations/backup',
     'operations/s3',

@@ -11,6 +11,7 @@ import { blocksOf, type Block } from './readme.ts';
 
 /** Stands in for a restart over SSH: the test restarts the node, and then sends a line. */
 const RESTART = 'echo "please restart $node" && read -r reply';
+const DEFINITION = /^(?:export )?(\w+)=(.*)$/gm;
 
 export class Runbook {
   readonly cwd: string;
@@ -22,7 +23,7 @@ export class Runbook {
   /** By data directory. */
   readonly #nodes = new Map<string, { readonly child: Child; readonly command: string }>();
 
-  /** The first block of the document defines variables. */
+  /** One block of the document defines variables. */
   static async open(scope: Scope, document: string): Promise<Runbook> {
     const blocks = blocksOf(document).filter(({ language }) => language === 'sh' || language === 'text');
     const ports = new Map<string, number>();
@@ -39,9 +40,12 @@ export class Runbook {
     const npx = `#!/bin/sh\nshift\nexec '${process.execPath}' '${MAIN}' "$@"\n`;
     writeFileSync(path.join(this.cwd, 'bin/npx'), npx, { mode: 0o755 });
     symlinkSync(path.join(ROOT, 'deploy'), path.join(this.cwd, 'deploy'));
-    for (const [, name, value] of blocks.shift()!.text.matchAll(/^(\w+)=(.*)$/gm)) {
-      this.variables[name!] = this.local(value!);
-    }
+    symlinkSync(process.execPath, path.join(this.cwd, 'bin/node'));
+    const [definitions] = blocks.splice(
+      blocks.findIndex(({ text }) => text.search(DEFINITION) === 0),
+      1,
+    );
+    for (const [, name, value] of definitions!.text.matchAll(DEFINITION)) this.variables[name!] = this.local(value!);
   }
 
   /** The places of the blocks that were not played. */
@@ -90,6 +94,11 @@ export class Runbook {
     await child.line(/^ready /);
   }
 
+  /** Starts a stopped node with the same command. */
+  restart(directory: string): Promise<void> {
+    return this.serve(this.#nodes.get(directory)!.command);
+  }
+
   /** Ends the nodes of these directories, by default all. Returns what each one has logged. */
   async stop(signal: NodeJS.Signals, directories: readonly string[] = [...this.#nodes.keys()]): Promise<string[]> {
     const children = directories.map(directory => this.#nodes.get(directory)!.child);
@@ -100,7 +109,9 @@ export class Runbook {
 
   get #options(): { cwd: string; env: NodeJS.ProcessEnv } {
     const PATH = `${path.join(this.cwd, 'bin')}:${process.env['PATH']}`;
-    return { cwd: this.cwd, env: { ...process.env, ...this.variables, PATH } };
+    // With this variable, `node --test` would not run its files.
+    const { NODE_TEST_CONTEXT: _, ...inherited } = process.env;
+    return { cwd: this.cwd, env: { ...inherited, ...this.variables, PATH } };
   }
 
   #start(command: string): Child {
@@ -112,7 +123,7 @@ export class Runbook {
     for (const name of command.match(/\bnode\d\b/g)!) {
       await script.line(new RegExp(`^please restart ${name}$`));
       await this.stop('SIGTERM', [`data/${name}`]);
-      await this.serve(this.#nodes.get(`data/${name}`)!.command);
+      await this.restart(`data/${name}`);
       script.process.stdin.write('\n');
     }
     return { ...(await script.end()), stdout: script.stdout, stderr: script.stderr };
