@@ -3,7 +3,7 @@
  * only compute the next change. The leader and joining nodes then request it.
  *
  * 1. A cluster has one voter or at least three, because with two, writes would stop as soon as either fails. The second
- *    member is therefore a standby until a third joins.
+ *    member is therefore a standby until a third joins. With a witness, `replica/witness/second-voter.ts` promotes it.
  * 2. When a voter is offline, its replacement is promoted before it is demoted.
  * 3. Responsive members keep their roles, so a cluster with two or five voters keeps them all. The exception is four or
  *    six voters: one is demoted, because it adds no fault tolerance. Explicitly configured counts always apply.

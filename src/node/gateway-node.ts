@@ -38,7 +38,7 @@ export function gatewayNode(
   reporter: Reporter,
   http: HttpAccess,
   archiver: Archiver | undefined,
-): GatewayNode {
+): GatewayNode & { readonly witness: Replica['witness'] } {
   const refuse = (connection: Connection): { received(): void; close(): void } => {
     connection.destroy();
     return { received() {}, close() {} };
@@ -96,6 +96,7 @@ export function gatewayNode(
       ];
     },
     freezeObstacle: () => freezeObstacle(raft),
+    witness: replica.witness,
     greeted: id => joiner?.greeted(id),
     readerCame: () => replica.readerCame(),
     found: (question, finished) => {

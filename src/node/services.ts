@@ -130,11 +130,7 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
     storage,
     connectionCount: () => acceptor.connectionCount,
   });
-  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), {
-    feeds,
-    leases,
-    witness: replica.witness,
-  });
+  const gateway = Object.assign(gatewayNode(parts, replica, joiner, reporter, http, archiver), { feeds, leases });
   const acceptor = makeAcceptor(parts, gateway);
   const services = { replica, httpReads, feeds, acceptor, events, followers, joiner, reporter, storage, http };
   return { ...services, archiver, history, past };

@@ -108,8 +108,7 @@ export class Arming {
   async #renew(): Promise<void> {
     const { node } = this.#context;
     // The new entry cannot commit without the peer. If that is down, a claim must come first.
-    if (!(await new Promise<boolean>(resolve => node.confirmLeadership(resolve))) || !node.raft.witness.mayArm)
-      throw changed();
+    if (!(await this.#context.leads()) || !node.raft.witness.mayArm) throw changed();
     const { key } = this;
     if (key?.problem === undefined && node.raft.witness.decision === undefined)
       await key?.decide('closed').catch(problemOf);

@@ -1,9 +1,9 @@
 /** What the parts of the witness's driver share: the node, its setting, its stores, and a way to run background work. */
 
-import { FileError, type Clock, type Random } from '../../host/index.ts';
+import { FileError, sleep, type Clock, type Random } from '../../host/index.ts';
 import { delayOf, type Backoff } from '../../lib/backoff.ts';
 import { DqliteError } from '../../lib/errors.ts';
-import type { Change, Server } from '../../raft/index.ts';
+import type { Change, Peer, RaftErrorCode, Role, Server } from '../../raft/index.ts';
 import type { CoreLoop } from '../core-loop.ts';
 import type { Finished } from '../core-requests.ts';
 import { decodeSetting, encodeSetting, isNewer, SETTING, type NoteFile, type Setting } from './notes.ts';
@@ -43,6 +43,7 @@ export const CHECK_MS = 61_000;
 export const STORE_BACKOFF: Backoff = { firstMs: 500, maxMs: 30_000 };
 /** The stores of the setting, of the binding, and of a location that is being tried. */
 const OPEN_STORES = 3;
+const IDENTITY_TICKS = 6;
 
 export class Context {
   readonly node: WitnessedNode;
@@ -67,6 +68,14 @@ export class Context {
     return configuration.servers.filter(server => server.id !== id);
   }
 
+  /** Waits a little for the cluster id, which the members of a new cluster learn within a few ticks. */
+  async identified(): Promise<void> {
+    const { node, options } = this;
+    for (let tick = 0; tick < IDENTITY_TICKS && node.identity.id === undefined; tick++) {
+      await sleep(node.clock, options.heartbeatMs);
+    }
+  }
+
   /** Throws DqliteError if the cluster has no id yet. */
   storeAt(location: string): WitnessStore {
     const { identity, clock, isStopped } = this.node;
@@ -83,20 +92,34 @@ export class Context {
     return store;
   }
 
+  /** Gives a member another role. Rejects with DqliteError. */
+  async assign({ id, address }: Peer, role: Role): Promise<void> {
+    const error = await new Promise<RaftErrorCode | undefined>(resolve =>
+      this.node.change({ kind: 'assign', id, role }, resolve),
+    );
+    if (error !== undefined) throw new DqliteError('CONFIGURATION', `${address} could not become a ${role} (${error})`);
+    this.node.logger.info({ member: address, role, reason: 'the cluster has a witness' }, 'a member has another role');
+  }
+
+  /** Resolves with whether a majority still follows this node. With two voters, that shows that the peer is up. */
+  leads(): Promise<boolean> {
+    return new Promise(resolve => this.node.confirmLeadership(resolve));
+  }
+
   /** Adopts a setting if it is newer than this node's. Rejects with FileError. */
   async adopt(setting: Setting | undefined): Promise<void> {
     const previous = this.setting;
     if (setting === undefined || !isNewer(setting, previous)) return;
-    await this.write({ [SETTING]: encodeSetting(setting) }, () => (this.setting = setting));
+    this.setting = setting;
+    await this.write({ [SETTING]: encodeSetting(setting) });
     const { location } = setting;
     if (location !== previous?.location) this.node.logger.info({ location: location ?? 'none' }, 'the witness changed');
   }
 
-  /** Calls `begin`, and then makes the lines durable. Rejects with FileError, or DqliteError if the node has stopped. */
-  async write(lines: Readonly<Record<string, string | undefined>>, begin?: () => void): Promise<void> {
+  /** Makes the lines durable. Rejects with FileError, or DqliteError if the node has stopped. */
+  async write(lines: Readonly<Record<string, string | undefined>>): Promise<void> {
     const { raft, isStopped } = this.node;
     if (isStopped) throw new DqliteError('CLOSED', 'the node is stopping');
-    begin?.();
     await this.options.file.write({ id: raft.id, address: raft.address }, lines);
   }
 

@@ -135,7 +135,8 @@ export class WitnessDriver {
     const { peer } = raft.witness;
     // A voter cannot be repaired while every commit needs it (design rules, "Repair").
     const isDamaged = peer !== undefined && raft.progress?.get(peer.id)?.isDamaged === true;
-    if (isDamaged && options.promotes && setting?.location !== undefined) this.#demotion.run(() => this.#demote(peer));
+    if (isDamaged && options.promotes && setting?.location !== undefined)
+      this.#demotion.run(() => this.#context.assign(peer, 'standby'));
   }
 
   /** Carries out a `witnessRequest` of the core. */
@@ -212,6 +213,12 @@ export class WitnessDriver {
       throw new DqliteError('CONFIGURATION', 'the witness is already being changed', { hint: 'retry' });
     this.#isSetting = true;
     try {
+      await context.identified();
+      if (node.identity.id === undefined) {
+        throw new DqliteError('CONFIGURATION', 'the cluster has no id yet', {
+          hint: 'retry when all voters are running',
+        });
+      }
       const members = context.others.filter(({ role }) => role !== 'spare');
       const greet = (member: Peer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
       const greetAll = (): Promise<unknown> => Promise.all(members.map(member => greet(member).catch(problemOf)));
@@ -219,11 +226,13 @@ export class WitnessDriver {
       await (location === undefined ? greetAll() : Promise.all(members.map(greet)));
       if (origin === 'option' && !this.#isOptionPending) return;
       if (location !== undefined) await this.#arming.prove(location, members);
-      const leads = await new Promise<boolean>(resolve => node.confirmLeadership(resolve));
+      const leads = await this.#context.leads();
       if (!leads)
         throw new DqliteError('NOT_LEADER', 'the leader changed before the witness was set', { hint: 'retry' });
       const { setting } = context;
-      if (setting === undefined || setting.location !== location || setting.origin !== origin) {
+      // A new version has new keys, so repeating the command also repairs a store whose records do not fit.
+      const isUnusable = this.#recording.problem !== undefined || this.#arming.key?.reading === 'superseded';
+      if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
         await context.adopt({ version: nextVersion(setting, node.clock.wallMs()), origin, location });
       }
       await greetAll();
@@ -312,21 +321,15 @@ export class WitnessDriver {
       if (this.#exchange.answerOf(peer.id) !== 'unsupported') key.peerLost();
     } else if (raft.witness.mayArm && this.#context.options.promotes) {
       // Nobody can claim this configuration, so the leader may leave it like any other.
-      this.#demotion.run(() => this.#demote(peer));
+      this.#demotion.run(() => this.#context.assign(peer, 'standby'));
     }
-  }
-
-  async #demote({ id }: Peer): Promise<void> {
-    const error = await new Promise(resolve =>
-      this.#context.node.change({ kind: 'assign', id, role: 'standby' }, resolve),
-    );
-    if (error !== undefined) throw new DqliteError('CONFIGURATION', `the demotion failed: ${String(error)}`);
   }
 
   async #answer(message: Message | undefined): Promise<Answer> {
     const context = this.#context;
     const { raft, identity } = context.node;
     if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
+    await context.identified();
     if (message.cluster !== identity.id) throw new DqliteError('CONFIGURATION', 'it is not a member of this cluster');
     if (this.#isLeaving) throw new DqliteError('CLOSED', 'it is stopping');
     await context.adopt(decodeSetting(message.setting));
@@ -355,7 +358,7 @@ export class WitnessDriver {
       throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
     if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
     else if (message.kind === 'read') await this.#arming.key?.decide().catch(problemOf);
-    else await this.#demote(peer!);
+    else await this.#context.assign(peer!, 'standby');
   }
 
   // --- Reporting ------------------------------------------------------------------------------------------------

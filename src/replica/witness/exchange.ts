@@ -78,7 +78,11 @@ export class Exchange {
         contact.task.reset();
       }
       contact.task.run(async () => {
-        const { obstacle } = await this.send(member, { kind: 'greet' });
+        const { obstacle } = await this.send(member, { kind: 'greet' }).catch((error: unknown): Partial<Answer> => {
+          // An upgrade breaks the connection, so there is no need to ask more often.
+          if (contact.answer === 'unsupported' && (error as DqliteError).code === 'UNSUPPORTED') return {};
+          throw error;
+        });
         if (obstacle !== undefined) throw new DqliteError('IO', obstacle);
       }, CHECK_MS);
     }

@@ -102,7 +102,7 @@ export class Key {
     const { term } = node.raft;
     await this.arming;
     // Closing ends the protection. If the peer is down already, this waits until a claim has settled the matter.
-    const leads = await new Promise<boolean>(resolve => node.confirmLeadership(resolve));
+    const leads = await this.#context.leads();
     const isWaiting = (): boolean =>
       node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;
     if (leads && isWaiting()) await this.decide('closed').catch(problemOf);
@@ -120,7 +120,7 @@ function unusable(kind: Reading['kind'], location: string): DqliteError {
     'CONFIGURATION',
     `the witness ${location} shows that the cluster has entries which this node lacks`,
     {
-      hint: 'if both voters were restored from old copies, turn the witness off and on again',
+      hint: 'if both voters were restored from old copies, run "dqlite-node cluster witness" with this location again',
     },
   );
 }

@@ -3,8 +3,7 @@
  * and for longer after each recent takeover, so that a flapping link leaves the cluster with one voter.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import type { Role, Server, ServerId } from '../../raft/index.ts';
+import type { Server, ServerId } from '../../raft/index.ts';
 import { STORE_BACKOFF, Task, type Context } from './context.ts';
 import type { Exchange } from './exchange.ts';
 
@@ -69,7 +68,7 @@ export class SecondVoter {
     const standby = due.find(answers) ?? due[0];
     const spare = standbys.length === 0 ? others.find(answers) : undefined;
     if (standby !== undefined) this.#task.run(() => this.#promote(standby, location));
-    else if (spare !== undefined) this.#task.run(() => this.#assign(spare, 'standby'));
+    else if (spare !== undefined) this.#task.run(() => this.#context.assign(spare, 'standby'));
   }
 
   unreachable(id: ServerId): void {
@@ -100,14 +99,6 @@ export class SecondVoter {
     await this.#prove(location, member);
     const { node, setting } = this.#context;
     const isWanted = node.raft.isOnlyVoter && setting?.location === location;
-    if (isWanted && this.#isDue(member.id)) await this.#assign(member, 'voter');
-  }
-
-  async #assign({ id, address }: Server, role: Role): Promise<void> {
-    const { node } = this.#context;
-    const error = await new Promise(resolve => node.change({ kind: 'assign', id, role }, resolve));
-    if (error !== undefined)
-      throw new DqliteError('CONFIGURATION', `${address} could not become a ${role}: ${String(error)}`);
-    node.logger.info({ member: address, role, reason: 'the cluster has a witness' }, 'a member has another role');
+    if (isWanted && this.#isDue(member.id)) await this.#context.assign(member, 'voter');
   }
 }

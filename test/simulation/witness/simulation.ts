@@ -25,7 +25,12 @@ const EVENTS: Readonly<Record<string, number>> = {
   'this node waits for another machine': 0,
 };
 
-export async function simulateWitness(options: SimulationOptions): Promise<SimulationReport> {
+interface WitnessOptions extends SimulationOptions {
+  /** The only fault to inject, besides those of the store. */
+  readonly fault?: string;
+}
+
+export async function simulateWitness(options: WitnessOptions): Promise<SimulationReport> {
   const simulation = new WitnessSimulation(options);
   const failure = await simulation.run().then(
     () => undefined,
@@ -36,7 +41,7 @@ export async function simulateWitness(options: SimulationOptions): Promise<Simul
 
 class WitnessSimulation {
   readonly counts: Record<string, number> = {};
-  readonly #options: SimulationOptions;
+  readonly #options: WitnessOptions;
   readonly #hash = createHash('sha256');
   readonly #world: WitnessWorld;
   readonly #random: SeededRandom;
@@ -48,7 +53,7 @@ class WitnessSimulation {
   /** Whether the witness has protected the cluster since it was last set. Earlier copies cannot always be recognized. */
   #mayCopy = false;
 
-  constructor(options: SimulationOptions) {
+  constructor(options: WitnessOptions) {
     const { seed } = options;
     this.#options = options;
     const settings = { seed, leases: seed % 3 === 0, snapshotThreshold: seed % 4 === 0 ? 16 : undefined };
@@ -70,13 +75,14 @@ class WitnessSimulation {
         if (!this.#hasFaults && random.chance(0.25)) await this.#loseMachine();
         this.#hasFaults = true;
         if (random.chance(0.5)) this.#disturbStore();
-        const name = random.pick(Object.keys(this.#faults));
+        const name = this.#options.fault ?? random.pick(Object.keys(this.#faults));
         this.#note(`trying: ${name}`);
         if ((await this.#faults[name]!(random.pick(world.members))) !== false) this.#count(name);
         await world.sleep(random.float() * random.pick([100, 2000, 8000]));
         this.#copy();
-        if (random.chance(0.5)) await this.#settle();
-        else if (random.chance(0.5)) this.#mendOne();
+        const next = random.float();
+        if (next < 0.5) await this.#settle();
+        else if (next < 0.75) this.#mendOne();
       }
       await this.#settle();
       world.stopClients();

@@ -11,13 +11,14 @@ import { voters } from '../../../src/raft/index.ts';
 import { Replica, retireWitness, type WitnessState } from '../../../src/replica/index.ts';
 import { BINDING, SETTING } from '../../../src/replica/witness/notes.ts';
 import { simulatedHost, streamOf, type Disk, type SimulatedHost } from '../../../src/simulation/index.ts';
-// Loads what nodes import on demand.
-import '../cluster-world.ts';
 import { History, INSERT, SUMMARY, Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
 import { SimulatedClient } from '../simulated-client.ts';
 import { verifyHistory, World } from '../world.ts';
 import { FaultyStore } from './store.ts';
+
+// Nodes load these when they need them. That takes real time, in which the simulation would go on.
+await Promise.all([import('../../../src/cluster/index.ts'), import('../../../src/node/local-node.ts')]);
 
 export const LOCATION = '/witness';
 const DATABASE = 'pair.db';
@@ -258,8 +259,16 @@ export class WitnessWorld extends World {
   }
 
   /** Checks all rows against the history. */
-  verify(): Promise<void> {
-    return verifyHistory(this, this.history);
+  async verify(): Promise<void> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await verifyHistory(this, this.history);
+      } catch (error) {
+        // A late claim can still move the leadership.
+        if (!(error instanceof DqliteError) || attempt === 3) throw error;
+        await this.sleep(5000);
+      }
+    }
   }
 
   async startClients(): Promise<void> {

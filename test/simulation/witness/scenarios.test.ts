@@ -1,0 +1,215 @@
+/** Two voters with a witness, one fault at a time, in simulated time with the default timeouts. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { closeOrigin } from '../../../src/replica/witness/retire.ts';
+import { WitnessStore } from '../../../src/replica/witness/store.ts';
+import { LOCATION, WitnessWorld, type Machine } from './world.ts';
+
+const MINUTE_MS = 60_000;
+
+interface Pair {
+  readonly world: WitnessWorld;
+  readonly leader: Machine;
+  readonly follower: Machine;
+  /** Returns how often a log message has appeared since the scenario began. */
+  readonly count: (message: string) => number;
+}
+
+/** Without the option, the follower is a standby. */
+function scenario(name: string, script: (pair: Pair) => Promise<void>, hasOption = true): void {
+  test(name, () => {
+    const lines: string[] = [];
+    const world = new WitnessWorld({ seed: 1, hasOption }, line => lines.push(line));
+    return world.run(async () => {
+      await world.sleep(5000);
+      if (hasOption) await world.protected();
+      await world.verify();
+      const leader = world.leader!;
+      lines.length = 0;
+      const count = (message: string): number => lines.filter(line => line.includes(message)).length;
+      await script({ world, leader, follower: world.members.find(machine => machine !== leader)!, count });
+    });
+  });
+}
+
+const demote = ({ leader, follower }: Pair): Promise<unknown> =>
+  new Promise(resolve =>
+    leader.replica!.change({ kind: 'assign', id: follower.replica!.raft.id, role: 'standby' }, resolve),
+  );
+
+scenario('each voter sends the store at most two requests in any minute', async ({ world }) => {
+  world.paceMs = 10_000;
+  await world.startClients();
+  world.store.requests.clear();
+  await world.sleep(5 * MINUTE_MS);
+  assert.equal(world.store.requests.size, 2);
+  for (const times of world.store.requests.values()) {
+    for (const ms of times) assert.ok(times.filter(other => other >= ms && other <= ms + MINUTE_MS).length <= 2);
+  }
+});
+
+scenario(
+  'setup rejects a store that overwrites, two stores, and a member of an older version',
+  async ({ world, leader, follower }) => {
+    const { witness } = leader.replica!;
+    world.store.at('/bad').faults = { failures: 0, listLagMs: 0, overwrites: true };
+    await assert.rejects(witness.set('/bad'), /overwrites an object/);
+    world.store.faults.set(follower.name, 'unmounted');
+    await assert.rejects(witness.set(LOCATION), new RegExp(`${follower.address}: it sees another store`));
+    world.store.faults.clear();
+    await follower.close();
+    await assert.rejects(witness.set(LOCATION), /is not responding/);
+    follower.isOldVersion = true;
+    await follower.start();
+    await assert.rejects(witness.set(LOCATION), /does not support a witness/);
+    assert.equal(witness.state, undefined);
+    await follower.close();
+    follower.isOldVersion = false;
+    await follower.start();
+    await witness.set(LOCATION);
+    await world.protected();
+  },
+  false,
+);
+
+scenario('a leader that loses its follower keeps its term', async ({ world, leader, follower }) => {
+  const { term } = leader.replica!.raft;
+  await world.startClients();
+  follower.host.processor.pause(10_000);
+  await world.writes(4000);
+  assert.deepEqual([leader.state!.protection, leader.state!.takeovers], ['one-copy', 1]);
+  await world.protected();
+  assert.equal(leader.replica!.raft.term, term);
+});
+
+scenario('a voter that is stopped is demoted first, and promoted when it returns', async pair => {
+  const { world, leader, follower, count } = pair;
+  for (const [stopping, staying] of [
+    [leader, follower],
+    [follower, leader],
+  ] as const) {
+    await stopping.close();
+    assert.ok(staying.replica!.raft.isOnlyVoter && staying.replica!.engine.isLeading);
+    await stopping.start();
+    await world.protected();
+  }
+  assert.equal(count('continues without the other voter'), 0);
+});
+
+scenario('a flapping link causes few changes, and does not move the leadership', async pair => {
+  const { world, leader, follower, count } = pair;
+  for (let flap = 0; flap < 30; flap++) {
+    world.network.partition([leader.name], [follower.name]);
+    await world.sleep(4000);
+    world.network.heal();
+    await world.sleep(6000);
+  }
+  assert.equal(count('continues without the other voter'), 2);
+  assert.equal(count(`${leader.name} info: role changed`), 0);
+  await world.protected();
+});
+
+scenario('after an outage of both, the first voter back waits for the other', async ({ world, leader, follower }) => {
+  for (const machine of world.members) machine.end('crash');
+  await leader.start();
+  await world.sleep(20_000);
+  assert.equal(world.leader, undefined);
+  assert.equal(leader.state!.waiting?.address, follower.address);
+  assert.equal(leader.state!.waiting.loses, 'nothing, unless this directory is an old copy');
+  await follower.start();
+  await world.protected();
+});
+
+scenario('the loser waits for a survivor that is down, which then leads alone', async ({ world, leader, follower }) => {
+  leader.end('kill');
+  await world.until(() => world.leader === follower, 'the takeover');
+  await world.sleep(1000);
+  follower.end('crash');
+  await leader.start();
+  await world.sleep(20_000);
+  assert.equal(leader.state!.waiting?.loses, `every write that ${follower.address} has committed alone`);
+  leader.end('crash');
+  world.store.faults.set(follower.name, 'down');
+  await follower.start();
+  assert.match(follower.state!.waiting?.reason ?? '', /cannot tell whether its directory is an old copy/);
+  world.store.faults.clear();
+  await world.until(() => world.leader === follower, 'the survivor leads');
+});
+
+scenario('a claim that takes effect late is used', async ({ world, leader, follower }) => {
+  world.store.faults.set(follower.name, 'late');
+  follower.replica!.step({ kind: 'peerLost' });
+  await world.sleep(1000);
+  for (const machine of world.members) machine.end('kill');
+  world.store.faults.clear();
+  await follower.start();
+  await world.until(() => world.leader === follower, 'the takeover', 2 * MINUTE_MS);
+  await leader.start();
+  await world.protected();
+});
+
+scenario('without the store, writes continue and changes fail until the witness is turned off', async pair => {
+  const { world, leader } = pair;
+  world.paceMs = 3000;
+  await world.startClients();
+  for (const { name } of world.members) world.store.faults.set(name, 'down');
+  await world.until(() => world.members.every(({ state }) => state!.protection === 'no-failover'), 'a report', 80_000);
+  await world.writes(5000);
+  assert.equal(await demote(pair), 'notClosed');
+  await leader.replica!.witness.set(undefined);
+  assert.equal(await demote(pair), undefined);
+  assert.deepEqual(
+    world.members.map(({ state }) => state),
+    [undefined, undefined],
+  );
+});
+
+scenario('a standby is not promoted while the store is down', async ({ world, leader, follower }) => {
+  await follower.close();
+  world.store.faults.set(follower.name, 'down');
+  await follower.start();
+  await world.sleep(30_000);
+  assert.equal(leader.state!.protection, 'one-copy');
+  assert.match(leader.state!.problem ?? '', new RegExp(follower.address));
+});
+
+scenario('the leader arms a new key when the store is emptied', async ({ world, count }) => {
+  world.store.expire(LOCATION, 1);
+  await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
+  await world.protected();
+});
+
+scenario('a restored cluster closes the key of its origin, which arms a new one if it runs', async pair => {
+  const { world, leader, count } = pair;
+  const { clock } = world.clientHost;
+  const open = async (location: string) => world.store.open(location, 'restored', clock);
+  assert.equal(await closeOrigin(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)), undefined);
+  await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
+  world.store.faults.set('restored', 'down');
+  assert.match((await closeOrigin(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)))!, /not closed/);
+});
+
+scenario('the store keeps a bounded number of records', async pair => {
+  for (let round = 0; round < 15; round++) {
+    assert.equal(await demote(pair), undefined);
+    await pair.world.protected();
+  }
+  assert.ok(pair.world.store.at(LOCATION).stored.size <= 18);
+});
+
+scenario('an invalid message gets an error, and changes nothing', async ({ world, leader, follower }) => {
+  const sender = { cluster: leader.node!.clusterId, from: String(leader.node!.id) };
+  const messages = [
+    null,
+    { kind: 'other', ...sender },
+    { kind: 'greet', ...sender, cluster: 'other' },
+    { kind: 'greet', ...sender, setting: '9 command %' },
+    { kind: 'bind', ...sender, term: 1, binding: '' },
+    { kind: 'leave', ...sender, from: '1' },
+  ];
+  for (const json of ['', '[', ...messages.map(message => JSON.stringify(message))]) {
+    assert.match(await follower.replica!.witness.answer(json), /^\{"error":/, json);
+  }
+  assert.ok(world.isProtected);
+});
