@@ -68,6 +68,13 @@ export class Context {
     return configuration.servers.filter(server => server.id !== id);
   }
 
+  /** A node that its own configuration does not name is still receiving the log, and accepts every sender. */
+  mayBeMember(sender: string): boolean {
+    const { configuration, leader, id } = this.node.raft;
+    const ids = configuration.servers.map(server => server.id);
+    return !ids.includes(id) || [...ids, leader?.id].some(known => String(known) === sender);
+  }
+
   /** Waits a little for the cluster id, which the members of a new cluster learn within a few ticks. */
   async identified(): Promise<void> {
     const { node, options } = this;

@@ -3,9 +3,11 @@
  * (design rules, "Witness"). The evidence comes from the store or from another member.
  */
 
+import { sleep } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { problemOf, Task, type Context } from './context.ts';
 import type { Exchange } from './exchange.ts';
+import type { Milestones } from './milestones.ts';
 import { RECOVERED } from './notes.ts';
 
 const BACKOFF = { firstMs: 500, maxMs: 5000 };
@@ -16,8 +18,7 @@ type Verdict = 'current' | 'old' | undefined;
 export class CopyCheck {
   readonly #context: Context;
   readonly #exchange: Exchange;
-  /** Returns the store's newest configuration, or rejects if the store has no record of this cluster. */
-  readonly #newest: () => Promise<number>;
+  readonly #milestones: Milestones;
   readonly #task: Task;
   #ended: () => void = () => {};
   /** Resolves when the first attempt has ended. */
@@ -25,10 +26,10 @@ export class CopyCheck {
   /** Whether the directory is known to be an old copy. */
   isOld = false;
 
-  constructor(context: Context, exchange: Exchange, newest: () => Promise<number>) {
+  constructor(context: Context, exchange: Exchange, milestones: Milestones) {
     this.#context = context;
     this.#exchange = exchange;
-    this.#newest = newest;
+    this.#milestones = milestones;
     this.#task = new Task(context.node, BACKOFF);
   }
 
@@ -46,7 +47,7 @@ export class CopyCheck {
     const { node, others, options } = this.#context;
     const { raft } = node;
     let storeProblem: string | undefined;
-    const fromStore = this.#newest().then(
+    const fromStore = this.#milestones.newest().then(
       (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
       (error: unknown) => void (storeProblem = problemOf(error)),
     );
@@ -56,7 +57,13 @@ export class CopyCheck {
         (error: unknown) => void problemOf(error),
       ),
     );
-    const verdicts = await Promise.all([fromStore, ...fromMembers]);
+    // Once the store has answered, a machine that is switched off must not delay the start for long.
+    const patience = fromStore.then(verdict =>
+      verdict === undefined
+        ? new Promise<never>(() => {})
+        : sleep(node.clock, 2 * options.heartbeatMs).then(() => undefined),
+    );
+    const verdicts = await Promise.all([fromStore, ...fromMembers.map(verdict => Promise.race([verdict, patience]))]);
     this.isOld = verdicts.includes('old');
     if (this.isOld)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');

@@ -2,8 +2,9 @@
  * Connects the core's witness rules (`raft/witness.ts`) with the store and the other members (design rules, "Witness").
  * Without a setting or an option, it does nothing.
  *
- * `arming.ts` keeps a two-voter configuration armed, `key.ts` claims and closes it, `peer-watch.ts` detects a lost peer,
- * `second-voter.ts` promotes a returning one, and `copy-check.ts` guards the start of an only voter.
+ * `setup.ts` changes the setting, `arming.ts` keeps a two-voter configuration armed, and `key.ts` claims and closes it.
+ * `peer-watch.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `milestones.ts` and
+ * `copy-check.ts` keep an old copy of a directory from leading alone.
  */
 
 import { DqliteError } from '../../lib/errors.ts';
@@ -20,12 +21,12 @@ import {
 } from './context.ts';
 import { CopyCheck } from './copy-check.ts';
 import { Exchange, readMessage, unsupported, type Answer, type Message } from './exchange.ts';
-import { decodeBinding, decodeSetting, encodeSetting, nextVersion, ORIGIN_CLOSED, type Setting } from './notes.ts';
+import { Milestones } from './milestones.ts';
+import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
 import { PeerWatch } from './peer-watch.ts';
-import { closeOrigin } from './retire.ts';
 import { SecondVoter } from './second-voter.ts';
+import { Setup } from './setup.ts';
 import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
-import { LAST_INDEX, WitnessStore } from './store.ts';
 
 /** A problem or a wait is logged once it has lasted this many election timeouts. */
 const LASTING = 2;
@@ -36,14 +37,11 @@ export class WitnessDriver {
   readonly #arming: Arming;
   readonly #secondVoter: SecondVoter;
   readonly #copyCheck: CopyCheck;
-  readonly #setup: Task;
-  readonly #recording: Task;
+  readonly #setup: Setup;
+  readonly #milestones: Milestones;
   readonly #demotion: Task;
   readonly #startMs: number;
   #watch: PeerWatch | undefined = undefined;
-  /** The version of the setting and the index of the configuration that this node has last recorded. */
-  #recorded = '';
-  #isSetting = false;
   #isLeaving = false;
   #takeovers = 0;
   /** What is wrong, since when, and whether that was logged. */
@@ -55,9 +53,9 @@ export class WitnessDriver {
     const exchange = (this.#exchange = new Exchange(context));
     const arming = (this.#arming = new Arming(context, exchange));
     this.#secondVoter = new SecondVoter(context, exchange, (location, member) => arming.prove(location, [member]));
-    this.#copyCheck = new CopyCheck(context, exchange, () => this.#newestRecord());
-    this.#setup = new Task(node, STORE_BACKOFF);
-    this.#recording = new Task(node, STORE_BACKOFF);
+    this.#milestones = new Milestones(context, arming);
+    this.#copyCheck = new CopyCheck(context, exchange, this.#milestones);
+    this.#setup = new Setup(context, exchange, arming, this.#milestones);
     this.#demotion = new Task(node, STORE_BACKOFF);
     this.#startMs = context.nowMs;
   }
@@ -74,7 +72,7 @@ export class WitnessDriver {
 
   /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
   get setupProblem(): string | undefined {
-    return this.#isOptionPending ? this.#setup.problem : undefined;
+    return this.#setup.problem;
   }
 
   /** Whether the witness was turned off by a command, which overrides the option. */
@@ -93,7 +91,7 @@ export class WitnessDriver {
     const waiting = this.#waiting;
     if (waiting !== undefined) return { ...common, protection: 'waiting', waiting };
     if (count < 2) {
-      const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#recording.problem) : undefined;
+      const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#milestones.problem) : undefined;
       return { ...common, protection: 'one-copy', problem };
     }
     // A third member that does not vote cannot know. The voters report it.
@@ -124,13 +122,8 @@ export class WitnessDriver {
     if (raft.role !== 'leader') return this.#follow();
     if (!node.engine.isLeading) return;
     this.#exchange.greet(others);
-    if (this.#isOptionPending && !this.#isSetting) this.#setup.run(() => this.#set(options.option, 'option'));
-    if (
-      setting?.location !== undefined &&
-      this.#recorded !== `${setting.version} ${raft.committedConfigurationIndex}`
-    ) {
-      this.#recording.run(() => this.#record(setting.version, setting.location!));
-    }
+    this.#setup.tick();
+    this.#milestones.tick();
     this.#arming.tick();
     const { peer } = raft.witness;
     // A voter cannot be repaired while every commit needs it (design rules, "Repair").
@@ -166,7 +159,7 @@ export class WitnessDriver {
 
   /** Sets, moves or turns off the witness. This node must lead. Rejects with DqliteError or FileError. */
   set(location: string | undefined): Promise<void> {
-    return this.#set(location, 'command');
+    return this.#setup.set(location, 'command');
   }
 
   /** Answers WITNESSSYNC. Never rejects. */
@@ -196,98 +189,6 @@ export class WitnessDriver {
   stop(): Promise<void> {
     this.#watch?.stop();
     return this.#context.close();
-  }
-
-  // --- The setting ----------------------------------------------------------------------------------------------
-
-  get #isOptionPending(): boolean {
-    const { setting, options, node } = this.#context;
-    const isReplaceable = setting === undefined || (setting.origin === 'option' && setting.location !== options.option);
-    return options.option !== undefined && isReplaceable && node.engine.isLeading;
-  }
-
-  async #set(location: string | undefined, origin: Setting['origin']): Promise<void> {
-    const context = this.#context;
-    const { node } = context;
-    if (this.#isSetting)
-      throw new DqliteError('CONFIGURATION', 'the witness is already being changed', { hint: 'retry' });
-    this.#isSetting = true;
-    try {
-      await context.identified();
-      if (node.identity.id === undefined) {
-        throw new DqliteError('CONFIGURATION', 'the cluster has no id yet', {
-          hint: 'retry when all voters are running',
-        });
-      }
-      const members = context.others.filter(({ role }) => role !== 'spare');
-      const greet = (member: Peer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
-      const greetAll = (): Promise<unknown> => Promise.all(members.map(member => greet(member).catch(problemOf)));
-      // A member may know a newer setting, which the new version must exceed.
-      await (location === undefined ? greetAll() : Promise.all(members.map(greet)));
-      if (origin === 'option' && !this.#isOptionPending) return;
-      if (location !== undefined) await this.#arming.prove(location, members);
-      const leads = await this.#context.leads();
-      if (!leads)
-        throw new DqliteError('NOT_LEADER', 'the leader changed before the witness was set', { hint: 'retry' });
-      const { setting } = context;
-      // A new version has new keys, so repeating the command also repairs a store whose records do not fit.
-      const isUnusable = this.#recording.problem !== undefined || this.#arming.key?.reading === 'superseded';
-      if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
-        await context.adopt({ version: nextVersion(setting, node.clock.wallMs()), origin, location });
-      }
-      await greetAll();
-      await this.#arming.update();
-      // An old copy of a directory still has the previous setting. The previous store may be lost, so nothing waits.
-      if (setting?.location !== undefined && setting !== context.setting) {
-        context
-          .storeAt(setting.location)
-          .record(setting.version, LAST_INDEX)
-          .catch(() => {});
-      }
-    } finally {
-      this.#isSetting = false;
-    }
-  }
-
-  /** Records the committed configuration, so that an old copy of a directory can be recognized. */
-  async #record(version: number, location: string): Promise<void> {
-    const index = this.#context.node.raft.committedConfigurationIndex;
-    const store = await this.#knownStore(version, location);
-    await store.record(version, index);
-    this.#recorded = `${version} ${index}`;
-    // Old records do no harm, and the credentials may not allow deleting.
-    await store.prune(version).catch(problemOf);
-    await this.#closeOrigin(location);
-  }
-
-  async #newestRecord(): Promise<number> {
-    const { version, location } = this.#context.setting!;
-    // Another member has reported that the witness is turned off.
-    if (location === undefined) return 0;
-    const newest = await (await this.#knownStore(version, location)).newest(version);
-    if (newest === 0) throw unknownStore(location);
-    return newest;
-  }
-
-  /** Resolves with the store if it is the one that this node was last bound to, and not an unmounted share. */
-  async #knownStore(version: number, location: string): Promise<WitnessStore> {
-    const store = this.#context.storeAt(location);
-    const binding = this.#arming.lastKey?.binding;
-    if (binding?.version === version && (await store.id()) !== binding.storeId) throw unknownStore(location);
-    return store;
-  }
-
-  async #closeOrigin(location: string): Promise<void> {
-    const { node, options } = this.#context;
-    const origin = options.restoredFrom();
-    if (origin === undefined || options.file.note(ORIGIN_CLOSED) === origin) return;
-    const warning = await closeOrigin(new WitnessStore(location, origin, options.open, node.clock));
-    if (warning !== undefined)
-      node.logger.warn(
-        { cluster: origin, warning },
-        'the cluster that this one was restored from may still be running',
-      );
-    await this.#context.write({ [ORIGIN_CLOSED]: origin });
   }
 
   // --- The other voter ------------------------------------------------------------------------------------------
@@ -331,6 +232,9 @@ export class WitnessDriver {
     if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
     await context.identified();
     if (message.cluster !== identity.id) throw new DqliteError('CONFIGURATION', 'it is not a member of this cluster');
+    // A member that `recover` has left behind must not learn the new setting: the store marks only the old one as superseded.
+    if (!context.mayBeMember(message.from))
+      throw new DqliteError('CONFIGURATION', 'it does not know the sender as a member');
     if (this.#isLeaving) throw new DqliteError('CLOSED', 'it is stopping');
     await context.adopt(decodeSetting(message.setting));
     await this.#act(message);
@@ -416,8 +320,3 @@ export class WitnessDriver {
       );
   }
 }
-
-const unknownStore = (location: string): DqliteError =>
-  new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
-    hint: 'check that the share is mounted',
-  });

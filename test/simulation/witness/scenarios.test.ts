@@ -190,6 +190,23 @@ scenario('a restored cluster closes the key of its origin, which arms a new one 
   assert.match((await closeOrigin(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)))!, /not closed/);
 });
 
+scenario('a survivor that `recover` has left behind never leads again', async ({ world, leader, follower }) => {
+  follower.end('kill');
+  await world.until(() => leader.state!.protection === 'one-copy', 'the takeover');
+  await world.startClients();
+  await world.sleep(3000);
+  world.stopClients();
+  leader.end('kill');
+  assert.match((await follower.recover()).join(), /has taken over/);
+  await follower.start();
+  assert.equal(world.leader, follower);
+  for (let start = 0; start < 2; start++) {
+    await leader.start();
+    assert.match(leader.state!.waiting?.reason ?? '', /old copy/);
+    leader.end('kill');
+  }
+});
+
 scenario('the store keeps a bounded number of records', async pair => {
   for (let round = 0; round < 15; round++) {
     assert.equal(await demote(pair), undefined);
