@@ -320,15 +320,21 @@ function warnOfMissingPort(option: string, address: string, logger: Logger): voi
   );
 }
 
-/** Resolves on the first SIGTERM or SIGINT. A second signal terminates the process as usual. */
+/** Windows never sends SIGTERM. It sends SIGBREAK for Ctrl+Break, and SIGHUP when the console is closed. */
+const STOP_SIGNALS = ['SIGTERM', 'SIGINT', ...(process.platform === 'win32' ? ['SIGBREAK', 'SIGHUP'] : [])];
+
+/**
+ * Resolves on the first stop signal, or on the IPC message `shutdown`, because a parent process on Windows cannot send
+ * a signal. A second signal terminates the process as usual.
+ */
 export function stopSignal(): Promise<'stopped'> {
   return new Promise(resolve => {
     const stop = (): void => {
-      process.removeListener('SIGTERM', stop);
-      process.removeListener('SIGINT', stop);
+      for (const signal of STOP_SIGNALS) process.removeListener(signal, stop);
       resolve('stopped');
     };
-    process.on('SIGTERM', stop);
-    process.on('SIGINT', stop);
+    for (const signal of STOP_SIGNALS) process.on(signal, stop);
+    process.on('message', message => message === 'shutdown' && stop());
+    process.channel?.unref();
   });
 }

@@ -14,6 +14,7 @@ export { LOG_LEVELS, stderrLogger, type LogLevel } from './stderr-logger.ts';
 export { systemText } from './system-text.ts';
 export { nextTick, nextTurn, realClock, sharedNanoseconds } from './real-clock.ts';
 export { every, sleep, within } from './timers.ts';
+export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './node-files.ts';
 export { readExactly, readSmallFile, type Readable } from './read-file.ts';
 export { nodeHost, sameBytes } from './node.ts';

@@ -4,6 +4,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
+import { retryWhileBusy } from './busy-files.ts';
 import { space } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
@@ -26,6 +27,13 @@ function call<T = void>(
   return new Promise((resolve, reject) => {
     start((error, value) => (error === null ? resolve(value) : reject(fileError(error, target))));
   });
+}
+
+/** Renames or removes a file. */
+function change(target: string, start: (done: (error: Error | null) => void) => void): Promise<void> {
+  const attempt = (): Promise<void> =>
+    new Promise((resolve, reject) => start(error => (error ? reject(error) : resolve())));
+  return retryWhileBusy(attempt).catch((error: Error) => Promise.reject(fileError(error, target)));
 }
 
 /** Returns the path that means the same file when the process has changed its working directory. */
@@ -198,7 +206,7 @@ export class NodeFiles implements Files {
   }
 
   rename(from: string, to: string): Promise<void> {
-    return call(from, done => fs.rename(from, to, done));
+    return change(from, done => fs.rename(from, to, done));
   }
 
   async renameToNew(from: string, to: string): Promise<void> {
@@ -241,7 +249,7 @@ export class NodeFiles implements Files {
   }
 
   remove(target: string): Promise<void> {
-    return call(target, done => fs.unlink(target, done));
+    return change(target, done => fs.unlink(target, done));
   }
 
   async syncDirectory(directory: string): Promise<void> {

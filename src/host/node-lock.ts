@@ -19,6 +19,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { threadId } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
+import { retryWhileBusy } from './busy-files.ts';
 import { flockedBy, writerOf } from './c-node.ts';
 import { closeFile, openFile, openLocked, type FlockResult } from './flock.ts';
 import { realClock } from './real-clock.ts';
@@ -143,7 +144,7 @@ class NodeLock implements DirectoryLock {
     this.#descriptors = [];
     if (lockFile === undefined || flocked === undefined) return;
     await closeFile(lockFile);
-    if ((await readText(this.#file.path)) === this.#file.text) await fs.unlink(this.#file.path);
+    if ((await readText(this.#file.path)) === this.#file.text) await retryWhileBusy(() => fs.unlink(this.#file.path));
     // Do not remove `dqlite-lock`. Otherwise two processes could each lock a file of that name.
     await closeFile(flocked);
   }
@@ -233,7 +234,7 @@ async function create(lockPath: string, text: string): Promise<void> {
     if (!WITHOUT_HARD_LINKS.has(codeOf(error))) throw error;
     await fs.writeFile(lockPath, text, { flag: 'wx', mode: 0o600 });
   } finally {
-    await fs.rm(whole, { force: true });
+    await retryWhileBusy(() => fs.rm(whole, { force: true }));
   }
 }
 
@@ -242,13 +243,13 @@ async function takeAway(lockPath: string, stale: string): Promise<void> {
   if ((await readText(lockPath)) !== stale) return;
   const aside = `${lockPath}.${randomUUID()}`;
   try {
-    await fs.rename(lockPath, aside);
+    await retryWhileBusy(() => fs.rename(lockPath, aside));
   } catch (error) {
     if (codeOf(error) === 'ENOENT') return;
     throw error;
   }
-  if ((await readText(aside)) === stale) await fs.unlink(aside);
-  else await fs.rename(aside, lockPath);
+  if ((await readText(aside)) === stale) await retryWhileBusy(() => fs.unlink(aside));
+  else await retryWhileBusy(() => fs.rename(aside, lockPath));
 }
 
 /** Returns whether another process holds the kernel's lock of a file. */

@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto';
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { retryWhileBusySync } from '../host/index.ts';
 import { firstWords } from '../lib/sql/words.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from './connection.ts';
@@ -47,9 +48,9 @@ export class VacuumTarget {
     try {
       if (statSync(this.temporary).size <= MAX_COMPACTED_BYTES) compact(this.temporary);
       this.#checkUnused();
-      renameSync(this.temporary, this.#file);
+      retryWhileBusySync(() => renameSync(this.temporary, this.#file));
     } finally {
-      rmSync(this.temporary, { force: true });
+      retryWhileBusySync(() => rmSync(this.temporary, { force: true }));
     }
   }
 }

@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { retryWhileBusy } from './busy-files.ts';
+import { realClock } from './real-clock.ts';
+import { codeOf } from './system-text.ts';
+import type { Clock } from './types.ts';
+
+const clock: Clock = { ...realClock, setTimer: (_delayMs, callback) => realClock.setTimer(0, callback, true) };
+
+/** Returns the number of attempts, and the code of the final error. */
+async function outcome(platform: NodeJS.Platform, codes: readonly string[]): Promise<[number, string | void]> {
+  let attempts = 0;
+  const change = async (): Promise<void> => {
+    const code = codes[attempts++];
+    if (code !== undefined) throw Object.assign(new Error(code), { code });
+  };
+  const code = await retryWhileBusy(change, { platform, clock }).catch(codeOf);
+  return [attempts, code];
+}
+
+test('retries only on Windows, only for a busy file, and not forever', async () => {
+  assert.deepEqual(await outcome('win32', ['EPERM', 'EBUSY', 'EACCES']), [4, undefined]);
+  assert.deepEqual(await outcome('win32', ['EBUSY', 'ENOENT']), [2, 'ENOENT']);
+  assert.deepEqual(await outcome('win32', Array<string>(100).fill('EPERM')), [10, 'EPERM']);
+  assert.deepEqual(await outcome('linux', ['EPERM']), [1, 'EPERM']);
+});
