@@ -1,0 +1,36 @@
+# The full suites need Linux and other programs, and run from .ci/run. This runs the portable tests on each system.
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, macos-latest, windows-latest]
+        node: ['20.19', latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      # The tests compare files byte by byte.
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: ${{ matrix.node }}
+          cache: npm
+      - run: npm ci
+      - name: Test nodes, the synchronous driver, crash recovery and failover
+        run: node --test dist/test/cluster/portable.test.js dist/test/client/testing.test.js dist/test/client/fake-timers.test.js
+      - name: Run the quick suite
+        if: ${{ !cancelled() }}
+        run: npm test
