@@ -39,6 +39,8 @@ export function projectFrom(scope: Scope, name: string): string {
   scope.after(() => rmSync(project, { recursive: true, force: true, maxRetries: 10 }));
   cpSync(path.join(CLIENTS, name), project, { recursive: true });
   writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
+  // Otherwise Next.js finds this repository's tsconfig.json, whose paths lead to the sources.
+  writeFileSync(path.join(project, 'jsconfig.json'), '{}');
   for (const part of ['package.json', 'dist/src', 'dist/require']) {
     cpSync(path.join(ROOT, part), path.join(project, 'node_modules/dqlite-node', part), { recursive: true });
   }

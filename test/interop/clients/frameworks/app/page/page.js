@@ -1,0 +1,10 @@
+// Pages get another copy of the package than routes, but use the same client.
+import { sql } from 'dqlite-node/client';
+import { connection } from 'next/server';
+import { getDb } from '../../lib/db.js';
+
+export default async function Page() {
+  await connection();
+  const { answer } = await (await getDb()).sql`SELECT ${sql`${6} * 7`} AS answer`.first();
+  return `the answer is ${answer}`;
+}
