@@ -20,7 +20,8 @@ import { freePort, freePorts } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until, within } from '../support/wait.ts';
 
-const DEADLINE_MS = 300_000;
+/** Wine needs seconds of CPU time to start a program. */
+const DEADLINE_MS = process.platform === 'win32' ? 1_200_000 : 300_000;
 
 const entry = (name: string): string => pathToFileURL(path.join(ROOT, 'dist/src', name, 'index.js')).href;
 
