@@ -144,6 +144,8 @@ export class Sqlite {
   wasLate: boolean = false;
   /** The time of the last clock check during a statement. */
   lookedAtMs: number = 0;
+  /** When the last timed compilation or run ended. */
+  timedUntilMs: number = 0;
   /** For tests: called at each clock check while a statement runs. */
   onProgress: () => void = () => {};
   #seeds: Uint8Array = new Uint8Array(0);
@@ -293,7 +295,8 @@ export class Sqlite {
 
   /** Returns the time since `startMs`. A runner's clock can step back, and is at infinity once its job is canceled. */
   elapsedMs(startMs: number): number {
-    const ms = this.environment.monotonicMs() - startMs;
+    this.timedUntilMs = this.environment.monotonicMs();
+    const ms = this.timedUntilMs - startMs;
     return ms > 0 && ms < Infinity ? ms : 0;
   }
 

@@ -80,16 +80,23 @@ export class CompiledStatement<Owner extends StatementOwner> {
 
   /** Returns SQLITE_ROW, SQLITE_DONE or an extended error code. */
   step(): number {
-    const { sqlite } = this.connection;
-    if (!this.#isRunning) this.#clearCounts();
+    if (!this.#isRunning) {
+      this.#clearCounts();
+      this.#isRunning = this.#hasCounts = true;
+    }
     this.connection.activate();
+    return this.stepAgain();
+  }
+
+  /** A faster `step` for the next row, if no other statement has run since the previous row. */
+  stepAgain(): number {
+    const { sqlite } = this.connection;
     sqlite.vfs.hasPublished = false;
     sqlite.isLimited = true;
     const code = sqlite.exports.sqlite3_step(this.pointer);
     sqlite.isLimited = false;
-    this.#hasCounts = true;
-    this.#isRunning = code === SQLITE_ROW;
     if (code === SQLITE_ROW) this.#rows++;
+    else this.#isRunning = false;
     return code;
   }
 
@@ -108,7 +115,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
 
   #collectCounts(): void {
     if (!this.#hasCounts) return;
-    this.#hasCounts = false;
+    this.#hasCounts = this.#isRunning;
     const { exports } = this.connection.sqlite;
     this.#fullScanSteps += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_FULLSCAN_STEP, 1) >>> 0;
     this.#sorts += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_SORT, 1) >>> 0;

@@ -18,13 +18,13 @@ const ROWS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIM
 const SCHEMA = `
   CREATE TABLE customer (id INTEGER PRIMARY KEY, email TEXT, country TEXT);
   CREATE TABLE "order" (id INTEGER PRIMARY KEY, customer INTEGER REFERENCES customer, paid INTEGER, at INTEGER, note TEXT);
-  CREATE TABLE tiny (a);
+  CREATE TABLE tiny (id INTEGER PRIMARY KEY, a);
   CREATE VIRTUAL TABLE search USING fts5 (body);
   CREATE VIEW recent AS SELECT * FROM "order" ORDER BY at DESC LIMIT 5;
   CREATE INDEX open_orders ON "order" (id) WHERE note = 'open';
   ${ROWS} INSERT INTO customer SELECT n, n || '@example.com', n % 2 FROM s;
   ${ROWS} INSERT INTO "order" SELECT n, 1 + n % 500, n % 2, n, 'note' FROM s;
-  INSERT INTO tiny VALUES (1), (2)`;
+  INSERT INTO tiny (a) VALUES (1), (2)`;
 
 const ADVICE: readonly (readonly [sql: string, ...indexes: string[]])[] = [
   ["SELECT * FROM customer WHERE email = 'x'", 'customer_email_idx ON customer (email)'],
@@ -39,10 +39,13 @@ const ADVICE: readonly (readonly [sql: string, ...indexes: string[]])[] = [
     'customer_email_idx ON customer (email)',
     'order_customer_idx ON "order" (customer)',
   ],
+  ['SELECT note FROM "order" JOIN tiny ON tiny.id = customer WHERE a = 2', 'order_customer_idx ON "order" (customer)'],
   // The planner would use an index for these, but it would not help.
   ['SELECT * FROM "order" WHERE paid = 1'],
   ['SELECT * FROM "order" WHERE at >= 5'],
   ['SELECT * FROM "order" ORDER BY at'],
+  ['SELECT * FROM "order" WHERE at >= 5 AND customer % 400 = 0'],
+  ['SELECT * FROM "order" WHERE at >= 5 AND length(note) = 9 ORDER BY at LIMIT 3'],
   ['SELECT * FROM "order" JOIN customer c ON c.id = customer'],
   ['SELECT * FROM tiny WHERE a = 1'],
   // The planner would use none.

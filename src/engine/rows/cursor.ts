@@ -126,7 +126,7 @@ export class Cursor {
     for (; ; rows++) {
       const full = writer.offset - start >= FULL_MESSAGE || sqlite.lookedAtMs > sliceEndMs;
       if (full && rows > 0) break;
-      const code = this.#ahead ?? this.statement.step();
+      const code = rows > 0 ? this.statement.stepAgain() : (this.#ahead ?? this.statement.step());
       this.#ahead = undefined;
       if (code !== SQLITE_ROW) {
         if (code !== SQLITE_DONE) {

@@ -24,7 +24,7 @@ export class ConcurrentCommit extends GroupRequest {
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {
-    return this.response.meter.timed(() => this.#transaction.runInGroup(statements));
+    return this.response.meter.timed(this.client.engine.sqlite, () => this.#transaction.runInGroup(statements));
   }
 
   groupCommitted({ error, ...counters }: GroupOutcome, version: number, isOwn: boolean): void {

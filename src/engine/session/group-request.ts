@@ -29,7 +29,7 @@ export abstract class GroupRequest implements GroupMember {
     this.response.enter('inGroup');
     const hasJoined = database.group(engine.sqlite).run(this);
     if (!hasJoined) this.response.enter('running');
-    else if (this.response.state === 'inGroup') this.response.meter.wait('commit');
+    else if (this.response.state === 'inGroup') this.response.meter.wait('commit', engine.sqlite.timedUntilMs);
     return hasJoined;
   }
 

@@ -10,17 +10,17 @@ import { Planner } from './planner.ts';
 export interface Evidence {
   /** An execution has scanned or sorted rows, or was canceled before its counters were known. */
   readonly mayScan: boolean;
-  /** The executions have returned or changed far fewer rows than they have scanned. */
-  readonly returnsFew: boolean;
+  /** The rows that were returned or changed, for each scanned row. Undefined if that is unknown. */
+  readonly yielded: number | undefined;
 }
 
-export function explain(connection: Connection, text: string, { mayScan, returnsFew }: Evidence): Explanation {
+export function explain(connection: Connection, text: string, { mayScan, yielded }: Evidence): Explanation {
   const sql = text.replaceAll(`(?${MORE})`, '(?, ?)').replaceAll(`)${MORE}`, ')');
   const planner = new Planner(connection);
   let plan: PlanStep[] = [];
   try {
     plan = planner.plan(sql);
-    return { plan, advice: mayScan && costOf(plan) > 0 ? adviseIndexes(planner, sql, returnsFew) : [] };
+    return { plan, advice: mayScan && costOf(plan) > 0 ? adviseIndexes(planner, sql, yielded) : [] };
   } catch (error) {
     if (!(error instanceof SqliteError)) throw error;
     return { plan, advice: [], error: error.message };

@@ -16,12 +16,16 @@ const SAMPLE_ROWS = 20_000;
 /** Scanning a smaller table costs about as much as the request itself. */
 const MIN_ROWS = 200;
 /** If a lookup matches a larger fraction of the table, a scan is about as fast. */
-const MAX_MATCHED = 0.15;
+const MAX_MATCHED = 0.05;
+/** The same limit for the most frequent value. */
+const MAX_MATCHED_ONCE = 0.2;
 const MAX_TERMS = 4;
 /** The average size of the values that may be added to make an index covering, in bytes. */
 const MAX_COVERED_BYTES = 32;
 /** The functions that are tried in expression indexes. */
 const FUNCTIONS = ['lower', 'upper', 'date'];
+
+const TESTS = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
 
 interface Table {
   readonly name: string;
@@ -49,11 +53,9 @@ interface Use {
   readonly hasRange: boolean;
 }
 
-/**
- * `returnsFew`: the statement has returned or changed far fewer rows than it has scanned. Throws SqliteError.
- */
-export function adviseIndexes(database: Planner, sql: string, returnsFew: boolean): IndexAdvice[] {
-  return database.withSchemaCopy(copy => new Advisor(database, copy, sql, returnsFew).advise());
+/** `yielded`: the rows that the executions have returned or changed, for each scanned row. Throws SqliteError. */
+export function adviseIndexes(database: Planner, sql: string, yielded: number | undefined): IndexAdvice[] {
+  return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yielded).advise());
 }
 
 class Advisor {
@@ -65,10 +67,10 @@ class Advisor {
   readonly #before: PlanStep[];
   readonly #tables: Table[];
   readonly #writes: boolean;
-  /** Few rows pass the statement's conditions, and an index can evaluate these. */
-  readonly #matchesFew: boolean;
+  /** The fraction of a single table that has passed the statement's conditions, if the results show that. */
+  readonly #passed: number | undefined;
 
-  constructor(database: Planner, copy: Planner, sql: string, returnsFew: boolean) {
+  constructor(database: Planner, copy: Planner, sql: string, yielded: number | undefined) {
     this.#database = database;
     this.#copy = copy;
     this.#sql = sql;
@@ -84,8 +86,8 @@ class Advisor {
     const names = `SELECT DISTINCT tbl_name FROM sqlite_schema WHERE rootpage IN (${roots.join()}) AND tbl_name NOT GLOB 'sqlite_*'`;
     this.#writes = has('OpenWrite');
     this.#tables = copy.rows(names).map(([name]) => this.#describe(name!));
-    const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group', 'like', 'glob', 'join');
-    this.#matchesFew = returnsFew && !hidesMatches;
+    const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
+    this.#passed = hidesMatches || tableSteps(this.#before) !== 1 ? undefined : yielded;
   }
 
   #mentions(...words: string[]): boolean {
@@ -124,14 +126,24 @@ class Advisor {
     }
   }
 
-  #planWith(indexes: readonly Candidate[]): PlanStep[] {
+  #with<T>(indexes: readonly Candidate[], ask: () => T): T {
     const copy = this.#copy;
     copy.rows('SAVEPOINT trial');
     for (const index of indexes) copy.rows(definitionOf(index));
-    const plan = copy.plan(this.#sql);
+    const answer = ask();
     copy.rows('ROLLBACK TO trial');
     copy.rows('RELEASE trial');
-    return plan;
+    return answer;
+  }
+
+  #planWith(indexes: readonly Candidate[]): PlanStep[] {
+    return this.#with(indexes, () => this.#copy.plan(this.#sql));
+  }
+
+  /** Returns whether the program still tests rows that the indexes have found. The test of LIMIT follows MustBeInt. */
+  #filtersRows(indexes: readonly Candidate[]): boolean {
+    const opcodes = this.#with(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
+    return opcodes.some((opcode, i) => TESTS.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
   }
 
   /** Appends terms as long as the plan uses them, to narrow the search or to avoid a sort. */
@@ -152,34 +164,42 @@ class Advisor {
         if (longer.score > best.score) best = longer;
       }
     }
-    candidate.terms = best.terms;
+    // With a selective term first, the planner does not use the index for other statements that it would slow down.
+    const first =
+      best.terms.length > 1 && best.terms.find(term => this.#isSelective({ ...candidate, terms: [term] }, 1));
+    const reordered = first ? [first, ...best.terms.filter(term => term !== first)] : best.terms;
+    candidate.terms = score(reordered) >= best.score ? reordered : best.terms;
   }
 
   /** Returns whether there is evidence that each use of the index reads fewer rows or pages than a scan. */
   #helps(candidate: Candidate, all: readonly Candidate[]): boolean {
     const plan = this.#planWith(all);
     const uses = usesOf(plan, candidate);
-    const stopsEarly =
-      sortsOf(plan) < sortsOf(this.#before) && this.#mentions('limit') && !this.#mentions('like', 'glob');
+    const { table, terms } = candidate;
+    const [passed, isExact] = [this.#passed, !this.#filtersRows(all)];
+    // An index that provides an order is slower than a scan if another condition rejects most rows.
+    const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#before) && this.#mentions('limit');
+    const isNarrow = 2 * terms.length <= table.columnCount && tableSteps(plan) === 1;
     const helps = ({ isSearch, isCovering, equalities, hasRange }: Use): boolean => {
-      // An index that only provides an order is slower than a scan if a condition rejects most rows.
-      if (equalities === 0 && !hasRange) return (isSearch || stopsEarly) && !this.#mentions('where');
-      if (stopsEarly || this.#matchesFew || (isCovering && !this.#writes)) return true;
-      return equalities > 0 && this.#matchedFraction(candidate, equalities) <= MAX_MATCHED;
+      if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#writes)) return true;
+      if ((equalities === 0 && !hasRange) || (passed ?? 0) > MAX_MATCHED) return false;
+      return (isExact && passed !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
     };
     return uses.length > 0 && uses.every(helps);
   }
 
-  /** Estimates the fraction of the table that a lookup matches, if values are searched as often as they occur. */
-  #matchedFraction({ table, terms }: Candidate, equalities: number): number {
+  /** Returns whether a lookup matches few rows of a sample, if values are searched as often as they occur. */
+  #isSelective({ table, terms }: Candidate, equalities: number): boolean {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);
     const sample = `SELECT ${keys.map((key, i) => `${key} AS k${i}`).join()} FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
     // Only IS finds NULL.
     const filter = this.#mentions('is', 'isnull') ? '' : `WHERE ${aliases.map(key => `${key} NOT NULL`).join(' AND ')}`;
     const groups = `SELECT count(*) AS n FROM (${sample}) ${filter} GROUP BY ${aliases.join()}`;
-    const [matched] = this.#database.rows(`SELECT total(n * n) / max(1, total(n)) FROM (${groups})`)[0]!;
-    return Number(matched) / Math.max(1, table.rows);
+    const [mean, max] = this.#database.rows(`SELECT total(n * n) / max(1, total(n)), max(n) FROM (${groups})`)[0]!;
+    return (
+      Number(mean) <= Math.max(1, MAX_MATCHED * table.rows) && Number(max) <= Math.max(1, MAX_MATCHED_ONCE * table.rows)
+    );
   }
 
   /** Adds the statement's other columns if they are small. A covering index helps even if many rows match. */
@@ -204,10 +224,11 @@ class Advisor {
   /** Removes the indexes that only change the join order or that index a small table, unless others depend on them. */
   #needed(picked: readonly Candidate[]): readonly Candidate[] {
     let needed = picked;
-    if (costOf(this.#planWith(needed)) >= costOf(this.#before)) return [];
+    const cost = costOf(this.#planWith(picked));
+    if (cost >= costOf(this.#before)) return [];
     for (const candidate of picked.toSorted((a, b) => a.table.rows - b.table.rows)) {
       const rest = needed.filter(other => other !== candidate);
-      const isMinor = candidate.table.rows < MIN_ROWS || costOf(this.#planWith(rest)) <= costOf(this.#planWith(needed));
+      const isMinor = candidate.table.rows < MIN_ROWS || costOf(this.#planWith(rest)) <= cost;
       if (isMinor && rest.every(other => this.#helps(other, rest))) needed = rest;
     }
     return needed;
@@ -251,6 +272,9 @@ function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): Use[] {
     };
   });
 }
+
+const tableSteps = (plan: readonly PlanStep[]): number =>
+  plan.filter(({ detail }) => /^(?:SCAN|SEARCH) /.test(detail)).length;
 
 /** An index that provides the first terms of ORDER BY leaves a partial sort. */
 function sortsOf(plan: readonly PlanStep[]): number {

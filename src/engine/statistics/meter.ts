@@ -5,8 +5,8 @@
  * as one call. The time of all attempts is added up, while the rows and SQLite's counters are those of the last one.
  */
 
-import type { ClientCounters, SqliteError, Statement, StatementWork } from '../../sqlite/index.ts';
-import type { SqlText } from '../text/sql-text.ts';
+import type { ClientCounters, Sqlite, SqliteError, Statement, StatementWork } from '../../sqlite/index.ts';
+import { bytesKey, type SqlText } from '../text/sql-text.ts';
 import { normalize } from './normalize.ts';
 import { Entry, type StatisticsStore } from './store.ts';
 
@@ -21,6 +21,9 @@ export interface ScriptWork {
 type Callback = (error: SqliteError | undefined) => void;
 
 const SAMPLE_SIZE = 8;
+/** Limits the statements of a script whose entries a meter remembers. */
+const MAX_REMEMBERED = 16;
+const MAX_REMEMBERED_BYTES = 4096;
 
 /** Runs on a write runner, so that the main thread does not have to normalize a long script at once. */
 export class ScriptRecorder {
@@ -51,6 +54,8 @@ export class StatementMeter {
   #work: StatementWork | undefined = undefined;
   /** The first statement of the text, if it was compiled on this thread. It caches its entry. */
   #statement: Statement | undefined = undefined;
+  /** The entries of earlier statements of a script, by their original text. */
+  #remembered: Map<string, Entry | undefined> | undefined = undefined;
   #hasFailed = false;
   #waitsFor: 'lock' | 'commit' | 'runner' | undefined = undefined;
   #waitsSinceMs = 0;
@@ -86,11 +91,10 @@ export class StatementMeter {
   }
 
   /** Adds the time of `work` to the statement. */
-  timed<T>(work: () => T): T {
-    const { clock } = this.#store;
-    const startMs = clock.monotonicMs();
+  timed<T>(sqlite: Sqlite, work: () => T): T {
+    const startMs = this.#store.clock.monotonicMs();
     const result = work();
-    this.#executionMs += clock.monotonicMs() - startMs;
+    this.#executionMs += sqlite.elapsedMs(startMs);
     return result;
   }
 
@@ -120,11 +124,12 @@ export class StatementMeter {
 
   // --- Waiting --------------------------------------------------------------------------------------------------
 
-  wait(reason: 'lock' | 'commit' | 'runner'): void {
+  /** A caller that knows the current time can pass it, which saves a clock read. */
+  wait(reason: 'lock' | 'commit' | 'runner', nowMs?: number): void {
     if (this.#waitsFor === reason) return;
     this.resume();
     this.#waitsFor = reason;
-    this.#waitsSinceMs = this.#store.clock.monotonicMs();
+    this.#waitsSinceMs = nowMs ?? this.#store.clock.monotonicMs();
   }
 
   resume(): void {
@@ -166,7 +171,16 @@ export class StatementMeter {
   advance(tail: number): void {
     // A transaction that a runner has sent back repeats statements that are already counted.
     if (tail <= this.#offset || this.#hasEnded) return;
-    this.#next(this.#entryOf(tail), tail, this.#counters.totalChanges);
+    // A batch usually repeats a few statements, with different parameters.
+    const text =
+      tail - this.#offset > MAX_REMEMBERED_BYTES ? '' : bytesKey(this.#request.sql.subarray(this.#offset, tail));
+    let entry = this.#remembered?.get(text);
+    if (entry?.shared === undefined) {
+      entry = this.#entryOf(tail);
+      const remembered = (this.#remembered ??= new Map<string, Entry | undefined>());
+      if (text !== '' && remembered.size < MAX_REMEMBERED) remembered.set(text, entry);
+    }
+    this.#next(entry, tail, this.#counters.totalChanges);
   }
 
   /** Ends the request without counting it. */

@@ -49,14 +49,16 @@ class Normalizer {
   /** If false, SQLite reads a double-quoted token as a string when it matches no column. */
   readonly #strictNames: boolean;
   #position = 0;
+  /** The result up to `#copied`. The input from there to `#position` belongs to it unchanged. */
   #output = '';
+  #copied = 0;
   #depth = 0;
   /** The nesting depth of the current ORDER BY or GROUP BY clause; -1 outside one. */
   #orderingDepth = -1;
   /** The nesting depth of the VALUES clause whose first row is being read; -1 outside one. */
   #valuesDepth = -1;
-  #previous = '';
-  #beforePrevious = '';
+  #previous: Token | undefined = undefined;
+  #beforePrevious: Token | undefined = undefined;
 
   constructor(sql: string, strictNames: boolean) {
     this.#sql = sql;
@@ -66,19 +68,27 @@ class Normalizer {
   run(isValid: boolean, isPartial: boolean): string {
     for (;;) {
       const token = this.#tokenFrom(this.#position);
-      if (token === undefined) return isPartial ? this.#output + TRUNCATED : this.#output;
-      if (token.kind === 'semicolon') return this.#output;
-      const isUnsafe = !isValid && (token.kind === 'string' || token.kind === 'name');
-      const isTooLong = this.#output.length + (token.kind === 'string' ? 1 : token.end - token.start) > MAX_TEXT_BYTES;
-      if (isUnsafe || isTooLong) return this.#output + TRUNCATED;
-      if (token.start > this.#position) this.#output += ' ';
-      this.#position = token.end;
-      const text = this.#replacement(token);
-      this.#output += text;
-      this.#trackClause(token, text);
+      if (token === undefined) return this.#end(isPartial);
+      const { kind, start, end } = token;
+      if (kind === 'semicolon') return this.#end(false);
+      const length = this.#output.length + this.#position - this.#copied + (kind === 'string' ? 1 : end - start);
+      if (length > MAX_TEXT_BYTES || (!isValid && (kind === 'string' || kind === 'name'))) return this.#end(true);
+      const gap = start - this.#position;
+      if (gap > 1 || (gap === 1 && this.#sql[start - 1] !== ' ')) this.#replace(this.#position, start, ' ');
+      this.#position = end;
+      this.#take(token);
       this.#beforePrevious = this.#previous;
-      this.#previous = text;
+      this.#previous = token;
     }
+  }
+
+  #end(isTruncated: boolean): string {
+    return this.#output + this.#sql.slice(this.#copied, this.#position) + (isTruncated ? TRUNCATED : '');
+  }
+
+  #replace(start: number, end: number, text: string): void {
+    this.#output += this.#sql.slice(this.#copied, start) + text;
+    this.#copied = this.#position = end;
   }
 
   /** Skips whitespace and comments. */
@@ -100,71 +110,81 @@ class Normalizer {
     return token === undefined ? '' : this.#sql.slice(token.start, token.end);
   }
 
-  #replacement(token: Token): string {
-    if (token.kind === 'string' || token.kind === 'variable') return '?';
-    const text = this.#textOf(token);
-    if (token.kind === 'number') return this.#isColumnPosition(text) ? text : '?';
-    if (token.kind === 'name') return text.startsWith('"') && this.#mayBeString() ? '?' : text;
-    if (text === '(' && /^in$/i.test(this.#previous)) return this.#valueList() ?? text;
-    if (text !== '-' || !BEFORE_VALUE.test(this.#previous)) return text;
-    const number = this.#tokenFrom(token.end);
-    if (number?.kind !== 'number') return text;
-    this.#position = number.end;
-    return '?';
+  #take(token: Token): void {
+    const { kind, start, end } = token;
+    const first = this.#sql[start];
+    if (kind === 'word') this.#takeWord(token);
+    else if (this.#isValue(token)) this.#replace(start, end, '?');
+    else if (first === '(') {
+      if (!this.#follows(/^in$/i) || !this.#takeValueList()) this.#depth++;
+    } else if (first === ')') {
+      if (--this.#depth < this.#orderingDepth) this.#orderingDepth = -1;
+      if (this.#depth === this.#valuesDepth) this.#takeRows();
+    } else if (first === '-' && end === start + 1 && this.#follows(BEFORE_VALUE)) {
+      const number = this.#tokenFrom(end);
+      if (number?.kind === 'number') this.#replace(start, number.end, '?');
+    }
+  }
+
+  #takeWord(token: Token): void {
+    const length = token.end - token.start;
+    const initial = this.#sql.charCodeAt(token.start) | 0x20;
+    // Most words can be ruled out without making a string.
+    if (length === 2 && initial === 0x62 && /^by$/i.test(this.#textOf(token))) this.#orderingDepth = this.#depth;
+    else if (length === 6 && initial === 0x76 && /^values$/i.test(this.#textOf(token))) this.#valuesDepth = this.#depth;
+    else if (this.#depth === this.#orderingDepth && ENDS_ORDERING.test(this.#textOf(token))) this.#orderingDepth = -1;
+  }
+
+  #follows(pattern: RegExp): boolean {
+    return pattern.test(this.#textOf(this.#previous));
+  }
+
+  #isValue(token: Token): boolean {
+    const { kind, start } = token;
+    if (kind === 'number') return !this.#isColumnPosition(token);
+    if (kind === 'name') return this.#sql[start] === '"' && this.#mayBeString();
+    return kind === 'string' || kind === 'variable';
   }
 
   /** The 2 in `ORDER BY 2` is not a value, and the plan depends on it. */
-  #isColumnPosition(number: string): boolean {
-    if (this.#depth !== this.#orderingDepth || !/^\d{1,3}$/.test(number)) return false;
-    return /^(?:by|,)$/i.test(this.#previous) && AFTER_POSITION.test(this.#textOf(this.#tokenFrom(this.#position)));
+  #isColumnPosition(number: Token): boolean {
+    if (this.#depth !== this.#orderingDepth || !/^\d{1,3}$/.test(this.#textOf(number))) return false;
+    return this.#follows(/^(?:by|,)$/i) && AFTER_POSITION.test(this.#textOf(this.#tokenFrom(number.end)));
   }
 
   #mayBeString(): boolean {
-    if (/^default$/i.test(this.#previous)) return true;
+    if (this.#follows(/^default$/i)) return true;
     if (this.#strictNames || this.#sql[this.#position] === '.') return false;
-    return !BEFORE_NAME.test(this.#previous) || /^(?:distinct|vacuum)$/i.test(this.#beforePrevious);
+    return !this.#follows(BEFORE_NAME) || /^(?:distinct|vacuum)$/i.test(this.#textOf(this.#beforePrevious));
   }
 
-  /** Consumes the rest of an IN list that has several values and nothing else. */
-  #valueList(): string | undefined {
+  /** Shortens an IN list that has several values and nothing else. Returns whether it did. */
+  #takeValueList(): boolean {
     let count = 0;
     for (let token = this.#tokenFrom(this.#position); token !== undefined; token = this.#tokenFrom(token.end)) {
       const { kind, start, end } = token;
       if (kind === 'string' || kind === 'number' || kind === 'variable') count++;
       else if (this.#sql[start] === ')' && count > 1) {
-        this.#position = end;
-        return `(?${MORE})`;
-      } else if (!',-'.includes(this.#sql[start]!)) return undefined;
+        this.#replace(this.#position, end, `?${MORE})`);
+        return true;
+      } else if (!',-'.includes(this.#sql[start]!)) return false;
     }
-    this.#position = this.#sql.length;
-    return `(?${MORE}`;
+    this.#replace(this.#position, this.#sql.length, `?${MORE}`);
+    return true;
   }
 
-  #trackClause({ kind }: Token, text: string): void {
-    if (text === '(') {
-      this.#depth++;
-    } else if (text === ')') {
-      if (--this.#depth < this.#orderingDepth) this.#orderingDepth = -1;
-      if (this.#depth === this.#valuesDepth) this.#skipRows();
-    } else if (kind === 'word') {
-      if (text.length === 2 && /^by$/i.test(text)) this.#orderingDepth = this.#depth;
-      else if (text.length === 6 && /^values$/i.test(text)) this.#valuesDepth = this.#depth;
-      else if (this.#depth === this.#orderingDepth && ENDS_ORDERING.test(text)) this.#orderingDepth = -1;
-    }
-  }
-
-  /** Consumes the rows after the first one of a VALUES clause. */
-  #skipRows(): void {
+  /** Removes the rows after the first one of a VALUES clause. */
+  #takeRows(): void {
     this.#valuesDepth = -1;
-    let token = this.#tokenFrom(this.#position);
-    if (this.#textOf(token) !== ',') return;
-    this.#output += MORE;
-    for (let depth = 0; token !== undefined; token = this.#tokenFrom(token.end)) {
+    let end = this.#position;
+    let depth = 0;
+    for (let token = this.#tokenFrom(end); token !== undefined; token = this.#tokenFrom(end)) {
       const character = this.#sql[token.start];
       if (character === '(') depth++;
-      else if (depth === 0 && character !== ',') return;
+      else if (depth === 0 && character !== ',') break;
       else if (character === ')') depth--;
-      this.#position = token.end;
+      end = token.end;
     }
+    if (end > this.#position) this.#replace(this.#position, end, MORE);
   }
 }

@@ -20,8 +20,6 @@ import { TRUNCATED } from './normalize.ts';
 import { Totals, type DatabaseEntries, type Entry } from './store.ts';
 
 const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
-/** A statement returns few rows if it scans this many for each one. */
-const FEW_ROWS_RATIO = 20;
 
 /** `node` is this node's address. Rejects with SqliteError if the client may not read `filter.database`. */
 export async function reportStatistics(
@@ -99,7 +97,7 @@ async function explanationOf(
   if (readRunners?.isAvailable !== true) return missing('this node cannot start worker threads');
   const explains = {
     mayScan: fullScanSteps + sorts + autoIndexRows + errors > 0,
-    returnsFew: fullScanSteps > 0 && (rowsReturned + rowsChanged) * FEW_ROWS_RATIO <= fullScanSteps && errors === 0,
+    yielded: fullScanSteps > 0 && errors === 0 ? (rowsReturned + rowsChanged) / fullScanSteps : undefined,
   };
   const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
   const job: ReadJob = { ...text, parameters: undefined, form: undefined, storedValues: true, wallMs: 0, explains };
