@@ -9,8 +9,9 @@ import { freshSeed } from '../support/fresh-seed.ts';
 import { ask } from '../support/http/http.ts';
 
 const SEED = Number(process.env['SEED'] ?? freshSeed());
-const STEPS = 25;
-const DATABASES = ['first', 'zwölf'];
+const STEPS = 14;
+/** The database of each client. A client makes one call at a time, because it resends reads that are stuck behind others. */
+const DATABASES = ['first', 'first', 'first', 'first', 'first', 'zwölf'];
 const ITEMS = 60;
 const SCHEMA = `
   CREATE TABLE item (id INTEGER PRIMARY KEY, kind);
@@ -105,7 +106,7 @@ class Workload {
       random.uint32() % 7
     ]!;
     if (kind === 'single') {
-      await Promise.all(several().map(statement => this.run(db, database, statement)));
+      for (const statement of several()) await this.run(db, database, statement);
     } else if (kind === 'http') {
       const statement = randomStatement(random);
       const path = `/${encodeURIComponent(database)}/query`;
@@ -150,17 +151,16 @@ for (const [name, engine] of [
     const open = async (database: string): Promise<Client> => {
       const db = await connect({ servers: [address], database, acquireTimeoutMs: 120_000, busyTimeoutMs: 120_000 });
       t.after(() => db.close());
-      await db.exec(SCHEMA);
       return db;
     };
     const clients = await Promise.all(DATABASES.map(open));
+    for (const db of clients.slice(-2)) await db.exec(SCHEMA);
     await cluster.admin.resetStatementStatistics();
     const workload = new Workload();
     await Promise.all(
-      [0, 0, 0, 1].map(async (which, worker) => {
+      clients.map(async (db, worker) => {
         const random = new SeededRandom(SEED + worker);
-        for (let step = 0; step < STEPS; step++)
-          await workload.step(random, clients[which]!, DATABASES[which]!, node.httpAddress!);
+        for (let step = 0; step < STEPS; step++) await workload.step(random, db, DATABASES[worker]!, node.httpAddress!);
       }),
     );
 

@@ -66,8 +66,8 @@ test('bounds the text, also if the limit falls inside a literal', () => {
 
 test('the text does not depend on any value', () => {
   const value = fc.oneof(
-    fc.string({ unit: fc.constantFrom(...'a\'";-/*()?, \nü') }).map(quoteText),
-    fc.string({ unit: fc.constantFrom(...'a\'";(, ') }).map(quoteName),
+    fc.string({ unit: fc.constantFrom(...'a\'";-/*()?, \nü'.split('')) }).map(quoteText),
+    fc.string({ unit: fc.constantFrom(...'a\'";(, '.split('')) }).map(quoteName),
     fc.double({ noNaN: true, noDefaultInfinity: true }).map(String),
   );
   fc.assert(
