@@ -3,11 +3,17 @@
 import net from 'node:net';
 import { createInterface } from 'node:readline';
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
+import type * as ClientApi from '../../client/index.ts';
+import type * as ClientInternal from '../../client/internal.ts';
 import type * as Host from '../../host/index.ts';
+import type * as SyncOptions from '../../sync/cluster/options.ts';
+import type * as Catalog from '../catalog.ts';
 import type { Message, Reply, ServiceSettings } from '../files/service.ts';
 import { load } from './keeper.ts';
 
 const STEP_MS = 1000;
+/** How long the supervisor may be silent before the thread asks the cluster whether the instance has been replaced. */
+const SILENCE_MS = 2000;
 const THREAD_START_MS = 60_000;
 
 interface Start extends Pick<ServiceSettings, 'port' | 'token'> {
@@ -77,10 +83,33 @@ const threadEnded = (id: number): Reply => ({
   error: { code: 'EIO', message: "dqlite-node's file thread has exited" },
 });
 
+/**
+ * Ends the process if its instance has been replaced. A thread that waits for a hung supervisor sends nothing to the
+ * leader, so it would never be rejected. Never rejects.
+ */
+async function checkFence(): Promise<void> {
+  try {
+    const fencing = (load('../../client/internal.js') as typeof ClientInternal).fencingOptions(process.env);
+    if (fencing.epoch === undefined) return;
+    const { completed } = load('../../sync/cluster/options.js') as typeof SyncOptions;
+    const { address, join = [], secret, secretFile } = completed({}, process.env);
+    const { connect } = load('../../client/index.js') as typeof ClientApi;
+    const { CATALOG: database } = load('../catalog.js') as typeof Catalog;
+    const client = await connect({ servers: [...join, address], database, secret, secretFile, ...fencing });
+    await client.query('SELECT 1').finally(() => client.close({ timeoutMs: 0 }));
+  } catch {
+    // Without a leader, no other instance can start.
+  }
+}
+
 function relay({ port, token, channel, signs }: Start): void {
   const open = new Set<number>();
+  const silence = setTimeout(() => {
+    if (open.size > 0) void checkFence().then(() => silence.refresh());
+  }, SILENCE_MS);
   const reply = (one: Reply): void => {
     open.delete(one.id);
+    silence.refresh();
     channel.postMessage(one);
     Atomics.store(signs, 0, (signs[0]! % 2 ** 30) + 1);
     Atomics.notify(signs, 0);
@@ -100,6 +129,7 @@ function relay({ port, token, channel, signs }: Start): void {
     return opened;
   };
   channel.on('message', (message: Message) => {
+    if (open.size === 0) silence.refresh();
     open.add(message.id);
     (socket ??= connect()).write(`${JSON.stringify(message)}\n`);
   });
