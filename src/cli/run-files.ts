@@ -1,10 +1,13 @@
 /** The files of `dqlite-node run --replicate`: the application's hook, the first import, and the copies at their paths. */
 
+import type { Cluster } from '../client/index.ts';
 import { nodeHost, within, type Logger } from '../host/index.ts';
 import { optional } from '../lib/environment.ts';
 import { messageOf } from '../lib/errors.ts';
 import type { Node } from '../node/index.ts';
 import {
+  beginWithoutFiles,
+  CoverageRecord,
   fileAgeOf,
   FileGlobs,
   FileService,
@@ -14,9 +17,10 @@ import {
   parseGlobs,
   pathWithShim,
   ReplicatedFiles,
+  Setup,
   SupervisedFiles,
 } from '../register/index.ts';
-import type { FilesOptions } from '../register/index.ts';
+import type { FilesOptions, WithoutFilesOptions } from '../register/index.ts';
 import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from '../supervisor/index.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
 import { durationOption } from './units.ts';
@@ -32,6 +36,7 @@ const HOOK_MS = 2000;
 
 export interface RunContext {
   readonly node: Node;
+  readonly cluster: Cluster;
   readonly nodeOptions: FilesOptions['node'];
   readonly machine: Machine;
   readonly application: string;
@@ -41,21 +46,52 @@ export interface RunContext {
   readonly onReady: () => void;
 }
 
+interface Launch {
+  readonly command: readonly string[];
+  /** The node's data directory. */
+  readonly directory: string;
+  /** No glob matches these paths. */
+  readonly reserved: readonly string[];
+}
+
 const entriesOf = (lists: readonly string[]): string[] =>
   lists.flatMap(list => list.split(',').map(entry => entry.trim())).filter(Boolean);
+
+type PlainContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
+
+const storeOptionsOf = (
+  { node, cluster, nodeOptions, application }: PlainContext,
+  files: ReplicatedFiles,
+): WithoutFilesOptions => ({
+  application,
+  cluster,
+  record: new CoverageRecord(nodeOptions.directory, files),
+  connect: (database, epoch) => node.connect(database, { epoch }),
+});
+
+/** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
+export async function prepareWithoutFiles(context: PlainContext, { epoch, signal }: Start): Promise<undefined> {
+  await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
+}
 
 export class RunFiles {
   /** The variables that load the hook into the application. */
   readonly env: NodeJS.ProcessEnv;
+  readonly setup: Setup;
   readonly #files: ReplicatedFiles;
   /** Undefined without `--replicate-files`. */
   readonly #service: FileService | undefined;
   readonly #maxAgeMs: number | undefined;
   readonly #clock = nodeHost().clock;
-  #running: { readonly supervised: SupervisedFiles; readonly machine: Machine } | undefined = undefined;
+  #running:
+    | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: WithoutFilesOptions }
+    | undefined = undefined;
 
-  /** Resolves with undefined if no file is named. No glob matches the `reserved` paths. Rejects with UsageError. */
-  static async open(values: Values<typeof RUN_OPTIONS>, reserved: readonly string[]): Promise<RunFiles | undefined> {
+  /** Resolves with undefined if no file is named. Rejects with UsageError. */
+  static async open(
+    values: Values<typeof RUN_OPTIONS>,
+    { reserved, ...launch }: Launch,
+  ): Promise<RunFiles | undefined> {
     const { env } = process;
     const lists = values.replicate ?? [optional(env, 'DQLITE_REPLICATE') ?? []].flat();
     const globLists = values['replicate-files'] ?? [optional(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
@@ -72,11 +108,11 @@ export class RunFiles {
       throw new UsageError('--replicate-files cannot be combined with --all: only one machine may write the files');
     try {
       const databases = new ReplicatedFiles(patterns, process.cwd(), local);
-      const service =
-        globs.length === 0
-          ? undefined
-          : new FileService(new FileGlobs(parseGlobs(globs, databases.local, reserved), databases));
-      const files = new RunFiles(databases, service, age ?? env['DQLITE_FILE_AGE']);
+      const fileGlobs =
+        globs.length === 0 ? undefined : new FileGlobs(parseGlobs(globs, databases.local, reserved), databases);
+      const service = fileGlobs && new FileService(fileGlobs);
+      const setup = new Setup({ ...launch, files: databases, globs: fileGlobs });
+      const files = new RunFiles(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
       return files;
@@ -85,7 +121,8 @@ export class RunFiles {
     }
   }
 
-  private constructor(files: ReplicatedFiles, service: FileService | undefined, age: string | undefined) {
+  private constructor(files: ReplicatedFiles, service: FileService | undefined, setup: Setup, age: string | undefined) {
+    this.setup = setup;
     this.#service = service;
     this.#files = files;
     this.env = {
@@ -108,7 +145,9 @@ export class RunFiles {
   }
 
   /** Imports existing files, and then keeps a copy of each database at its path. Rejects if the first import fails. */
-  run({ node, nodeOptions, machine, application, to, logger, onReady }: RunContext): Promise<void> {
+  async run(context: RunContext): Promise<void> {
+    const { node, nodeOptions, machine, application, to, logger, onReady } = context;
+    const store = storeOptionsOf(context, this.#files);
     const changed = (): void => machine.report('files', supervised.concerns);
     const isMember = (address: string): boolean =>
       node.configuration.servers.some(server => server.address === address);
@@ -121,11 +160,10 @@ export class RunFiles {
       findApplication: async () =>
         to && (await probe(to)) ? `another process listens on ${addressText(to)}` : undefined,
     });
-    this.#running = { supervised, machine };
+    this.#running = { supervised, machine, store };
     changed();
     void this.#service?.run({
-      ...{ application, node: nodeOptions, isMember },
-      connect: (database, epoch) => node.connect(database, { epoch }),
+      ...{ ...store, node: nodeOptions, isMember },
       report: text => logger.warn({}, text),
       changed: concerns => machine.report('replicated files', concerns),
     });
@@ -134,8 +172,9 @@ export class RunFiles {
 
   /** Runs before each start of the application. */
   async prepare(start: Start): Promise<Oversight> {
-    const { supervised, machine } = this.#running!;
+    const { supervised, machine, store } = this.#running!;
     await supervised.beforeStart();
+    if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
     const session = await this.#service?.begin(start.epoch!, start.signal);
     // The publisher reports errors itself, at its next check.
     await within(this.#clock, REFRESH_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
@@ -144,15 +183,20 @@ export class RunFiles {
     const reportMs = this.#clock.monotonicMs() + HOOK_MS;
     return {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
-      started: () => supervised.started(),
+      started: () => {
+        machine.report('instance', []);
+        supervised.started();
+      },
       mayServe: peer => {
         session?.check();
         const mayServe = peer === undefined || check.mayServe(peer);
         if (check.hasHook || this.#clock.monotonicMs() > reportMs) machine.report('instance', check.concerns);
+        const { usesListedPaths } = check;
+        if (mayServe && usesListedPaths !== undefined) this.setup.setVerified(usesListedPaths);
         return mayServe;
       },
       ended: async () => {
-        machine.report('instance', []);
+        machine.report('instance', check.lastingConcerns);
         await within(this.#clock, SUSPEND_MS, Promise.all([supervised.ended(), session?.scan(true)])).catch(() => {});
       },
     };

@@ -9,10 +9,11 @@ import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
+import { NO_SETUP } from '../register/index.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { shareSettings } from './exec.ts';
-import { RunFiles } from './run-files.ts';
+import { prepareWithoutFiles, RunFiles } from './run-files.ts';
 import { applicationOf, RUN_OPTIONS, RUN_USAGE, transactionIdleMsOf } from './run-options.ts';
 import { OPTIONS as NODE_OPTIONS, optionsOf, startNode, type StartedNode } from './serve.ts';
 import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
@@ -64,10 +65,8 @@ export async function run(args: string[]): Promise<number> {
   };
   const protection = protectionOf(values);
   const nodeFiles = [options.directory, protection.secretFile, archiveOf(options)?.to, witnessOf(options)?.to];
-  const files = await RunFiles.open(
-    values,
-    nodeFiles.filter(file => file !== undefined),
-  );
+  const reserved = nodeFiles.filter(file => file !== undefined);
+  const files = await RunFiles.open(values, { command, directory: options.directory, reserved });
   const host = hostOfClient(nodeHost(), protection);
   const times = leaseTimes(timingOf(options).electionTimeoutMs);
   const env = { ...environmentOf(options, protection), ...files?.env };
@@ -77,6 +76,7 @@ export async function run(args: string[]): Promise<number> {
     ...application,
     ...{ host, logger, command, env, times },
     files: files?.digest,
+    setup: () => files?.setup.report ?? NO_SETUP,
     instancesDirectory: path.join(options.directory, 'instances'),
     isWaiting: () => files?.isWaiting === true,
   });
@@ -97,9 +97,13 @@ export async function run(args: string[]): Promise<number> {
     await joinCluster(node, options, host, logger, machine.stopping);
     if (machine.stopping.aborted && failure === undefined) return 0;
     if (files === undefined) onReady();
-    const nodeOptions = { ...options, ...protection };
-    files?.run({ ...application, node, nodeOptions, machine, logger, onReady }).catch(fail);
-    const code = await machine.run(leaderOf(node, host), async start => files?.prepare(start));
+    const { cluster } = new LeaderAccess(host, [options.address, ...(options.join ?? [])]);
+    const context = { ...application, node, cluster, nodeOptions: { ...options, ...protection } };
+    files?.run({ ...context, machine, logger, onReady }).catch(fail);
+    const code = await machine.run(
+      leaderOf(node, host),
+      start => files?.prepare(start) ?? prepareWithoutFiles(context, start),
+    );
     if (failure !== undefined) throw failure.error;
     await files?.refreshAtExit(application.stopTimeoutMs, logger);
     return code;

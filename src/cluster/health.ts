@@ -46,6 +46,8 @@ export function healthOf(evidence: Evidence): Health {
     ...rated('problem', unreported(evidence)),
     ...applications.flatMap(applicationVerdicts),
     ...rated('problem', applications.flatMap(mixedFiles)),
+    ...rated('problem', applications.flatMap(mixedDatabases)),
+    ...rated('problem', applications.flatMap(unverifiedStandbys)),
     ...rated('warning', applications.flatMap(mixedVersions)),
     ...rated(
       'unsafe-restart',
@@ -167,6 +169,31 @@ function mixedFiles({ name, machines }: ApplicationStatus): string[] {
   return [
     `the machines of the application "${name}" have different --replicate-files or exceptions in --local, so a failover can lose files: ${groups.join('; ')}`,
   ];
+}
+
+function mixedDatabases({ name, machines }: ApplicationStatus): string[] {
+  const groups = [...new Set(machines.flatMap(({ setup }) => setup?.databases ?? []))].map(databases =>
+    machines.flatMap(({ address, setup }) => (setup?.databases === databases ? address : [])).join(', '),
+  );
+  if (groups.length < 2) return [];
+  return [
+    `the machines of the application "${name}" have different --replicate or exceptions in --local, so a failover can lose data: ${groups.join(' versus ')}`,
+  ];
+}
+
+/** Only a running application shows which files it opens, so a standby must match a machine on which it has run. */
+function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
+  const active = machines.find(({ state }) => state === 'running');
+  const known = machines.flatMap(({ state, setup }) => (state === 'running' || setup?.isVerified ? (setup ?? []) : []));
+  return machines.flatMap(({ address, setup }) => {
+    if (setup === undefined || setup.isVerified || setup.databases !== active?.setup?.databases) return [];
+    const commands = known.flatMap(({ paths, command }) =>
+      setup.paths.flatMap((digest, i) => (digest === paths[i] ? [command[i] === setup.command[i]] : [])),
+    );
+    if (commands.includes(true)) return [];
+    const what = commands.length === 0 ? 'another directory or other replicated paths' : 'another command';
+    return `the application "${name}" has ${what} on ${address} than on ${active.address}, so a failover may bypass replication. If that is intended, verify it once: declare any local databases with --local, and run "dqlite-node move ${address}"`;
+  });
 }
 
 /** A leader knows only the applications whose supervisors have reported to it. */

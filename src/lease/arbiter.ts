@@ -143,13 +143,14 @@ export class Arbiter {
       epoch,
       active: supervisor === '' ? undefined : address,
       movingTo: this.#movingTo,
-      machines: reports.map(({ address, state, listen, failure, version, files, concerns }) => ({
+      machines: reports.map(({ address, state, listen, failure, version, files, setup, concerns }) => ({
         address,
         state,
         listen,
         failure,
         ...(version !== undefined && { version }),
         ...(files !== undefined && { files }),
+        ...(setup && { setup }),
         ...(concerns && { concerns }),
       })),
     };

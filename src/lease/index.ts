@@ -7,6 +7,7 @@ export {
   type Concern,
   type LeaseAnswer,
   type LeaseRequest,
+  type MachineSetup,
   type MachineState,
   type MachineStatus,
   type Renewal,

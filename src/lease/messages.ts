@@ -23,8 +23,22 @@ export interface MachineStatus {
   readonly version?: string | undefined;
   /** A digest of the machine's `--replicate-files`. Missing without that option. */
   readonly files?: string | undefined;
+  /** Missing if the supervisor is older than version 0.8.0. */
+  readonly setup?: MachineSetup | undefined;
   /** What endangers the application's data, or keeps it from running on this machine. Missing if there is nothing. */
   readonly concerns?: readonly Concern[] | undefined;
+}
+
+/** Digests of how a machine runs the application. Setups match if `paths` and `command` are equal at one position. */
+export interface MachineSetup {
+  /** The database names of `--replicate`, and their exceptions in `--local`. */
+  readonly databases: string;
+  /** The working directory and the replicated paths: absolute, and relative to that directory. */
+  readonly paths: readonly string[];
+  /** The application's command, in the same two forms. */
+  readonly command: readonly string[];
+  /** Whether the application has run with these paths and this command, and has opened no unlisted database. */
+  readonly isVerified: boolean;
 }
 
 export interface Concern {
@@ -79,6 +93,7 @@ export interface LeaseAnswer extends ApplicationStatus {
 const MAX_TEXT_LENGTH = 500;
 const MAX_MESSAGE_LENGTH = 2000;
 const MAX_CONCERNS = 10;
+const MAX_DIGESTS = 4;
 
 const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
 
@@ -102,6 +117,10 @@ const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
 const isConcern = (value: Partial<Concern> | null): boolean =>
   isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
 const isFlag = (value: unknown): boolean => typeof value === 'boolean';
+const isDigests = (value: unknown): boolean =>
+  Array.isArray(value) && value.length <= MAX_DIGESTS && value.every(digest => isText(digest));
+const isSetup = (value: Partial<MachineSetup> | null): boolean =>
+  isText(value?.databases) && isDigests(value?.paths) && isDigests(value?.command) && isFlag(value?.isVerified);
 const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
 
 const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (value: unknown) => boolean>>>> = {
@@ -115,6 +134,7 @@ const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (val
     failure: isOptionalText,
     version: isOptionalText,
     files: isOptionalText,
+    setup: value => value === undefined || isSetup(value as MachineSetup),
     concerns: value =>
       value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
     isEverywhere: isFlag,
@@ -131,7 +151,8 @@ export function readLeaseRequest(value: unknown): LeaseRequest {
   const request: Record<string, unknown> = { kind };
   for (const [name, isValid] of Object.entries(FIELDS[kind])) {
     if (!isValid(given[name])) throw new Error(`"${name}" is missing or invalid`);
-    if (!['concerns', 'version', 'files'].includes(name) || given[name] !== undefined) request[name] = given[name];
+    if (!['concerns', 'version', 'files', 'setup'].includes(name) || given[name] !== undefined)
+      request[name] = given[name];
   }
   return request as unknown as LeaseRequest;
 }

@@ -1,11 +1,13 @@
 /** Keeps an application's database files and the cluster in step (docs/guides/register.md). The hook is `hook/index.ts`. */
 
 export { fileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
+export { CoverageRecord } from './files/coverage.ts';
 export { FileGlobs, parseGlobs } from './files/globs.ts';
-export { FileService } from './files/service.ts';
+export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';
 export { importFiles } from './first-start.ts';
 export { InstanceCheck, pathWithShim } from './instance-check.ts';
 export type { FilesOptions } from './options.ts';
 export { ReplicatedFiles } from './patterns.ts';
 export { publishFiles } from './publisher.ts';
+export { NO_SETUP, Setup } from './setup.ts';
 export { SupervisedFiles } from './supervised-files.ts';

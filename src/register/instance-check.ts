@@ -64,6 +64,8 @@ export class InstanceCheck {
   /** For each listener that is still loading the hook, when its time is up. */
   readonly #loading = new Map<number, number>();
   #searchMs = 0;
+  /** What remains true of this machine after the instance, as of the last call of `concerns`. */
+  lastingConcerns: Concern[] = [];
 
   /** `processes` returns the processes of the instance. */
   constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
@@ -92,6 +94,13 @@ export class InstanceCheck {
 
   get hasHook(): boolean {
     return this.#evidence.hasHook;
+  }
+
+  /** Whether the instance has shown that the machine's paths are right. Undefined while it has opened no database. */
+  get usesListedPaths(): boolean | undefined {
+    const { hasHook, hasReplicated, unlisted } = this.#evidence;
+    if (unlisted.length > 0) return false;
+    return hasHook && (hasReplicated || this.#files.entries.length === 0) ? true : undefined;
   }
 
   #isServedByNode(sockets: readonly Listener[]): boolean {
@@ -133,6 +142,8 @@ export class InstanceCheck {
     const { hasReplicated } = evidence;
     if (!hasReplicated) this.#search();
     const { unlisted } = evidence;
+    const lasting = `its last instance here used ${named(unlisted)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
+    this.lastingConcerns = unlisted.length === 0 || hasReplicated ? [] : [{ severity: 'problem', message: lasting }];
     if (unlisted.length === 0) return [];
     const message = hasReplicated
       ? `a failover loses the data in ${named(unlisted)}: add it to --replicate, or declare it with --local`

@@ -135,6 +135,26 @@ export class ReplicatedFiles {
     return this.#patterns.map(({ entry }) => entry).toSorted();
   }
 
+  /** The entries with their absolute paths, in the same order on every machine. */
+  get paths(): string[] {
+    return this.#patterns.toSorted((a, b) => (a.entry < b.entry ? -1 : 1)).map(({ text }) => text);
+  }
+
+  /** The entries of `local` that can override a glob, in a form that is the same on every machine. */
+  get exceptions(): string[] {
+    const overlaps = (glob: Pattern, local: Pattern): boolean =>
+      local.glob === undefined
+        ? databaseIn(glob, canonical(local.root)) !== undefined
+        : prefixOf(local.root).startsWith(prefixOf(glob.root)) ||
+          (local.depth > 1 && prefixOf(glob.root).startsWith(prefixOf(local.root)));
+    const exceptions = this.#patterns.flatMap(glob =>
+      this.#local
+        .filter(local => glob.glob !== undefined && overlaps(glob, local))
+        .map(({ text }) => `${glob.entry} ${path.relative(glob.root, text)}`),
+    );
+    return [...new Set(exceptions)].toSorted();
+  }
+
   /** Returns the entry that matches the file of a `ReplicatedFile`. */
   entryOf(file: string): string | undefined {
     return this.#patterns.find(pattern => databaseIn(pattern, file) !== undefined)?.entry;

@@ -13,7 +13,7 @@ import { versionOf } from './version.ts';
 
 export interface MachineOptions extends Pick<
   SupervisorOptions,
-  'application' | 'address' | 'isEverywhere' | 'files' | 'maxRestarts' | 'times'
+  'application' | 'address' | 'isEverywhere' | 'files' | 'setup' | 'maxRestarts' | 'times'
 > {
   readonly host: Host;
   readonly logger: Logger;

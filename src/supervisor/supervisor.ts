@@ -6,7 +6,7 @@
 import type { ClientHost } from '../client/internal.ts';
 import type { Logger, Timer } from '../host/index.ts';
 import { epochText, withinLimits } from '../lease/index.ts';
-import type { Concern, LeaseAnswer, LeaseTimes, MachineState, Renewal } from '../lease/index.ts';
+import type { Concern, LeaseAnswer, LeaseTimes, MachineSetup, MachineState, Renewal } from '../lease/index.ts';
 import { delayOf } from '../lib/backoff.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { SQLITE_AUTH, SQLITE_MISUSE, SQLITE_PERM } from '../lib/sqlite-codes.ts';
@@ -45,6 +45,7 @@ export interface SupervisorOptions {
   /** See `MachineStatus`. */
   readonly listen: string | undefined;
   readonly files?: string | undefined;
+  readonly setup?: () => MachineSetup;
   readonly isEverywhere: boolean;
   /** The supervisor ends when the application fails again after so many restarts in a row. */
   readonly maxRestarts: number;
@@ -201,7 +202,7 @@ export class Supervisor {
     const version = this.#options.version?.(this.#running !== undefined);
     const renewal: Renewal = {
       ...{ kind: 'renew', application, address, listen, files, isEverywhere, supervisor: this.#id },
-      ...{ state: this.state, released: this.#released, stays: this.#stays },
+      ...{ state: this.state, released: this.#released, stays: this.#stays, setup: this.#options.setup?.() },
       ...withinLimits({ failure, version, concerns: [...this.#concerns, ...this.#wait] }),
     };
     const sentMs = this.#clock.monotonicMs();

@@ -12,7 +12,7 @@ import { clusterStatus } from '../../src/cluster/index.ts';
 import { createSecret, hostOfClient, nodeHost } from '../../src/host/index.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
 import type { Accounts } from '../support/supervision/accounts.ts';
-import { checkCounts, isAlive, SupervisedMachine } from '../support/supervision/machine.ts';
+import { checkCounts, isAlive, SupervisedMachine, type Launch } from '../support/supervision/machine.ts';
 import type { Scope } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 import { Documents } from './documents.ts';
@@ -23,6 +23,7 @@ const PORT = 9001;
 const RECOVERY_MS = 120_000;
 const ACCOUNTS = ['--replicate', 'accounts/*.db', '--allow-delete', '--file-age-seconds', '4'];
 const FILES = ['--replicate-files', 'files/**'];
+const OTHER_FILES = 'different --replicate-files';
 
 export interface SupervisedOptions {
   readonly seconds: number;
@@ -71,8 +72,6 @@ export class SupervisedChaos {
   #machines: readonly SupervisedMachine[] = [];
   #lan: Lan | undefined = undefined;
   #isOver = false;
-  #writesDocuments = true;
-  readonly #writing = new Set<Promise<unknown>>();
 
   constructor(scope: Scope, options: SupervisedOptions) {
     this.#scope = scope;
@@ -185,18 +184,13 @@ export class SupervisedChaos {
     'supervisor and guard killed': async ({ supervisor, guard }) => signal('SIGKILL', guard, supervisor),
     'application paused': async ({ application }) => pause(application),
     'all killed': async ({ supervisor, guard, application }) => signal('SIGKILL', application, guard, supervisor),
-    'all paused': async ({ machine, supervisor, guard, application }) => {
-      // A synchronous write of a file would block on the paused supervisor, and never reach the fence.
-      this.#writesDocuments = false;
-      await Promise.all(this.#writing);
-      await machine.ask('/').catch(() => {});
+    'all paused': async ({ supervisor, guard, application }) => {
       pause(application, guard, supervisor);
       // The application wakes first, so that only the fence can stop it.
       return async () => {
         signal('SIGCONT', application);
         await until(() => !isAlive(application), 'the fenced application ends', RECOVERY_MS);
         signal('SIGCONT', guard, supervisor);
-        this.#writesDocuments = true;
       };
     },
     'supervisor paused': async ({ supervisor }) => pause(supervisor),
@@ -216,9 +210,11 @@ export class SupervisedChaos {
       supervisor.signal('SIGTERM');
       assert.equal((await supervisor.end()).code, 0);
     },
-    'standby without --replicate-files': active => this.#misconfigure(active, []),
-    'standby with another glob': active => this.#misconfigure(active, ['--replicate-files', 'files/*']),
-    'standby with files declared as local': active => this.#misconfigure(active, [...FILES, '--local', 'files/1*/**']),
+    'standby without --replicate-files': active => this.#misconfigure(active, this.#with(ACCOUNTS), OTHER_FILES),
+    'standby with another glob': active =>
+      this.#misconfigure(active, this.#with(ACCOUNTS, ['--replicate-files', 'files/*']), OTHER_FILES),
+    'standby with files declared as local': active =>
+      this.#misconfigure(active, this.#with(ACCOUNTS, FILES, ['--local', 'files/1*/**']), OTHER_FILES),
     'file over the limit': active => this.#writeForeign(active, file => writeFileSync(file, Buffer.alloc(2 ** 24 + 1))),
     'symbolic link among the files': active => this.#writeForeign(active, file => symlinkSync('../app.db', file)),
     'files of the standbys changed': async active => {
@@ -233,17 +229,26 @@ export class SupervisedChaos {
     },
   };
 
+  #with(...options: (readonly string[])[]): Launch {
+    return { args: ['--secret-file', this.#secretFile, ...options.flat()] };
+  }
+
+  #standbyOf(active: Active): SupervisedMachine {
+    return this.#machines.filter(machine => machine !== active.machine)[this.#random.below(2)]!;
+  }
+
+  async #restart(machine: SupervisedMachine, launch?: Launch): Promise<void> {
+    machine.supervisor.signal('SIGKILL');
+    await machine.supervisor.end();
+    machine.start(this.#machines, launch);
+  }
+
   /** A mistake must show in `status`. Once it is corrected and `status` is healthy, a failover must lose nothing. */
-  async #misconfigure(active: Active, options: readonly string[]): Promise<void> {
-    const standby = this.#machines.filter(machine => machine !== active.machine)[this.#random.below(2)]!;
-    const restart = async (files: readonly string[]): Promise<void> => {
-      standby.supervisor.signal('SIGKILL');
-      await standby.supervisor.end();
-      standby.start(this.#machines, ['--secret-file', this.#secretFile, ...ACCOUNTS, ...files]);
-    };
-    await restart(options);
-    await this.#shows('different --replicate-files');
-    await restart(FILES);
+  async #misconfigure(active: Active, mistake: Launch, problem: string): Promise<void> {
+    const standby = this.#standbyOf(active);
+    await this.#restart(standby, mistake);
+    await this.#shows(problem);
+    await this.#restart(standby);
     await this.#killWhenHealthy();
   }
 
@@ -287,11 +292,9 @@ export class SupervisedChaos {
   async #request(machine: SupervisedMachine): Promise<void> {
     for (; !this.#isOver; await sleep(100)) {
       const n = (await machine.ask('/add', 2000).catch(() => undefined))?.n;
-      if (n !== undefined) this.#acknowledged.push(n);
-      if (n === undefined || !this.#writesDocuments) continue;
-      const writing = this.#documents.write(machine);
-      this.#writing.add(writing);
-      await writing.finally(() => this.#writing.delete(writing));
+      if (n === undefined) continue;
+      this.#acknowledged.push(n);
+      await this.#documents.write(machine);
     }
   }
 

@@ -153,6 +153,11 @@ export class FileGlobs {
     return [...new Set(this.#globs.map(({ entry }) => entry))];
   }
 
+  /** The directories of the globs that have a name. The name of any other glob is its path. */
+  get namedRoots(): string[] {
+    return this.#globs.filter(({ name }) => name.endsWith('=')).map(({ root }) => root);
+  }
+
   /** The entries of `--local` that can override a glob, in the same form. */
   get exceptions(): string[] {
     const exceptions = this.settings.local.flatMap(({ root, rest }) =>

@@ -9,23 +9,26 @@ import net from 'node:net';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Client } from '../../client/index.ts';
+import type { Client, Cluster } from '../../client/index.ts';
 import type { Concern } from '../../lease/index.ts';
-import { messageOf } from '../../lib/errors.ts';
+import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { isTransient } from '../first-start.ts';
+import type { CoverageRecord } from './coverage.ts';
 import { flawOf, hashOf, list } from './disk.ts';
-import { importStep, type ImportOptions } from './first-import.ts';
+import { importStep, retireOtherGlobs, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { FileSession, flawConcerns } from './session.ts';
 import { databaseOf } from './store.ts';
 import type { Change, Hold } from './uploader.ts';
 
-const POLL_MS = 1000;
+/** How often a standby checks whether an import is due, and looks for files that cannot be replicated. */
+const STANDBY_MS = 5000;
 const IMPORT_POLL_MS = 200;
+/** How long a wait lasts before it is reported. */
+const QUIET_MS = 1000;
 /** The pause between polls is at least this many times their duration. */
 const REST_FACTOR = 3;
-/** A standby looks for files that cannot be replicated at every Nth poll. */
-const STANDBY_POLLS = 5;
+const RETRY_MS = 50;
 const TOKEN_MS = 10_000;
 
 /** The value of DQLITE_REPLICATE_SERVICE. A connection begins with the token. */
@@ -49,6 +52,7 @@ export interface Reply {
 export interface ServiceOptions extends ImportOptions {
   readonly application: string;
   readonly node: ImportOptions['node'] & { readonly directory: string };
+  readonly record: CoverageRecord;
   connect(database: string, epoch?: string): Promise<Client>;
   /** Prints progress. */
   report(text: string): void;
@@ -67,6 +71,7 @@ export class FileService {
   #waitsFor: string | undefined = 'the import of the files';
   /** Defined while the application runs on this machine. */
   #session: FileSession | undefined = undefined;
+  #wake: () => void = () => {};
 
   /** A file that cannot be replicated may exist only on a standby, and the application then runs without it. */
   #standbyConcerns: readonly Concern[] = [];
@@ -95,34 +100,43 @@ export class FileService {
     return JSON.stringify(settings);
   }
 
-  /** Runs the first import, and again if the database is deleted. Resolves after `close`. */
+  /** Takes part in each import. While the application runs here, its session watches the database. Resolves after `close`. */
   async run(options: ServiceOptions): Promise<void> {
     this.#options = options;
     this.#changed();
+    const { record } = options;
+    const [database, globs] = [databaseOf(options.application), this.#globs];
     const { signal } = this.#closing;
+    const reportMs = performance.now() + QUIET_MS;
     let client: Client | undefined;
-    for (let reported = this.#waitsFor, steps = 0; !signal.aborted; steps++) {
+    let wasWaiting = true;
+    for (let reported = this.#waitsFor; !signal.aborted;) {
       const { active } = performance.eventLoopUtilization();
+      const woken = new Promise<void>(resolve => (this.#wake = resolve));
       try {
-        client ??= await options.connect(databaseOf(options.application));
-        const waitsFor = await importStep(client, this.#globs, options);
-        if (this.#session === undefined && (this.#waitsFor !== waitsFor || steps % STANDBY_POLLS === 0)) {
-          const local = [...(await list(this.#globs)).values()];
+        client ??= await options.connect(database);
+        const waitsFor = await importStep({ database, client, globs, record, wasWaiting }, options);
+        wasWaiting = waitsFor !== undefined;
+        if (waitsFor === undefined) {
+          const local = [...(await list(globs)).values()];
           this.#standbyConcerns = flawConcerns(new Map(local.map(({ file, stats }) => [file, flawOf(stats)])));
         }
         this.#waitsFor = waitsFor;
       } catch (error) {
+        wasWaiting = true;
         // The session reports its own errors.
         if (this.#waitsFor !== undefined && !isTransient(error))
           this.#waitsFor = `the import of the files: ${messageOf(error)}`;
       }
       if (this.#waitsFor === undefined) this.isWaiting = false;
-      else if (this.#waitsFor !== reported && steps * IMPORT_POLL_MS > POLL_MS && !signal.aborted)
+      else if (this.#waitsFor !== reported && performance.now() > reportMs && !signal.aborted)
         options.report(`dqlite-node is waiting for ${(reported = this.#waitsFor)}`);
       this.#changed();
       const restMs = REST_FACTOR * (performance.eventLoopUtilization().active - active);
-      const pauseMs = Math.max(this.#waitsFor === undefined ? POLL_MS : IMPORT_POLL_MS, restMs);
-      await sleep(pauseMs, undefined, { signal }).catch(() => {});
+      const pauseMs = Math.max(this.#waitsFor === undefined ? STANDBY_MS : IMPORT_POLL_MS, restMs);
+      const timer = setInterval(() => this.#session === undefined && this.#wake(), pauseMs);
+      await woken;
+      clearInterval(timer);
     }
     await client?.close({ timeoutMs: 0 });
   }
@@ -136,7 +150,10 @@ export class FileService {
       connect: () => options.connect(databaseOf(options.application), epoch),
       changed: () => this.#changed(),
     });
+    // The instance may have failed because an import is due.
+    signal.addEventListener('abort', () => this.#wake());
     await session.open();
+    await options.record.recordBaselines(this.#globs);
     signal.throwIfAborted();
     this.#session = session;
     signal.addEventListener('abort', () => {
@@ -151,6 +168,7 @@ export class FileService {
   close(): void {
     this.#closing.abort();
     this.#server.close();
+    this.#wake();
   }
 
   #authenticate(socket: net.Socket): void {
@@ -196,4 +214,33 @@ export class FileService {
       for (const { session, hold } of holds.values()) session.uploader.abandon(hold);
     });
   }
+}
+
+export interface WithoutFilesOptions extends Pick<ServiceOptions, 'application' | 'record' | 'connect'> {
+  readonly cluster: Cluster;
+}
+
+/**
+ * Must be called before each start without `--replicate-files`. That instance can change files that the cluster has, so
+ * the next start with the option needs an import.
+ */
+export async function beginWithoutFiles(
+  { application, record, connect, cluster }: WithoutFilesOptions,
+  epoch: string | undefined,
+  signal: AbortSignal,
+): Promise<void> {
+  const database = databaseOf(application);
+  for (; ; await sleep(RETRY_MS, undefined, { signal })) {
+    try {
+      if (!(await cluster.databases()).some(({ name }) => name === database)) break;
+      const client = await connect(database, epoch);
+      await retireOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
+      break;
+    } catch (error) {
+      // A leader that cannot list its databases is older than the option.
+      if (error instanceof DqliteError && error.code === 'UNSUPPORTED') break;
+      if (!isTransient(error)) throw error;
+    }
+  }
+  await record.recordBaselines(undefined);
 }

@@ -1,6 +1,7 @@
 /** The database with the files of one application (design rules, "Replicated files"). */
 
 import type { BatchStatement, Client } from '../../client/index.ts';
+import { messageOf } from '../../lib/errors.ts';
 import type { Entry } from './disk.ts';
 
 /** The contents have their own table, so that a rename or a chmod does not write them again. */
@@ -12,8 +13,11 @@ const SCHEMA = [
   'INSERT OR IGNORE INTO writer VALUES (1, 0, NULL)',
   'CREATE TABLE IF NOT EXISTS offer (address TEXT PRIMARY KEY, globs TEXT, hashes TEXT, is_imported INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (entry TEXT, exceptions TEXT, PRIMARY KEY (entry, exceptions))',
+  'CREATE TABLE IF NOT EXISTS identity AS SELECT hex(randomblob(8)) AS id',
 ];
 const ROWS = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
+/** Keeps a delayed request from changing the files after the import. */
+const IS_IMPORTING = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
 /** How much content one request carries. */
 const BATCH_BYTES = 4 * 2 ** 20;
 const BATCH_FILES = 200;
@@ -28,8 +32,36 @@ export class FilesDiverged extends Error {
 }
 
 export async function createTables(client: Client): Promise<void> {
-  if ((await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'started'")).length === 0)
+  if ((await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'identity'")).length === 0)
     await client.batch(SCHEMA);
+}
+
+/** Resolves with undefined if the database is new, or has been deleted. */
+export async function unlessNoTables<T>(request: PromiseLike<T>): Promise<T | undefined> {
+  try {
+    return await request;
+  } catch (error) {
+    if (messageOf(error).includes('no such table')) return undefined;
+    throw error;
+  }
+}
+
+/** Returns what tells the database from an earlier one with its name, or undefined if it has no tables. */
+export async function idOf(client: Client): Promise<string | undefined> {
+  return (await unlessNoTables(client.query<{ id: string }>('SELECT id FROM identity').first()))?.id;
+}
+
+/** Returns the files and directories by name. */
+export async function entriesIn(client: Client): Promise<Map<string, Entry>> {
+  const entries = await client.query<Entry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
+  return new Map(entries.map(entry => [entry.name, entry]));
+}
+
+/** Returns the contents by their hash. */
+export async function contentsIn(client: Client, hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
+  const sql = 'SELECT hash, data FROM content WHERE hash IN (SELECT value FROM json_each(?))';
+  const rows = await client.query<{ hash: string; data: Uint8Array }>(sql, [JSON.stringify(hashes)]);
+  return new Map(rows.map(({ hash, data }) => [hash, data]));
 }
 
 const insertContent = (hash: string, content: Uint8Array): BatchStatement => ({
@@ -55,16 +87,21 @@ export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<
 /** Stores files during an import. If machines disagree about a mode, each permission needs all of them. */
 export async function importEntries(
   client: Client,
-  files: readonly { readonly entry: Entry; readonly content?: Uint8Array }[],
+  files: readonly { readonly entry: Entry; readonly content?: Uint8Array | undefined }[],
   address: string,
 ): Promise<void> {
-  const sql = `INSERT INTO file ${ROWS} WHERE EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)
+  const sql = `INSERT INTO file ${ROWS} WHERE ${IS_IMPORTING}
     ON CONFLICT DO UPDATE SET mode = iif(hash IS excluded.hash, mode & excluded.mode, excluded.mode),
       modified_ms = excluded.modified_ms, size = excluded.size, hash = excluded.hash`;
   await client.batch([
     ...files.flatMap(({ entry, content }) => (content === undefined ? [] : insertContent(entry.hash!, content))),
     { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), address] },
   ]);
+}
+
+export async function importDeletions(client: Client, names: readonly string[], address: string): Promise<void> {
+  const sql = `DELETE FROM file WHERE name IN (SELECT value FROM json_each(?)) AND ${IS_IMPORTING}`;
+  await client.exec(sql, [JSON.stringify(names), address]);
 }
 
 /**
@@ -93,22 +130,19 @@ export class FileStore {
     if (after !== undefined) after.#version++;
     // An interrupted upload leaves contents behind.
     await client.exec('DELETE FROM content WHERE NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)');
-    const entries = await client.query<Entry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
-    return new FileStore(client, version + 1, row.address, entries);
+    return new FileStore(client, version + 1, row.address, await entriesIn(client));
   }
 
-  private constructor(client: Client, version: number, previous: string | null, entries: readonly Entry[]) {
+  private constructor(client: Client, version: number, previous: string | null, entries: Map<string, Entry>) {
     this.#client = client;
     this.#version = version;
     this.previous = previous;
-    this.entries = new Map(entries.map(entry => [entry.name, entry]));
+    this.entries = entries;
   }
 
   /** Returns the contents by their hash. */
-  async contents(hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
-    const sql = 'SELECT hash, data FROM content WHERE hash IN (SELECT value FROM json_each(?))';
-    const rows = await this.#client.query<{ hash: string; data: Uint8Array }>(sql, [JSON.stringify(hashes)]);
-    return new Map(rows.map(({ hash, data }) => [hash, data]));
+  contents(hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
+    return contentsIn(this.#client, hashes);
   }
 
   /** Adds a content for the next `commit`. Large amounts are sent ahead, and no file refers to them until then. */
@@ -157,12 +191,8 @@ export class FileStore {
 }
 
 async function writerOf(client: Client): Promise<{ readonly version: number; readonly address: string | null }> {
-  const row = await client
-    .query<{ version: number; address: string | null }>('SELECT version, address FROM writer')
-    .first()
-    .catch((error: Error) => {
-      if (!error.message.includes('no such table')) throw error;
-    });
+  const sql = 'SELECT version, address FROM writer';
+  const row = await unlessNoTables(client.query<{ version: number; address: string | null }>(sql).first());
   if (row === undefined) throw new FilesDiverged();
   return row;
 }

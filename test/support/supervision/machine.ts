@@ -36,6 +36,16 @@ export interface MachineSetting {
   readonly prefix?: readonly string[];
 }
 
+/** What one supervisor does differently. */
+export interface Launch {
+  /** Replaces the `args` of the machine. */
+  readonly args?: readonly string[];
+  /** Replaces `--replicate app.db`. */
+  readonly databases?: readonly string[];
+  /** A command that runs the application. */
+  readonly wrapper?: readonly string[];
+}
+
 export class SupervisedMachine {
   readonly name: string;
   readonly address: string;
@@ -78,12 +88,13 @@ export class SupervisedMachine {
     return time === undefined ? undefined : Date.parse(time);
   }
 
-  start(all: readonly SupervisedMachine[], args: readonly string[] = this.#setting.args): Child {
+  start(all: readonly SupervisedMachine[], changes: Launch = {}): Child {
+    const { args = this.#setting.args, databases = ['--replicate', 'app.db'], wrapper = [] } = changes;
     const { name, directory, port, env, prefix = [] } = this.#setting;
     const [program, ...words] = [
       ...[...prefix, process.execPath, MAIN, 'run', '--address', this.address],
       ...['--join', all.map(({ address }) => address).join(), '--listen', this.listen, '--to', `127.0.0.1:${port + 2}`],
-      ...['--replicate', 'app.db', '--health', this.health, '--http', this.http, ...args, '--', ...COUNTER],
+      ...[...databases, '--health', this.health, '--http', this.http, ...args, '--', ...wrapper, ...COUNTER],
     ];
     const variables = { ...process.env, ...env, MACHINE: name, PORT: String(port + 2) };
     this.children.push(new Child(this.#scope, program!, words, { cwd: directory, env: variables }));

@@ -1,0 +1,190 @@
+/** Decides what a machine contributes to an import, and whether the machines agree (design rules, "Importing files"). */
+
+import { isRootReplaced, type Coverage, type CoverageRecord } from './coverage.ts';
+import { flawOf, list, read, yieldIfDue, type Entry, type Found } from './disk.ts';
+import { coverageOf, type FileGlobs } from './globs.ts';
+
+/**
+ * - `new`: the path has never been replicated.
+ * - `copy`: it may be an outdated copy, and the cluster has nothing to compare it with.
+ * - `changed`, `kept`: the application has run on the machine while the path was not replicated.
+ * - `renamed`: the cluster has the path under another name, or in another database.
+ * - `conflict`: the file does not derive from the cluster's version.
+ */
+type Kind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
+
+/** The hash of a file that must not exist. */
+export const DELETED = 'deleted';
+
+/** A name, its hash, and the kind. Version 0.7.0 omits the kind. A conflict has its advice instead of a hash. */
+export type Claim = readonly [name: string, hash: string | null, kind?: Kind];
+
+export interface Item {
+  readonly claim: Claim;
+  /** Missing if there is nothing to store. */
+  readonly entry?: Entry | undefined;
+  /** The local file, or the database that has the content. */
+  readonly source?: Found | string | undefined;
+}
+
+export interface Stored {
+  readonly id: string | undefined;
+  readonly entries: ReadonlyMap<string, Entry>;
+}
+
+export interface OfferOptions {
+  readonly database: string;
+  readonly globs: FileGlobs;
+  readonly record: CoverageRecord;
+  /** By database. Includes `database`, and those of the record. */
+  readonly stored: ReadonlyMap<string, Stored>;
+  /** Whether the latest instance has replicated the path. */
+  isCovered(file: string, name: string, isDirectory: boolean): boolean;
+}
+
+/** Returns this machine's items, in a stable order. */
+export async function offerOf(options: OfferOptions): Promise<Item[]> {
+  const { database, globs, record, stored } = options;
+  const local = await list(globs);
+  /** By path: whether it is a directory. */
+  const paths = new Map<string, boolean>();
+  for (const coverage of [...record.all, { database, globs }]) {
+    for (const { name, hash } of stored.get(coverage.database)!.entries.values()) {
+      await yieldIfDue();
+      const file = coverage.globs.pathOf(name, hash === null);
+      if (file !== undefined) paths.set(file, hash === null);
+    }
+  }
+  for (const { file, stats } of local.values()) paths.set(file, stats.isDirectory());
+  const mayBeCopy = copyTest(options);
+  const items: Item[] = [];
+  for (const file of [...paths.keys()].toSorted()) {
+    await yieldIfDue();
+    const isDirectory = paths.get(file)!;
+    const name = globs.nameOf(file, isDirectory);
+    if (name === undefined) continue;
+    const coverage = record.of(file, isDirectory);
+    const isKnown = coverage !== undefined && coverage.id === stored.get(coverage.database)!.id;
+    const formerName = isKnown ? coverage.globs.nameOf(file, isDirectory) : undefined;
+    const isRenamed = formerName !== undefined && (formerName !== name || coverage!.database !== database);
+    if (!isRenamed && options.isCovered(file, name, isDirectory)) continue;
+    const found = local.get(file);
+    const target = stored.get(database)!.entries.get(name);
+    if (formerName === undefined) {
+      const entry = found && flawOf(found.stats) === undefined ? read(found)?.entry : undefined;
+      if (entry === undefined) continue;
+      const kind = coverage !== undefined || mayBeCopy(name, isDirectory) ? 'copy' : 'new';
+      if (target !== undefined && target.hash !== entry.hash) items.push(conflict(name, database, target));
+      else items.push({ claim: [name, entry.hash, kind], entry, source: found });
+      continue;
+    }
+    const row = stored.get(coverage!.database)!.entries.get(formerName);
+    items.push(...changeOf({ file, name, found, row, record, coverage: coverage! }));
+    if (isRenamed && (row ?? target) !== undefined) {
+      const claim: Claim = [name, row === undefined ? DELETED : row.hash, 'renamed'];
+      items.push({ claim, entry: row && { ...row, name }, source: coverage!.database });
+    }
+  }
+  return items;
+}
+
+/** The record has paths, so it misses the copies in a directory that has moved. */
+function copyTest({ globs, record }: OfferOptions): (name: string, isDirectory: boolean) => boolean {
+  const latest = record.all[0]?.globs;
+  if (latest?.roots.some(root => globs.nameOf(root, true) === undefined) === true) return () => true;
+  const [matches, excepts] = [coverageOf(latest?.entries ?? []), coverageOf(latest?.exceptions ?? [])];
+  return (name, isDirectory) => matches(name, isDirectory) && !excepts(name, isDirectory);
+}
+
+function conflict(name: string, database: string, row: Entry): Item {
+  const sql = `DELETE FROM file WHERE name = '${row.name.replaceAll("'", "''")}'`;
+  return { claim: [name, `run "${sql}" in the database ${database}`, 'conflict'] };
+}
+
+interface Replicated {
+  readonly file: string;
+  readonly name: string;
+  readonly found: Found | undefined;
+  /** The cluster's version. */
+  readonly row: Entry | undefined;
+  readonly coverage: Coverage;
+  readonly record: CoverageRecord;
+}
+
+/** Returns what the application has done to a path on this machine since it was last replicated. */
+function changeOf({ file, name, found, row, coverage, record }: Replicated): Item[] {
+  const { baseline, database } = coverage;
+  if (baseline === undefined || (found !== undefined && flawOf(found.stats) !== undefined)) return [];
+  const entry = found && read(found)?.entry;
+  const before = baseline.hashes[file];
+  if (entry === undefined)
+    return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED, 'changed'] }];
+  if (entry.hash === before) return [{ claim: [name, before, 'kept'] }];
+  if (row === undefined || row.hash === before || row.hash === entry.hash)
+    return [{ claim: [name, entry.hash, 'changed'], entry, source: found }];
+  if (before !== undefined) {
+    // The operator may now move the file away, which must not count as a deletion.
+    Reflect.deleteProperty(baseline.hashes, file);
+    record.save();
+  }
+  return [conflict(name, database, row)];
+}
+
+interface Claimed {
+  readonly address: string;
+  readonly hash: string | null;
+  readonly kind: Kind;
+}
+
+const isLocalContent = ({ hash, kind }: Claimed): boolean =>
+  hash !== DELETED && (kind === 'new' || kind === 'copy' || kind === 'changed');
+
+/** The claims of all machines. */
+export class Offers {
+  readonly #byName = new Map<string, Claimed[]>();
+  readonly #haveCopies = new Set<string>();
+
+  add(address: string, claims: readonly Claim[]): void {
+    for (const [name, hash, kind = 'new'] of claims) {
+      this.#byName.set(name, [...(this.#byName.get(name) ?? []), { address, hash, kind }]);
+      if (kind === 'copy') this.#haveCopies.add(address);
+    }
+  }
+
+  /** What the operator must decide, or undefined. */
+  get choice(): string | undefined {
+    for (const [name, all] of this.#byName) {
+      const choice = this.#choiceFor(all);
+      if (choice !== undefined) return `a choice: ${name} ${choice}`;
+    }
+    return undefined;
+  }
+
+  #choiceFor(all: readonly Claimed[]): string | undefined {
+    const first = (wanted: Kind): Claimed | undefined => all.find(({ kind }) => kind === wanted);
+    const [clash, changed, copy] = [first('conflict'), first('changed'), first('copy')];
+    if (clash !== undefined)
+      return `differs between the cluster and ${clash.address}. To keep the cluster's version, move the file away. To import the file, ${clash.hash}`;
+    const contents = all.filter(
+      one => isLocalContent(one) || (one.kind === 'renamed' && one.hash !== DELETED && changed === undefined),
+    );
+    const other = contents.find(({ hash }) => hash !== contents[0]!.hash);
+    if (other !== undefined)
+      return `differs between ${contents[0]!.address} and ${other.address}. Keep the correct file, and move the other one away`;
+    const holder = copy ?? (changed !== undefined && contents.length === 0 ? first('kept') : undefined);
+    const without =
+      copy === undefined
+        ? changed?.address
+        : [...this.#haveCopies].find(machine => !all.some(({ address }) => address === machine));
+    if (holder === undefined || without === undefined) return undefined;
+    return `exists on ${holder.address}, but may have been deleted on ${without}. Remove the file or copy it. If one machine has all the correct files, move the directory away on the others`;
+  }
+
+  /** Whether the import applies a claim. A local file overrides a deletion, and both override a renamed row. */
+  accepts([name, hash, kind]: Claim): boolean {
+    const all = this.#byName.get(name) ?? [];
+    if (kind === 'kept') return false;
+    if (kind !== 'renamed' && hash !== DELETED) return true;
+    return !all.some(one => isLocalContent(one) || (kind === 'renamed' && one.kind === 'changed'));
+  }
+}

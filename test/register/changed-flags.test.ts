@@ -1,0 +1,153 @@
+/** `dqlite-node run` when the operator changes its flags, or gives the machines different ones. */
+
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { clusterStatus } from '../../src/cluster/index.ts';
+import { nodeHost } from '../../src/host/index.ts';
+import { completeLines, run, type Child } from '../support/child.ts';
+import { MAIN } from '../support/paths.ts';
+import { isAlive } from '../support/supervision/machine.ts';
+import { until } from '../support/wait.ts';
+import { IDLE, Machine } from './files-machine.ts';
+
+const ALL = ['--replicate-files', 'data/**'];
+/** Each request queries all members. */
+const STATUS_MS = 250;
+const START_MS = 180_000;
+
+const contentsOf = (machine: Machine, directory = 'data'): Record<string, string> =>
+  Object.fromEntries(fs.readdirSync(machine.at(directory)).map(name => [name, machine.read(`${directory}/${name}`)]));
+
+test('one machine', async t => {
+  const machine = await Machine.create(t);
+  const runOnce = async (options: readonly string[], script = ''): Promise<void> => {
+    await machine.run(script, options);
+    await machine.kill();
+  };
+  for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
+  await runOnce(ALL);
+
+  await t.test('a file that was deleted during an exception stays deleted', async () => {
+    await runOnce([...ALL, '--local', 'data/a'], "fs.unlinkSync('data/a')");
+    await runOnce(ALL);
+    assert.deepEqual(contentsOf(machine), { b: 'b', c: 'c', d: 'd' });
+  });
+
+  await t.test('imports the changes of a run without the option', async () => {
+    await runOnce([], "fs.renameSync('data/b', 'data/e'); fs.writeFileSync('data/c', 'changed')");
+    await runOnce(ALL);
+    assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
+    assert.deepEqual(machine.aside, []);
+  });
+
+  await t.test('a lost directory deletes nothing, and a file that replaces a missing one needs a choice', async () => {
+    fs.rmSync(machine.at('data/d'));
+    await runOnce([], "fs.renameSync('data', 'lost'); fs.mkdirSync('data'); fs.writeFileSync('data/d', 'generated')");
+    machine.start(['-e', `console.log('ready'); ${IDLE}`], ALL);
+    await machine.supervisor.line(/data\/d differs between the cluster and/, START_MS);
+    fs.rmSync(machine.at('data/d'));
+    await machine.supervisor.line(/^ready$/);
+    assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
+  });
+});
+
+test('three machines', async t => {
+  const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
+  const join = ['--join', machines.map(({ address }) => address).join()];
+  const opening = "if (process.env.DQLITE_REPLICATE) new (require('better-sqlite3'))(process.env.DQLITE_REPLICATE)";
+  const script = `${opening}; console.log('ready', process.pid); ${IDLE}`;
+  const started = (): Machine | undefined => machines.find(({ supervisor }) => supervisor.stdout.includes('ready'));
+  const start = (options: readonly string[]): void => {
+    for (const machine of machines) machine.start(['-e', script], [...join, ...options]);
+  };
+  const restart = async (options: readonly string[]): Promise<void> => {
+    await Promise.all(machines.map(machine => machine.kill()));
+    start(options);
+  };
+  const active = async (): Promise<Machine> => {
+    await until(() => started() !== undefined, 'the start', START_MS);
+    return started()!;
+  };
+  /** Also waits until every standby has finished the import. */
+  const healthy = async (): Promise<Machine> => {
+    const machine = await active();
+    const isHealthy = async (): Promise<boolean> => {
+      const { isHealthy: isWell, applications, mayFail } = await clusterStatus(nodeHost(), [machine.address]);
+      return isWell && mayFail === 1 && applications![0]!.machines.length === 3;
+    };
+    await until(() => sleep(STATUS_MS).then(isHealthy), 'status is healthy', START_MS);
+    return machine;
+  };
+  const change = async (code: string): Promise<void> => assert.equal((await (await healthy()).exec(code)).stderr, '');
+  for (const machine of machines) for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
+  start(ALL);
+
+  await t.test('renaming a glob or the application, and back, imports no outdated copy', async () => {
+    await change("fs.unlinkSync('data/a'); fs.writeFileSync('data/d', 'second')");
+    await restart(['--replicate-files', 'state=data/**', '--name', 'other']);
+    assert.deepEqual(contentsOf(await active()), { b: 'b', c: 'c', d: 'second' });
+    await change("fs.unlinkSync('data/b'); fs.writeFileSync('data/d', 'third')");
+    await restart(ALL);
+    assert.deepEqual(contentsOf(await active()), { c: 'c', d: 'third' });
+  });
+
+  await t.test('after the deletion of the database, a file that only some machines have needs a choice', async () => {
+    const last = await healthy();
+    const others = machines.filter(machine => machine !== last);
+    for (const other of others) {
+      fs.rmSync(other.at('data'), { recursive: true });
+      for (const [name, content] of Object.entries(contentsOf(last))) other.write(`data/${name}`, content);
+    }
+    await change("fs.unlinkSync('data/c')");
+    const args = [MAIN, 'delete', '-s', last.address, 'dqlite-node-files-app', '--yes'];
+    assert.equal((await run(t, process.execPath, args)).code, 0);
+    await last.shows(/data\/c exists on .*, but may have been deleted on/);
+    for (const other of others) fs.rmSync(other.at('data'), { recursive: true });
+    await until(async () => (await last.stored('data/d').catch(() => {})) === 'third', 'the import', START_MS);
+    assert.equal(await last.stored('data/c'), undefined);
+  });
+
+  await t.test('status does not vouch for a standby with other flags until the application has used them', async () => {
+    const options = [...ALL, '--replicate', 'app.db'];
+    await restart(options);
+    const first = await healthy();
+    const standby = machines.find(machine => machine !== first)!;
+    const restartStandby = async (flags: readonly string[], code = script): Promise<Child> => {
+      await standby.kill();
+      return standby.start(['-e', code], [...join, ...flags]);
+    };
+    await restartStandby(ALL);
+    await first.shows(/different --replicate or exceptions/);
+    await restartStandby(options, `${script};`);
+    await first.shows(new RegExp(`another command on ${standby.address}`));
+    const moved = [...ALL, '--replicate', 'moved/app.db'];
+    fs.mkdirSync(standby.at('moved'));
+    await restartStandby(moved);
+    await first.shows(new RegExp(`^[^\\n]*other replicated paths on ${standby.address}[^\\n]*$`));
+    const move = async ({ address }: Machine): Promise<void> =>
+      assert.equal((await run(t, process.execPath, [MAIN, 'move', '-s', address, address])).stderr, '');
+    await move(standby);
+    await until(() => fs.existsSync(standby.at('dqlite-data/verified-setup')), 'the verification', START_MS);
+    await move(first);
+    await restartStandby(moved);
+    await healthy();
+  });
+
+  await t.test('an instance that waits for a hung supervisor exits when it is replaced', async () => {
+    const writing = `console.log('ready', process.pid); for (;;) fs.writeFileSync('data/d', 'again')`;
+    await Promise.all(machines.map(machine => machine.kill()));
+    for (const machine of machines) machine.start(['-e', writing], [...join, ...ALL]);
+    const { supervisor } = await healthy();
+    const pid = Number(completeLines(supervisor.stdout).at(-1)!.split(' ')[1]);
+    const children = fs.readFileSync(`/proc/${supervisor.pid}/task/${supervisor.pid}/children`, 'utf8');
+    const paused = [supervisor.pid, ...children.trim().split(' ').map(Number)].filter(one => one !== pid);
+    for (const one of paused) process.kill(one, 'SIGSTOP');
+    try {
+      await until(() => !isAlive(pid), 'the application exits', START_MS);
+    } finally {
+      for (const one of paused) process.kill(one, 'SIGCONT');
+    }
+  });
+});
