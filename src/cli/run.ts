@@ -2,6 +2,7 @@
 
 import path from 'node:path';
 import { LeaderAccess } from '../client/internal.ts';
+import { survey } from '../cluster/index.ts';
 import { hostOfClient, LOG_LEVELS, nodeHost, sleep, stderrLogger } from '../host/index.ts';
 import type { Host, Logger, Protection } from '../host/index.ts';
 import { leaseTimes } from '../lease/index.ts';
@@ -9,7 +10,7 @@ import { addressList, decisive, optional } from '../lib/environment.ts';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
-import { NO_SETUP } from '../register/index.ts';
+import { NO_SETUP, recordVotingOnly } from '../register/index.ts';
 import { Machine } from '../supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { shareSettings } from './exec.ts';
@@ -94,8 +95,9 @@ export async function run(args: string[]): Promise<number> {
     // A tool that opens a database before the first import would create it empty.
     const onReady = (): void => shareSettings(options.directory, env, logger);
     shareSettings(options.directory, undefined, logger);
-    await joinCluster(node, options, host, logger, machine.stopping);
+    const isNew = await joinCluster(node, options, host, logger, machine.stopping);
     if (machine.stopping.aborted && failure === undefined) return 0;
+    if (isNew) await findVotingOnly(node, options.join!, host, logger);
     if (files === undefined) onReady();
     const { cluster } = new LeaderAccess(host, [options.address, ...(options.join ?? [])]);
     const context = { ...application, node, cluster, nodeOptions: { ...options, ...protection } };
@@ -162,19 +164,20 @@ function environmentOf(
   };
 }
 
-/** Resolves when the node is a member, or when `signal` aborts. Bootstraps the cluster if none exists. */
+/** Resolves when the node is a member, or when `signal` aborts, with whether it had to bootstrap the cluster. */
 async function joinCluster(
   node: Node,
   { join }: NodeOptions,
   host: Host,
   logger: Logger,
   signal: AbortSignal,
-): Promise<void> {
+): Promise<boolean> {
   const cluster = join && new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs: BOOTSTRAP_MS }).cluster;
   let reported = '';
+  let isNew = false;
   while (node.role === undefined && !signal.aborted) {
     try {
-      await cluster?.found({ signal });
+      if ((await cluster?.found({ signal })) === true) isNew = true;
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code === 'CONFIGURATION') throw error;
       const reason = [messageOf(error), error.hint].filter(Boolean).join(': ');
@@ -182,6 +185,21 @@ async function joinCluster(
       reported = reason;
     }
     await sleep(host.clock, POLL_MS, true);
+  }
+  return isNew;
+}
+
+/** Asks the nodes of a new cluster whether they only vote. Never rejects: without the record, an import waits for them. */
+async function findVotingOnly(node: Node, join: readonly string[], host: Host, logger: Logger): Promise<void> {
+  try {
+    const voters = (await survey(host, join, undefined)).flatMap(({ address: listed, report }) =>
+      report?.isStandalone === true ? { listed, address: report.address } : [],
+    );
+    // Otherwise the operator may be switching the machines from `serve` to `run`, one at a time.
+    if (2 * voters.length >= join.length) return;
+    await recordVotingOnly(database => node.connect(database), voters);
+  } catch (error) {
+    logger.warn({ reason: messageOf(error) }, 'cannot record the machines that only vote: leave them out of --join');
   }
 }
 

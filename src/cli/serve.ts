@@ -166,7 +166,7 @@ export async function run(args: string[]): Promise<number> {
   }
   const stopped = stopSignal();
   void stopped.then(limitShutdown);
-  const { node, failed, close } = await startNode(values, options, logger);
+  const { node, failed, close } = await startNode(values, { ...options, isStandalone: true }, logger);
   if (node.httpAddress !== undefined) console.log(`http ${node.httpAddress}`);
   console.log(`ready ${node.boundAddress}`);
   const outcome = await Promise.race([stopped, failed]);

@@ -42,6 +42,8 @@ export interface NodeReport {
   readonly applications?: readonly ApplicationStatus[] | undefined;
   /** The application of the `dqlite-node run` that runs this node. */
   readonly supervises?: string | undefined;
+  /** True if `dqlite-node serve` runs this node. Undefined for versions before 0.8.0. */
+  readonly isStandalone?: boolean | undefined;
   /** What the node has found to be wrong. Undefined for versions before 0.7.0, which do not check. */
   readonly findings?: readonly Finding[] | undefined;
   readonly metrics: NodeMetrics;

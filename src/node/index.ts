@@ -28,7 +28,7 @@ export type {
   WitnessStatus,
 } from '../cluster/index.ts';
 export type { Finding } from '../lib/finding.ts';
-export type { ApplicationStatus, MachineState, MachineStatus } from '../lease/index.ts';
+export type { ApplicationStatus, MachineSetup, MachineState, MachineStatus } from '../lease/index.ts';
 export type { ExportedDatabase, ExportManyOptions } from '../admin/index.ts';
 export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';

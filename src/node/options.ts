@@ -163,6 +163,8 @@ export interface NodeOptions extends Protection {
   readonly snapshotTrailing?: number | undefined;
   /** The application of `dqlite-node run`, which `status` then expects to run. @internal */
   readonly supervisedApplication?: string | undefined;
+  /** Set by `dqlite-node serve`, whose process runs no application. @internal */
+  readonly isStandalone?: boolean | undefined;
 
   // --- Tests ---------------------------------------------------------------------------------------------------------
 
@@ -262,6 +264,7 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   snapshotThreshold: range(0, MAX),
   snapshotTrailing: range(0, MAX),
   supervisedApplication: ofType('string'),
+  isStandalone: ofType('boolean'),
   host: ofType('object'),
 };
 

@@ -4,7 +4,6 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
-import { nodeHost } from '../host/index.ts';
 import { findOpenFile } from '../host/processes.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { Catalog, type ReportedFile } from './catalog.ts';
@@ -13,6 +12,7 @@ import { fingerprintOf } from './fingerprint.ts';
 import type { FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 import { PublishedFile } from './published-file.ts';
+import { machinesIn } from './voting-only.ts';
 
 const PAUSE_MS = 100;
 /** How long a wait lasts before it is reported. */
@@ -129,7 +129,7 @@ async function startTogether(
     if ((await catalog.newEntries()).length === 0 || (await hasOtherOrigin(catalog, isNew))) return undefined;
     const reports = await catalog.reports();
     if (!reports.has(address)) await catalog.report(own);
-    const machines = await machinesIn(join);
+    const machines = await machinesIn(options.connect, join);
     // Counting also works if the join list spells the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
@@ -153,16 +153,6 @@ async function startTogether(
     await sleep(PAUSE_MS, undefined, { signal: options.signal });
   }
   await catalog.markStarted();
-}
-
-/** Returns one address for each machine. A DNS name can stand for several. */
-export async function machinesIn(join: readonly string[]): Promise<string[]> {
-  const machines = new Set<string>();
-  for (const entry of join) {
-    const others = ((await nodeHost().serversAt(entry)) ?? []).filter(server => server !== entry);
-    for (const server of others.length > 0 ? others : [entry]) machines.add(server);
-  }
-  return [...machines];
 }
 
 /** Whether a database was imported manually or created without the hook. The operator has then chosen the data. */

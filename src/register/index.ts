@@ -11,3 +11,4 @@ export { ReplicatedFiles } from './patterns.ts';
 export { publishFiles } from './publisher.ts';
 export { NO_SETUP, Setup } from './setup.ts';
 export { SupervisedFiles } from './supervised-files.ts';
+export { recordVotingOnly } from './voting-only.ts';

@@ -15,7 +15,7 @@ export interface FilesOptions {
   /** False if the machine keeps no copies at the paths. */
   readonly hasCopies?: boolean;
   /** Returns a new client, which the caller closes. */
-  connect(database: string): Promise<Client>;
+  readonly connect: (database: string) => Promise<Client>;
   /** Prints progress or a warning. */
   report(text: string): void;
 }

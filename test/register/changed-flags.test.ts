@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus } from '../../src/cluster/index.ts';
 import { nodeHost } from '../../src/host/index.ts';
-import { completeLines, run, type Child } from '../support/child.ts';
+import { Child, completeLines, run } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
 import { isAlive } from '../support/supervision/machine.ts';
 import { until } from '../support/wait.ts';
@@ -53,12 +53,34 @@ test('one machine', async t => {
   });
 });
 
+test('an import waits for a serve node, unless it was in the minority at the bootstrap', async t => {
+  const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
+  const [a, b, c] = machines;
+  const join = ['--join', machines.map(({ address }) => address).join()];
+  const serve = (machine: Machine): void => {
+    const args = [MAIN, 'serve', '--address', machine.address, ...join, '--dir', 'dqlite-data'];
+    machine.supervisor = new Child(t, process.execPath, args, { cwd: machine.directory });
+  };
+  const start = (machine: Machine): Child =>
+    machine.start(['-e', `console.log('ready'); ${IDLE}`], [...join, ...ALL, '--replicate', 'app.db']);
+  for (const machine of [b, c]) serve(machine);
+  await start(a).line(/to report their database files/, START_MS);
+  await b.kill();
+  await start(b).line(new RegExp(`waiting for ${c.address} to report`), START_MS);
+
+  await Promise.all(machines.map(machine => machine.kill()));
+  for (const machine of machines) fs.rmSync(machine.at('dqlite-data'), { recursive: true });
+  serve(c);
+  for (const machine of [a, b]) start(machine);
+  await until(() => `${a.supervisor.stdout}${b.supervisor.stdout}` !== '', 'the start', START_MS);
+});
+
 test('three machines', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
-  const join = ['--join', machines.map(({ address }) => address).join()];
+  const servers = machines.map(({ address }) => address);
+  const join = ['--join', servers.join()];
   const opening = "if (process.env.DQLITE_REPLICATE) new (require('better-sqlite3'))(process.env.DQLITE_REPLICATE)";
   const script = `${opening}; console.log('ready', process.pid); ${IDLE}`;
-  const started = (): Machine | undefined => machines.find(({ supervisor }) => supervisor.stdout.includes('ready'));
   const start = (options: readonly string[]): void => {
     for (const machine of machines) machine.start(['-e', script], [...join, ...options]);
   };
@@ -66,19 +88,17 @@ test('three machines', async t => {
     await Promise.all(machines.map(machine => machine.kill()));
     start(options);
   };
-  const active = async (): Promise<Machine> => {
-    await until(() => started() !== undefined, 'the start', START_MS);
-    return started()!;
-  };
-  /** Also waits until every standby has finished the import. */
+  /** Waits until `status` is healthy, and returns the active machine. */
   const healthy = async (): Promise<Machine> => {
-    const machine = await active();
+    let active: Machine | undefined;
     const isHealthy = async (): Promise<boolean> => {
-      const { isHealthy: isWell, applications, mayFail } = await clusterStatus(nodeHost(), [machine.address]);
-      return isWell && mayFail === 1 && applications![0]!.machines.length === 3;
+      await sleep(STATUS_MS);
+      const { problems, mayFail, applications: [application] = [] } = await clusterStatus(nodeHost(), servers);
+      active = machines.find(({ address, supervisor }) => address === application?.active && supervisor.stdout !== '');
+      return problems.length === 0 && mayFail === 1 && application?.machines.length === 3 && active !== undefined;
     };
-    await until(() => sleep(STATUS_MS).then(isHealthy), 'status is healthy', START_MS);
-    return machine;
+    await until(isHealthy, 'status is healthy', START_MS);
+    return active!;
   };
   const change = async (code: string): Promise<void> => assert.equal((await (await healthy()).exec(code)).stderr, '');
   for (const machine of machines) for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
@@ -87,10 +107,10 @@ test('three machines', async t => {
   await t.test('renaming a glob or the application, and back, imports no outdated copy', async () => {
     await change("fs.unlinkSync('data/a'); fs.writeFileSync('data/d', 'second')");
     await restart(['--replicate-files', 'state=data/**', '--name', 'other']);
-    assert.deepEqual(contentsOf(await active()), { b: 'b', c: 'c', d: 'second' });
+    assert.deepEqual(contentsOf(await healthy()), { b: 'b', c: 'c', d: 'second' });
     await change("fs.unlinkSync('data/b'); fs.writeFileSync('data/d', 'third')");
     await restart(ALL);
-    assert.deepEqual(contentsOf(await active()), { c: 'c', d: 'third' });
+    assert.deepEqual(contentsOf(await healthy()), { c: 'c', d: 'third' });
   });
 
   await t.test('after the deletion of the database, a file that only some machines have needs a choice', async () => {
@@ -126,11 +146,15 @@ test('three machines', async t => {
     fs.mkdirSync(standby.at('moved'));
     await restartStandby(moved);
     await first.shows(new RegExp(`^[^\\n]*other replicated paths on ${standby.address}[^\\n]*$`));
-    const move = async ({ address }: Machine): Promise<void> =>
-      assert.equal((await run(t, process.execPath, [MAIN, 'move', '-s', address, address])).stderr, '');
-    await move(standby);
-    await until(() => fs.existsSync(standby.at('dqlite-data/verified-setup')), 'the verification', START_MS);
-    await move(first);
+    const isVerified = (): boolean => fs.existsSync(standby.at('dqlite-data/verified-setup'));
+    const move = [MAIN, 'move', '-s', first.address, standby.address];
+    // An earlier subtest has verified other flags.
+    fs.rmSync(standby.at('dqlite-data/verified-setup'), { force: true });
+    await until(
+      async () => isVerified() || run(t, process.execPath, move).then(isVerified),
+      'the verification',
+      START_MS,
+    );
     await restartStandby(moved);
     await healthy();
   });

@@ -57,6 +57,7 @@ export class Reporter {
       pageDamage: replica.pageDamage,
       applications: this.#of.leases.status(),
       supervises: options.supervisedApplication,
+      isStandalone: options.isStandalone,
       findings: findingsOf(this.#of),
       metrics: this.metrics(),
     };

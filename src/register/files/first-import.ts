@@ -4,7 +4,7 @@
  */
 
 import type { Client } from '../../client/index.ts';
-import { machinesIn } from '../first-start.ts';
+import { machinesIn } from '../voting-only.ts';
 import type { CoverageRecord } from './coverage.ts';
 import { read } from './disk.ts';
 import { coverageOf, type FileGlobs } from './globs.ts';
@@ -30,7 +30,7 @@ interface OfferRow {
 export interface ImportOptions {
   readonly node: { readonly address: string; readonly join?: readonly string[] | undefined };
   isMember(address: string): boolean;
-  connect(database: string): Promise<Client>;
+  readonly connect: (database: string) => Promise<Client>;
 }
 
 /** This machine's files, and their database. */
@@ -105,7 +105,7 @@ async function offerAndImport(
   const rows = (await client.query<OfferRow>(sql, [key])).filter(row => options.isMember(row.address));
   const offers = new Offers();
   for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as Claim[]);
-  const machines = await machinesIn(join);
+  const machines = await machinesIn(options.connect, join);
   const { choice } = offers;
   if (choice !== undefined) return choice;
   // Counting also works if the join list spells the addresses differently.

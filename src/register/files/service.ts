@@ -53,7 +53,7 @@ export interface ServiceOptions extends ImportOptions {
   readonly application: string;
   readonly node: ImportOptions['node'] & { readonly directory: string };
   readonly record: CoverageRecord;
-  connect(database: string, epoch?: string): Promise<Client>;
+  readonly connect: (database: string, epoch?: string) => Promise<Client>;
   /** Prints progress. */
   report(text: string): void;
   /** Called when the concerns may have changed. */
