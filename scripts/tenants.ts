@@ -39,7 +39,7 @@ async function measure(phase: string, work: () => Promise<unknown>): Promise<voi
   const status = readFileSync(`/proc/${node.child.pid}/status`, 'utf8');
   const mib = (field: string): string => (Number(new RegExp(`${field}:\\s*(\\d+)`).exec(status)![1]) / 1024).toFixed(0);
   const sockets = execFileSync('ss', ['-Htn', 'state', 'established', `sport = :${port}`], { encoding: 'utf8' });
-  const cpu = node === before ? (clocks()[0]! / 1000).toFixed(2) : '';
+  const cpu = node === before ? (clocks()[0]! / 1e6).toFixed(2) : '';
   const cells = [phase, seconds.toFixed(2), cpu, mib('VmRSS'), mib('VmHWM'), sockets.split('\n').length - 1];
   console.log(`| ${cells.join(' | ')} |`);
 }
