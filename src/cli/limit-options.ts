@@ -10,6 +10,7 @@ export const LIMIT_OPTIONS = {
   'max-step-ms': { type: 'string' },
   'max-database-bytes': { type: 'string' },
   'max-memory-bytes': { type: 'string' },
+  'max-open-databases': { type: 'string' },
   'max-prepared-bytes': { type: 'string' },
   'max-schema-bytes': { type: 'string' },
   'max-triggers': { type: 'string' },
@@ -31,6 +32,8 @@ export const LIMIT_USAGE = `Limits:
                            VACUUM still work (default: limited by the disk only)
   --max-memory-bytes SIZE  memory that the node plans with. Its cache sizes are derived from it (default: 80% of the
                            memory of the machine, container or systemd unit)
+  --max-open-databases N   recently used databases that keep their parsed schema and caches; others are opened on
+                           demand (default: 256, but at most one per 4MiB of --max-memory-bytes)
   --max-prepared-bytes SIZE
                            total size of the SQL of all prepared statements (default: 64MiB)
   --max-schema-bytes SIZE  memory for one database's schema. Above it, CREATE statements fail (default: 16MiB)
@@ -53,6 +56,7 @@ export function limitsOf(values: LimitValues): NodeOptions['engine'] {
     maxStepMs: duration('max-step-ms'),
     maxDatabaseBytes: size('max-database-bytes'),
     maxMemoryBytes: size('max-memory-bytes'),
+    maxOpenDatabases: numberOption('max-open-databases', values['max-open-databases'], [1, Number.MAX_SAFE_INTEGER]),
     maxPreparedBytes: size('max-prepared-bytes'),
     maxSchemaBytes: size('max-schema-bytes'),
     maxUnreadBytes: size('max-unread-bytes'),

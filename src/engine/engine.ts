@@ -409,8 +409,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.catalog.remove(database);
   }
 
-  clientsLeft(database: ReplicatedDatabase): void {
-    this.#maintenance.clientsLeft(database);
+  databaseUsed(database: ReplicatedDatabase): void {
+    this.#maintenance.databaseUsed(database);
   }
 
   putToSleep(resting: RestingDatabase): void {

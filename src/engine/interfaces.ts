@@ -72,8 +72,8 @@ export interface DatabaseEngine<Database> {
   readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
   /** Removes the database if it is empty and not in use any more. */
   dropIfUnused(database: Database): void;
-  /** Called when the last client has closed a database. */
-  clientsLeft(database: Database): void;
+  /** Called when a statement needs the shared connections of a database. */
+  databaseUsed(database: Database): void;
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
   /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */

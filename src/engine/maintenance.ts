@@ -16,8 +16,9 @@ const RECYCLE_SLICE = 10_000;
 const IDLE_MS = 10_000;
 /** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
-/** The shared connections of a database take about 200 KiB. One unused database may keep them per this much budget. */
-const BUDGET_PER_UNUSED_BYTES = 4 * 1024 * 1024;
+/** The shared connections of a database take from 200 KiB to about 2 MiB, depending on their caches. */
+const BUDGET_PER_OPEN_BYTES = 4 * 1024 * 1024;
+const DEFAULT_MAX_OPEN = 256;
 
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
@@ -28,8 +29,10 @@ export class Maintenance {
   readonly #recycled = new Set<PageStore>();
   /** The next slice is already scheduled. */
   #isScheduled = false;
-  /** The databases whose last client has left, in that order. They may still have shared connections. */
-  readonly #unused = new Set<RestingDatabase>();
+  /** The databases that may have shared connections, the least recently used first. */
+  readonly #open = new Set<RestingDatabase>();
+  #lastUsed: RestingDatabase | undefined = undefined;
+  #isTrimScheduled = false;
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
@@ -53,18 +56,34 @@ export class Maintenance {
     this.#timer?.cancel();
   }
 
-  /** Limits the memory that clients leave behind when they visit many databases in a short time. */
-  clientsLeft(database: RestingDatabase): void {
-    const { clock, options } = this.#engine;
-    this.#unused.delete(database);
-    this.#unused.add(database);
-    if (this.#unused.size <= (options.maxMemoryBytes || Infinity) / BUDGET_PER_UNUSED_BYTES) return;
-    const [oldest] = this.#unused;
-    this.#unused.delete(oldest!);
-    // The caller may be in the middle of a statement.
-    clock.defer(() => {
-      if (!this.#isStopped && oldest!.unusedSinceMs !== undefined) oldest!.closeShared();
-    });
+  /** Must be called when a database uses its shared connections. Limits the number of databases that have them. */
+  databaseUsed(database: RestingDatabase): void {
+    if (database === this.#lastUsed) return;
+    this.#lastUsed = database;
+    this.#open.delete(database);
+    this.#open.add(database);
+    if (this.#open.size <= this.#maxOpen || this.#isTrimScheduled) return;
+    this.#isTrimScheduled = true;
+    // The caller is in the middle of a statement.
+    this.#engine.clock.defer(() => this.#closeLeastUsed());
+  }
+
+  get #maxOpen(): number {
+    const { maxOpenDatabases, maxMemoryBytes } = this.#engine.options;
+    const affordable = Math.ceil((maxMemoryBytes || Infinity) / BUDGET_PER_OPEN_BYTES);
+    return maxOpenDatabases || Math.min(DEFAULT_MAX_OPEN, affordable);
+  }
+
+  #closeLeastUsed(): void {
+    this.#isTrimScheduled = false;
+    this.#lastUsed = undefined;
+    for (const database of this.#open) {
+      if (this.#isStopped || this.#open.size <= this.#maxOpen) return;
+      // The holder of the write lock may need them for its next statement.
+      if (database.lock.owner !== undefined) continue;
+      this.#open.delete(database);
+      database.closeShared();
+    }
   }
 
   /** Recycles the pages of versions that no longer have readers, in later event loop turns. */
@@ -100,8 +119,6 @@ export class Maintenance {
   #reclaimMemory(): void {
     const { clock, databases, sqlite } = this.#engine;
     const beforeMs = clock.monotonicMs() - IDLE_MS;
-    for (const database of this.#unused)
-      if ((database.unusedSinceMs ?? -Infinity) < beforeMs) this.#unused.delete(database);
     for (const database of databases.values()) {
       const { unusedSinceMs } = database;
       if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;

@@ -44,6 +44,11 @@ export interface EngineOptions {
    * `maxMemoryBytes`, between 8 and 16 MiB.
    */
   readonly spillBytes: number;
+  /**
+   * The number of databases that keep their shared SQLite connections, with their parsed schemas and caches. The least
+   * recently used one closes them first. 0 means 256, but at most one per 4 MiB of `maxMemoryBytes`.
+   */
+  readonly maxOpenDatabases: number;
   /** Once a database's parsed schema uses this much memory, no more schema objects can be created in it. */
   readonly maxSchemaBytes: number;
   /** The maximum size of unread responses across all connections, in bytes. */
@@ -91,6 +96,7 @@ export const defaultEngineOptions: EngineOptions = {
   cacheBytes: 64 * MIB,
   flushBytes: 64 * MIB,
   spillBytes: 16 * MIB,
+  maxOpenDatabases: 0,
   maxSchemaBytes: 16 * MIB,
   maxUnreadBytes: 256 * MIB,
   maxStatements: 10_000,

@@ -29,6 +29,26 @@ test('only as many unused databases keep their connections as the memory budget 
   world.close();
 });
 
+test('databases that clients keep open also close their connections, except under the write lock', async () => {
+  const world = await EngineWorld.create({ maxOpenDatabases: 2 });
+  const clients = Array.from({ length: 8 }, (_, i) => world.connect(`tenant-${i}`));
+  for (const client of clients) world.exec(client, 'CREATE TABLE t (x)');
+  const [holder] = clients;
+  world.exec(holder!, 'BEGIN IMMEDIATE; INSERT INTO t VALUES (0)');
+  for (const round of [1, 2]) {
+    for (const client of clients.slice(1)) {
+      world.exec(client, 'INSERT INTO t VALUES (1)');
+      assert.deepEqual(world.query(client, 'SELECT count(*) FROM t'), [[round]]);
+      world.settle();
+    }
+  }
+  const shared = world.engine.sqlite.connections.size - world.engine.connections.holders.size;
+  assert.ok(shared <= 4, `${shared} shared connections`);
+  world.exec(holder!, 'COMMIT');
+  assert.deepEqual(world.query(holder!, 'SELECT x FROM t'), [[0]]);
+  world.close();
+});
+
 test('idle runners stop after a minute', async () => {
   const world = await EngineWorld.withWriters();
   world.clock.pass(50_000);

@@ -127,6 +127,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
   readers(sqlite: Sqlite): Readers {
+    this.#engine.databaseUsed(this);
     if (this.#readers === undefined || this.#readersSqlite !== sqlite) {
       this.#readersSqlite = sqlite;
       this.#readers = new Readers(sqlite, this.store, this.#engine.options.maxRowBytes);
@@ -244,7 +245,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   closeShared(): void {
     const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen;
     const isOpen = hasShadow || (this.#readers ?? this.#group) !== undefined;
-    if (isOpen && !this.hasGroup) this.#dropShared();
+    if (isOpen && !this.hasGroup) this.#retireShared();
   }
 
   /** Keeps this object in the engine until `unuse`. */
@@ -259,10 +260,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   removeSession(session: DatabaseUser): void {
     this.sessions.delete(session);
-    if (this.sessions.size === 0) {
-      this.unusedSinceMs = this.#engine.clock.monotonicMs();
-      this.#engine.clientsLeft(this);
-    }
+    if (this.sessions.size === 0) this.unusedSinceMs = this.#engine.clock.monotonicMs();
     this.#engine.dropIfUnused(this);
   }
 
@@ -439,6 +437,10 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
    */
   #dropShared(): void {
     this.changes.forgetSchema();
+    this.#retireShared();
+  }
+
+  #retireShared(): void {
     const readers = this.#readers;
     const group = this.#group;
     this.#readers = undefined;

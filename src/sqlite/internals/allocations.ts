@@ -12,6 +12,9 @@ import type { Pointer } from './wasm.ts';
 
 const CONFIG_MALLOC = 4;
 const CONFIG_GETMALLOC = 5;
+const CONFIG_PAGECACHE = 7;
+/** More than the stack frame of a wrapper of `sqlite3_config`. */
+const FRAME_BYTES = 64;
 /** The size of `sqlite3_mem_methods`, and the offsets of two methods. */
 const METHODS_SIZE = 32;
 const MALLOC_OFFSET = 0;
@@ -48,5 +51,16 @@ export function watchAllocations(instance: Instance, heap: Heap, mayAllocate: ()
   heap.setUint32(methods + REALLOC_OFFSET, watchedRealloc);
   assert(exports.sqlite3__wasm_config_i(CONFIG_MALLOC, methods) === SQLITE_OK, 'SQLite refuses an allocator');
   exports.free(methods);
+  allocatePagesSingly(instance, heap);
   assert(exports.sqlite3_initialize() === SQLITE_OK, 'SQLite could not be set up again');
+}
+
+/**
+ * By default, each cache starts with room for 20 pages, which is more than half of the memory of a connection to a small
+ * database. The option takes three arguments, all 0 here. The wrapper passes one, so SQLite reads the others from the stack.
+ */
+function allocatePagesSingly({ exports }: Instance, heap: Heap): void {
+  const top = exports.emscripten_stack_get_current();
+  heap.bytes.fill(0, top - FRAME_BYTES, top);
+  assert(exports.sqlite3__wasm_config_i(CONFIG_PAGECACHE, 0) === SQLITE_OK, 'SQLite refuses the page cache option');
 }

@@ -237,3 +237,12 @@ assumption(9, 'full-text search offers its functions version 4 of their interfac
   assert.ok(isAsked, 'snippet() does not ask for matches by xInst, method 9');
   assert.equal(code & 0xff, SQLITE_INTERRUPT, 'snippet() does not report the error of xInst');
 });
+
+assumption(10, 'the wrapper of `sqlite3_config` passes its arguments on the stack', build => {
+  let isLarge = false;
+  watchAllocations(build, build.heap, () => (isLarge = true));
+  build.run('CREATE TABLE t (a)');
+  isLarge = false;
+  build.run('SELECT DISTINCT a FROM t');
+  assert.equal(isLarge, false, 'a new page cache still allocates 20 pages at once');
+});
