@@ -23,14 +23,20 @@ export class CopyCheck {
   #ended: () => void = () => {};
   /** Resolves when the first attempt has ended. */
   readonly attempted: Promise<void> = new Promise(resolve => (this.#ended = resolve));
-  /** Whether the directory is known to be an old copy. */
-  isOld = false;
+  #isBehindMember = false;
+  /** The version of the setting under which the store has shown a later configuration. */
+  #supersededVersion: number | undefined = undefined;
 
   constructor(context: Context, exchange: Exchange, milestones: Milestones) {
     this.#context = context;
     this.#exchange = exchange;
     this.#milestones = milestones;
     this.#task = new Task(context.node, BACKOFF);
+  }
+
+  /** Whether the directory is known to be an old copy. A newer setting has other records, so the store is asked again. */
+  get isOld(): boolean {
+    return this.#isBehindMember || this.#supersededVersion === this.#context.setting!.version;
   }
 
   /** Why this node still waits. */
@@ -40,12 +46,13 @@ export class CopyCheck {
 
   /** Must be called at every tick while the core is held. */
   tick(): void {
-    if (!this.isOld) this.#task.run(() => this.#check().finally(this.#ended));
+    this.#task.run(() => this.#check().finally(this.#ended));
   }
 
   async #check(): Promise<void> {
     const { node, others, options } = this.#context;
     const { raft } = node;
+    const { version } = this.#context.setting!;
     let storeProblem: string | undefined;
     const fromStore = this.#milestones.newest().then(
       (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
@@ -64,9 +71,11 @@ export class CopyCheck {
         : sleep(node.clock, 2 * options.heartbeatMs).then(() => undefined),
     );
     const verdicts = await Promise.all([fromStore, ...fromMembers.map(verdict => Promise.race([verdict, patience]))]);
-    this.isOld = verdicts.includes('old');
+    if (verdicts[0] === 'old') this.#supersededVersion = version;
+    this.#isBehindMember ||= verdicts.includes('old', 1);
     if (this.isOld)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
+    if (version !== this.#context.setting!.version) return this.#check();
     // `recover` overrides the wait, and a node without other members has nobody to wait for.
     const mustWait = others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
     if (mustWait && !verdicts.includes('current')) {

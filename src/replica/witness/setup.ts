@@ -73,9 +73,15 @@ export class Setup {
     if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
       await context.adopt({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
     }
-    await Promise.all(members.map(tryToGreet));
+    const answers = await Promise.all(members.map(tryToGreet));
     await this.#arming.update();
-    if (setting?.location === undefined || setting === context.setting) return;
+    // The previous key may still be needed: the peer can have claimed it meanwhile.
+    if (setting !== undefined && this.#arming.key?.binding.version === setting.version && setting !== context.setting) {
+      throw retry('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
+    }
+    const isKnownToAll = answers.every(answer => typeof answer === 'object');
+    if (setting?.location === undefined || setting === context.setting || !isKnownToAll || !(await context.leads()))
+      return;
     // An old copy of a directory still has the previous setting. That store may be lost, so nothing waits for it.
     const previous = context.storeAt(setting.location);
     previous.record(setting.version, LAST_INDEX).catch(() => {});

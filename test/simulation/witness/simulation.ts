@@ -193,6 +193,7 @@ class WitnessSimulation {
     const id = peer.replica?.raft.id;
     if (id === undefined) return false;
     if (this.#random.chance(0.5)) store.faults.set(leader.name, this.#random.pick(STORE_FAULTS));
+    if (this.#random.chance(0.5)) this.#isolate(machine);
     leader.replica!.change({ kind: 'assign', id, role: 'standby' }, () => {});
     this.#world.scheduler.schedule(this.#random.pick([0, 15, 100]), () => {
       this.#isolate(machine);
