@@ -1,0 +1,1 @@
+CREATE TABLE ticket (id INTEGER PRIMARY KEY, title TEXT NOT NULL, created_at INTEGER NOT NULL, announced_at INTEGER);
