@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { setImmediate } from 'node:timers/promises';
-import { DqliteError, type Client } from '../../src/client/index.ts';
+import { setTimeout } from 'node:timers/promises';
+import { connectMany, DqliteError, type Client, type Databases } from '../../src/client/index.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
-import { ServedCluster, TestCluster } from '../support/cluster/cluster.ts';
+import { ServedCluster, TestCluster, type AnyCluster } from '../support/cluster/cluster.ts';
 import { ROOT } from '../support/paths.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
@@ -52,8 +52,9 @@ class Writer {
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error;
         if (error.committed === 'unknown') this.unknown.push(id);
-        await setImmediate();
       }
+      // Leaves CPU time for the commands.
+      await setTimeout(5);
     }
   }
 }
@@ -61,13 +62,13 @@ class Writer {
 type WithTenant = (name: string, work: (db: Client) => Promise<unknown>) => Promise<unknown>;
 
 /** Returns the guide's `withTenant`, with a cache of its own. */
-async function routerOf(directory: Client, a: Client, b: Client): Promise<WithTenant> {
+async function routerOf(directory: Client, clusters: Record<'a' | 'b', Databases>): Promise<WithTenant> {
   const [code] = /const homes = [^`]*(?:`[^`\n]+`[^`]*)*/.exec(GUIDE)!;
   const source = `export default (directory, clusters) => { ${code}; return withTenant; }`;
   const module = (await import(`data:text/javascript,${encodeURIComponent(source)}`)) as {
     default: (directory: Client, clusters: object) => WithTenant;
   };
-  return module.default(directory, { a: { get: () => a }, b: { get: () => b } });
+  return module.default(directory, clusters);
 }
 
 test('moving a tenant loses no write, while the old leader is killed and writers keep the old address', async t => {
@@ -75,9 +76,18 @@ test('moving a tenant loses no write, while the old leader is killed and writers
   const [directory, old, moved] = [await from.client('directory'), await from.client(TENANT), await to.client(TENANT)];
   await directory.exec(`CREATE TABLE placement (tenant, cluster); INSERT INTO placement VALUES ('${TENANT}', 'a')`);
   await old.exec(TABLE);
+  const open = async ({ servers }: AnyCluster): Promise<Databases> => {
+    const tenants = await connectMany({ servers, create: false, acquireTimeoutMs: 30_000 });
+    t.after(() => tenants.close({ timeoutMs: 100 }));
+    return tenants;
+  };
+  const clusters = { a: await open(from), b: await open(to) };
+  // This instance is idle during the move, and learns of it only after the deletion.
+  const sleeper = await routerOf(directory, clusters);
+  await sleeper(TENANT, db => db.sql`SELECT * FROM written`);
   const [stale, routed]: [Writer[], Writer[]] = [[], []];
   for (const [name, write] of Object.entries(WRITES)) {
-    const withTenant = await routerOf(directory, old, moved);
+    const withTenant = await routerOf(directory, clusters);
     stale.push(new Writer(`stale ${name}`, id => write(old, id)));
     routed.push(new Writer(`routed ${name}`, id => withTenant(TENANT, db => write(db, id))));
   }
@@ -116,6 +126,9 @@ test('moving a tenant loses no write, while the old leader is killed and writers
   const unknown = new Set(writers.flatMap(writer => writer.unknown));
   const stored = (await moved.sql<{ id: string }>`SELECT id FROM written`).map(({ id }) => id);
   assert.deepEqual(stored.filter(id => !unknown.has(id)).sort(), writers.flatMap(writer => writer.acknowledged).sort());
+  assert.deepEqual(await sleeper(TENANT, db => db.sql`SELECT count(*) AS count FROM written`), [
+    { count: stored.length },
+  ]);
   assert.equal(new Set(stored).size, stored.length);
   assert.deepEqual(await from.admin.frozen(), [TENANT]);
   assert.ok((await from.admin.databases()).every(({ name }) => name !== TENANT));

@@ -20,7 +20,7 @@ import {
 import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
 import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
-import { LEVEL, lacksRight } from '../rights.ts';
+import { LEVEL } from '../rights.ts';
 import { noRows } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
@@ -254,7 +254,8 @@ export class DedicatedStatements implements LockedWork {
   /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqliteError. */
   #runUnseen(kind: StatementKind): Progress {
     const { database, engine, level } = this.#client;
-    const refusal = engine.writeRefusal() ?? (level < LEVEL.write ? lacksRight(database.key, 'write') : undefined);
+    const refusal =
+      engine.writeRefusal() ?? (level < LEVEL.write ? engine.rights.denial(database.key, 'write') : undefined);
     if (refusal !== undefined) throw refusal;
     return this.#takeLock({ compiled: undefined, kind });
   }

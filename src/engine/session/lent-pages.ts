@@ -7,7 +7,6 @@ import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrink } from '../failure.ts';
 import type { SessionEngine } from '../interfaces.ts';
-import { lacksRight } from '../rights.ts';
 import type { PagesStart, WriteResult } from '../runners/write-messages.ts';
 import { isQuerying, newMeter, readMeter, setQuerying, type WriteReport } from '../runners/write-meter.ts';
 
@@ -88,7 +87,7 @@ export class LentPages {
     const { store } = database;
     const refusal = engine.writeRefusal();
     if (refusal !== undefined) return refusal;
-    if (level < this.#level) return lacksRight(database.key, 'write');
+    if (level < this.#level) return engine.rights.denial(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrink();
     if (!store.mayHave(size)) return new SqliteError(SQLITE_FULL, databasesFull(store));
     return admissionRefusal(this.#client, rows);
