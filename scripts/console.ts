@@ -1,6 +1,6 @@
 /**
- * Packs the web console into `dist/src/http/console/files.js`. Only `editor.js` imports packages (CodeMirror). It is
- * bundled with them and with their licenses. The other files are served as they are written.
+ * Packs the web console into `dist/src/http/console/files.js`. Only `editor.js` (CodeMirror) and `plot.js` (uPlot)
+ * import packages. They are bundled with them and with their licenses. The other files are served as they are written.
  */
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -11,14 +11,15 @@ import { build } from 'esbuild';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const PAGE = path.join(ROOT, 'src/http/console/page');
-const EDITOR = 'editor.js';
+/** These are large, and load when they are needed. */
+const BUNDLES: Readonly<Record<string, string>> = { 'editor.js': 'SQL editor', 'plot.js': 'chart module' };
 
 const read = (...parts: readonly string[]): string => readFileSync(path.join(...parts), 'utf8');
 
 /** Returns the bundle, and the licenses of the packages in it as a comment. */
-async function bundleEditor(): Promise<{ code: string; licenses: string }> {
+async function bundle(entry: string): Promise<{ code: string; licenses: string }> {
   const { outputFiles, metafile } = await build({
-    ...{ absWorkingDir: ROOT, entryPoints: [path.join(PAGE, EDITOR)] },
+    ...{ absWorkingDir: ROOT, entryPoints: [path.join(PAGE, entry)] },
     ...{ bundle: true, minify: true, format: 'esm', target: 'es2022', write: false, metafile: true },
   });
   const directories = Object.keys(metafile.inputs).flatMap(
@@ -31,23 +32,29 @@ async function bundleEditor(): Promise<{ code: string; licenses: string }> {
     namesByLicense.set(license, [...(namesByLicense.get(license) ?? []), `${name} ${version}`]);
   }
   const sections = [...namesByLicense].map(([license, names]) => `${names.join(', ')}\n\n${license}`);
-  const licenses = `/*! The console's SQL editor includes these packages.\n\n${sections.join('\n\n---\n\n')}\n*/\n`;
+  const licenses = `/*! The console's ${BUNDLES[entry]} includes these packages.\n\n${sections.join('\n\n---\n\n')}\n*/\n`;
   return { code: outputFiles[0]!.text, licenses };
 }
 
 const names = readdirSync(PAGE).filter(name => /\.(?:html|css|js|svg)$/.test(name));
 const files = new Map(names.sort().map(name => [name, read(PAGE, name)]));
-const { code, licenses } = await bundleEditor();
-files.set(EDITOR, licenses + code);
+let allLicenses = '';
+for (const entry of Object.keys(BUNDLES)) {
+  const { code, licenses } = await bundle(entry);
+  files.set(entry, licenses + code);
+  allLicenses += licenses;
+}
+const plotStyles = read(ROOT, 'node_modules/uplot/dist/uPlot.min.css');
+files.set('plot.css', `/*! From uPlot. Its MIT license is at the top of plot.js. */\n${plotStyles}`);
 
-// With these links, the browser fetches all modules in parallel. The editor is large, and loads when it is needed.
+// With these links, the browser fetches all modules in parallel.
 const links = names
-  .filter(name => name.endsWith('.js') && name !== 'main.js' && name !== EDITOR)
+  .filter(name => name.endsWith('.js') && name !== 'main.js' && !(name in BUNDLES))
   .map(name => `<link rel="modulepreload" href="console/${name}" />`);
 files.set('index.html', files.get('index.html')!.replace('</head>', `${links.join('')}</head>`));
 
 const packed = [...files].map(([name, text]) => [name, gzipSync(text).toString('base64')]);
 writeFileSync(
   path.join(ROOT, 'dist/src/http/console/files.js'),
-  `${licenses}export const FILES = new Map(${JSON.stringify(packed, undefined, 2)});\n`,
+  `${allLicenses}export const FILES = new Map(${JSON.stringify(packed, undefined, 2)});\n`,
 );

@@ -6,7 +6,11 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { ROOT } from '../support/paths.ts';
 
-const { hitRate } = (await import(pathToFileURL(path.join(ROOT, 'src/http/console/page/series.js')).href)) as {
+const { aligned, hitRate, timeAxis } = (await import(
+  pathToFileURL(path.join(ROOT, 'src/http/console/page/series.js')).href
+)) as {
+  readonly aligned: (points: number[][], times: number[]) => unknown[];
+  readonly timeAxis: (nowMs: number, spanMs: number) => number[];
   readonly hitRate: (history: { columns: string[]; rows: number[][] }) => number[][];
 };
 
@@ -21,4 +25,13 @@ test('the cache hit rate leaves out times without reads, and members without a p
     [30_000, 0],
   ]);
   assert.deepEqual(hitRate({ columns: ['at', 'reads', 'writes'], rows }), []);
+});
+
+test('a line bridges a skipped sample, and has a gap where its node was down', () => {
+  const points = [
+    [10_000, 1],
+    [30_000, 0],
+    [70_000, 3],
+  ];
+  assert.deepEqual(aligned(points, timeAxis(85_000, 80_000)), [null, 1, undefined, 0, null, null, null, 3, null]);
 });

@@ -50,6 +50,12 @@ test('the editor has the licenses of its packages, and loads only on demand', as
   assert.doesNotMatch((await ask(address, '/', { headers: BROWSER })).text, /editor\.js/);
 });
 
+test('the charts have the license of uPlot, and load only on demand', async () => {
+  const { text } = await ask(address, '/console/plot.js');
+  assert.match(text, /^\/\*![^]*uplot 1\.[^]*Permission is hereby granted[^]*?\*\//);
+  assert.doesNotMatch((await ask(address, '/', { headers: BROWSER })).text, /plot\.js/);
+});
+
 test('a database may have the name of the console', async () => {
   assert.equal((await ask(address, '/console/query', { body: QUERY })).status, 200);
   for (const path of ['/console/none.js', '/console/..%2findex.js', '/console/index.html']) {

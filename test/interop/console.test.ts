@@ -40,6 +40,17 @@ test('the console moves the lead, and shows a failover and why nobody leads', op
   await fits(page, 'one-gone');
   await page.evaluate('location.hash = "#rates"');
   await page.shows(/Statements per second[^]*Disk\s[^]*B free[^]*became the leader/);
+  await select(page, '#span', '15');
+  await page.shows(/The last 15 minutes/);
+  await page.resize({ width: 1280, height: 800 });
+  const times = `[...document.querySelectorAll('.u-series:first-child .u-value')].map(cell => cell.textContent)`;
+  await until(async () => {
+    const middle =
+      '(({ x, y, width }) => ({ x: x + width / 2, y: y + 20 }))(document.querySelector(".u-over").getBoundingClientRect())';
+    await page.send('Input.dispatchMouseEvent', { type: 'mouseMoved', ...(await page.evaluate<object>(middle)) });
+    const shown = await page.evaluate<string[]>(times);
+    return shown.length >= 6 && new Set(shown).size === 1 && /^\d\d:\d\d:\d0$/.test(shown[0]!);
+  }, 'all charts show the time under the pointer');
   await fits(page, 'rates');
   await page.evaluate('location.hash = "#members"');
 

@@ -1,5 +1,6 @@
 /** The backup page: archive status, point-in-time recovery and downloads. */
 
+import { database, databasePicker, openDatabase, requireDatabase } from './database.js';
 import { note } from './dialog.js';
 import { banner, factList, h, smallButton } from './dom.js';
 import { atEntry, momentField, zonedClock } from './moments.js';
@@ -10,12 +11,16 @@ import { prepare } from './sql.js';
 import { bringAllBack, bringBack, inConsoleWords, kindOf } from './undo.js';
 import { bytes, clock, counted, duration, number, sentence } from './words.js';
 
-export const backup = { name: 'Backup', load, everyMs: 4000, view };
+export const backup = { name: 'Backup', load, everyMs: pollMs, view, open: openDatabase, link: () => ({ database }) };
 
 /** Archive lag below this threshold is normal. */
 const BEHIND_MS = 5000;
 
-let database;
+/** With more databases, only the chosen one is offered for download. */
+const MAX_DOWNLOADS = 10;
+
+/** The database that the state below belongs to. */
+let compared;
 let moment;
 /** The progress, result and error of the current request. */
 let progress;
@@ -27,6 +32,11 @@ let remarks = [];
 /** The databases that are being downloaded. */
 const saving = new Set();
 
+/** Each response lists all databases, so a long list is polled less often. */
+function pollMs(answer) {
+  return Math.max(4000, answer?.databases.length ?? 0);
+}
+
 async function load() {
   const status = await ask('status');
   // Listing databases requires a leader, but the archive status does not.
@@ -35,11 +45,15 @@ async function load() {
 }
 
 function view({ archive, databases }, page) {
-  database = databases.some(({ name }) => name === database) ? database : databases[0]?.name;
+  const notice = databases.length === 0 ? undefined : requireDatabase(databases, page);
+  const isChosen = databases.length > 0 && notice === undefined;
+  if (compared !== database)
+    [compared, found, problem, changes, remarks] = [database, undefined, undefined, undefined, []];
   return [
     headline(archive),
-    archive !== undefined && database !== undefined && lookBack(databases, page),
-    databases.length > 0 && copies(databases, page),
+    notice,
+    isChosen && archive !== undefined && lookBack(databases, page),
+    isChosen && copies(databases, archive === undefined, page),
     archive !== undefined && facts(archive),
   ];
 }
@@ -69,11 +83,6 @@ const archiveBanner = (level, title, text) => banner(level, title, text, { 'aria
 // --- Then and now -----------------------------------------------------------------------------------------------------
 
 function lookBack(databases, page) {
-  const choose = name => {
-    database = name;
-    [found, problem, changes, remarks] = [undefined, undefined, undefined, []];
-    page.redraw();
-  };
   const go = chosen => {
     [moment, remarks] = [chosen, []];
     void compare(page);
@@ -91,16 +100,7 @@ function lookBack(databases, page) {
     h(
       'div.actions',
       {},
-      h(
-        'span.field',
-        {},
-        h('label', { for: 'of' }, 'Database'),
-        h(
-          'select',
-          { id: 'of', onchange: event => choose(event.target.value) },
-          ...databases.map(({ name }) => h('option', { value: name, selected: name === database }, name)),
-        ),
-      ),
+      databasePicker(databases, page),
       momentField(
         { id: 'then', label: 'Compare with', chosen: moment, hasPresent: false, action: 'Compare', choose: go },
         page,
@@ -119,8 +119,11 @@ function lookBack(databases, page) {
 async function wonder(question, page) {
   [progress, problem] = ['Reading the archive …', undefined];
   page.redraw();
+  const asked = database;
   try {
-    return await askPast(database, question, words => page.redraw((progress = words)));
+    const answer = await askPast(asked, question, words => page.redraw((progress = words)));
+    // The differences of one database must not be offered for restoring another.
+    return asked === database ? answer : undefined;
   } catch (error) {
     problem = `${sentence(error.message)}${error.hint === undefined ? '' : ` (${error.hint})`}.`;
     return undefined;
@@ -227,7 +230,9 @@ function difference(table, page) {
 
 // --- Copies -----------------------------------------------------------------------------------------------------------
 
-function copies(databases, page) {
+function copies(databases, needsPicker, page) {
+  const isLong = databases.length > MAX_DOWNLOADS;
+  const offered = isLong ? databases.filter(({ name }) => name === database) : databases;
   const keep = async name => {
     saving.add(name);
     page.redraw();
@@ -244,10 +249,11 @@ function copies(databases, page) {
     { 'aria-label': 'Downloads' },
     h('h2', {}, 'Download a database'),
     h('p.quiet', {}, 'A consistent snapshot as a standard SQLite file. Writes continue during the download.'),
+    isLong && needsPicker && databasePicker(databases, page),
     h(
       'ul.files',
       {},
-      ...databases.map(({ name, bytes: size }) =>
+      ...offered.map(({ name, bytes: size }) =>
         h(
           'li',
           {},

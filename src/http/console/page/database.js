@@ -1,9 +1,9 @@
-/** The database that the Tables, SQL and History pages show, and its schema. */
+/** The database that the Tables, SQL, History and Backup pages show, and its schema. */
 
 import { banner, h } from './dom.js';
 import { ask } from './node.js';
+import { compareNames, picker } from './picker.js';
 import { readSchema } from './schema.js';
-import { bytes } from './words.js';
 
 const RETRY_MS = 2000;
 
@@ -17,11 +17,29 @@ export function chooseDatabase(name) {
   if (name !== database) [database, reading] = [name, undefined];
 }
 
-/** Chooses the first database if the current one does not exist. Returns a notice if there is none. */
-export function requireDatabase(databases) {
+/** Chooses the database that a link names, if it names one. */
+export function openDatabase(values) {
+  if (values.has('database')) chooseDatabase(values.get('database'));
+}
+
+const isInternal = ({ name }) => name.startsWith('dqlite-node-');
+
+/**
+ * Chooses the first database if none is chosen. Returns a notice if the chosen one does not exist: a link must never
+ * show or change another database than it names.
+ */
+export function requireDatabase(databases, page) {
   if (databases.length === 0) return banner('plain', 'No databases yet', 'The first write creates a database.');
-  if (!databases.some(({ name }) => name === database)) chooseDatabase(databases[0].name);
-  return undefined;
+  if (database === undefined) {
+    chooseDatabase(databases.toSorted((a, b) => isInternal(a) - isInternal(b) || compareNames(a.name, b.name))[0].name);
+  }
+  if (databases.some(({ name }) => name === database)) return undefined;
+  return h(
+    'div.work',
+    {},
+    banner('warn', 'Database not found', `${database} does not exist, or you have no permission to read it.`),
+    databasePicker(databases, page),
+  );
 }
 
 /** Returns the tables and views by name, or undefined while they load for the first time. */
@@ -53,15 +71,4 @@ export async function checkSchema(page) {
 }
 
 export const databasePicker = (databases, page) =>
-  h(
-    'span.field',
-    {},
-    h('label', { for: 'database' }, 'Database'),
-    h(
-      'select',
-      { id: 'database', onchange: event => page.redraw(chooseDatabase(event.target.value)) },
-      ...databases.map(({ name, bytes: size }) =>
-        h('option', { value: name, selected: name === database }, `${name} (${bytes(size)})`),
-      ),
-    ),
-  );
+  picker({ databases, chosen: database, choose: name => page.redraw(chooseDatabase(name)) });

@@ -1,11 +1,8 @@
 /** Builds elements and keeps them up to date. Values become text and attributes, never markup. */
 
-const SVG = 'http://www.w3.org/2000/svg';
-const DRAWN = ['svg', 'g', 'path', 'line', 'circle', 'text'];
-
 /** The user opens and closes `details`. */
 const OF_USER = 'open';
-const HANDLERS = ['onclick', 'onsubmit', 'onkeydown', 'oninput', 'onchange', 'onpointermove', 'onpointerleave'];
+const HANDLERS = ['onclick', 'onsubmit', 'onkeydown', 'oninput', 'onchange'];
 
 /**
  * Returns an element. Attributes that are undefined or false are left out, and so are such children.
@@ -16,7 +13,7 @@ const HANDLERS = ['onclick', 'onsubmit', 'onkeydown', 'oninput', 'onchange', 'on
  */
 export function h(tag, attributes = {}, ...children) {
   const [name, ...classes] = tag.split('.');
-  const element = DRAWN.includes(name) ? document.createElementNS(SVG, name) : document.createElement(name);
+  const element = document.createElement(name);
   if (classes.length > 0) element.setAttribute('class', classes.join(' '));
   for (const [key, value] of Object.entries(attributes)) {
     if (value === undefined || value === false) continue;

@@ -1,6 +1,6 @@
 /** The history page: the log entries that changed a database, with their rows, newest first. */
 
-import { currentSchema, database, databasePicker, requireDatabase } from './database.js';
+import { currentSchema, database, databasePicker, openDatabase, requireDatabase } from './database.js';
 import { diffTables } from './diff.js';
 import { banner, h, smallButton } from './dom.js';
 import { ask } from './node.js';
@@ -8,7 +8,7 @@ import { askPast } from './past.js';
 import { revert } from './revert.js';
 import { clock, counted, number, sentence } from './words.js';
 
-export const timeline = { name: 'History', load, view, leave };
+export const timeline = { name: 'History', load, view, leave, open: openLink, link };
 
 const PAGE_ENTRIES = 30;
 const PAGE_ROWS = 50;
@@ -25,6 +25,15 @@ let remarks = [];
 async function load() {
   const [{ archive }, databases] = await Promise.all([ask('status'), ask('databases')]);
   return { archive, databases };
+}
+
+function openLink(values) {
+  openDatabase(values);
+  if (values.has('database')) filter = { ...filter, database, table: values.get('table') ?? '' };
+}
+
+function link() {
+  return { database, table: filter.database === database ? filter.table : undefined };
 }
 
 function leave() {
@@ -60,7 +69,7 @@ function open(entry, offset, page) {
 
 function view({ archive, databases }, page) {
   if (archive === undefined) return [withoutArchive()];
-  const notice = requireDatabase(databases);
+  const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
   if (filter.database !== database) [filter, listing] = [{ ...filter, database, table: '' }, undefined];
   if (listing === undefined) list([], page);

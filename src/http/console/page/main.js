@@ -1,18 +1,24 @@
-/** Shows one section of the console, and polls the node while the page is visible. */
+/**
+ * Shows one section of the console, and polls the node while the page is visible. A section with `open` and `link` takes
+ * its state from the URL, and keeps the URL up to date.
+ */
 
 import { backup } from './backup.js';
 import { expireSchema } from './database.js';
+import { databaseList } from './databases.js';
 import { banner, h, show } from './dom.js';
 import { timeline } from './history.js';
+import { isOtherObject, linkTo, readLink } from './link.js';
 import { members } from './members.js';
 import { hasToken, Refusal, setToken } from './node.js';
 import { rates } from './rates.js';
 import { running } from './running.js';
 import { sql } from './sql.js';
+import { statements } from './statements.js';
 import { tables } from './tables.js';
 import { sentence } from './words.js';
 
-const PARTS = { members, running, rates, tables, sql, history: timeline, backup };
+const PARTS = { members, running, rates, statements, databases: databaseList, tables, sql, history: timeline, backup };
 
 /** The retry delay for sections that do not poll. */
 const RETRY_MS = 2000;
@@ -20,13 +26,15 @@ const RETRY_MS = 2000;
 const view = document.querySelector('#view');
 const link = document.querySelector('#link');
 let timer;
-/** Counts navigations, so that a late response does not appear in another section. */
+/** Counts navigations and reloads, so that a late response does not replace a newer one. */
 let visit = 0;
 /** The latest response for the current section. */
 let answer;
 
 /** The section that `answer` belongs to. `location.hash` changes before its event arrives. */
 let current;
+/** The value of `location.hash` that `current` belongs to. */
+let hash;
 
 function showParts() {
   const items = Object.entries(PARTS).map(([key, part]) =>
@@ -36,13 +44,27 @@ function showParts() {
 }
 
 /** The callbacks that a section can use after a user action. */
-const page = { refresh: () => void refresh(), redraw };
+const page = { refresh: reload, redraw };
+
+function reload() {
+  visit++;
+  void refresh();
+}
 
 function redraw() {
   if (answer === undefined || document.hidden) return;
   show(view, ...current.view(answer, page));
   const title = view.querySelector('h1')?.textContent ?? current.name;
   document.title = `${title} · dqlite-node`;
+  updateLink();
+}
+
+function updateLink() {
+  if (current.link === undefined || location.hash !== hash) return;
+  const next = linkTo(readLink(hash).page, current.link());
+  if (next === hash) return;
+  history[isOtherObject(hash, next) ? 'pushState' : 'replaceState'](null, '', next);
+  ({ hash } = location);
 }
 
 async function refresh() {
@@ -51,7 +73,7 @@ async function refresh() {
   if (document.hidden) return tables.leave();
   const own = visit;
   const part = current;
-  let nextMs = part.everyMs;
+  let retryMs;
   try {
     const latest = await part.load();
     if (own !== visit) return;
@@ -63,8 +85,9 @@ async function refresh() {
     if (!(error instanceof Refusal)) silent();
     else if (error.status === 401) return askForToken();
     else refused(error);
-    nextMs ??= RETRY_MS;
+    retryMs = RETRY_MS;
   }
+  const nextMs = (typeof part.everyMs === 'function' ? part.everyMs(answer) : part.everyMs) ?? retryMs;
   clearTimeout(timer);
   if (nextMs !== undefined) timer = setTimeout(refresh, nextMs);
 }
@@ -112,8 +135,11 @@ function askForToken() {
 
 function visitPart() {
   visit++;
-  current = PARTS[location.hash.slice(1)] ?? members;
+  ({ hash } = location);
+  const { page: name, values } = readLink(hash);
+  current = Object.hasOwn(PARTS, name) ? PARTS[name] : members;
   for (const part of Object.values(PARTS)) part.leave?.();
+  current.open?.(values);
   expireSchema();
   answer = undefined;
   showParts();

@@ -3,13 +3,13 @@
 import { h } from './dom.js';
 
 /** `rows`: what EXPLAIN QUERY PLAN returns. */
-export function planTree(rows) {
+export function planTree(rows, { hasLegend = true } = {}) {
   if (rows.length === 0) return h('p.quiet', {}, 'This statement has no query plan.');
   return h(
     'div.plan',
     {},
     branch(rows, 0),
-    h('p.quiet', {}, 'SEARCH uses an index. SCAN reads all rows of a table or an index.'),
+    hasLegend && h('p.quiet', {}, 'SEARCH uses an index. SCAN reads all rows of a table or an index.'),
   );
 }
 

@@ -1,29 +1,62 @@
 /** The metrics page: throughput, latency, memory and disk use over the last hour. */
 
-import { chart } from './chart.js';
+import { chart, closeCharts, loadCharts } from './chart.js';
 import { h } from './dom.js';
 import { elections, eventList } from './events.js';
 import { ask } from './node.js';
-import { hitRate, ofBusiest, ofMember, total } from './series.js';
+import { hitRate, ofBusiest, ofMember, timeAxis, total } from './series.js';
 import { recent } from './watch.js';
-import { bytes, duration, number } from './words.js';
+import { bytes, duration, percent, rate } from './words.js';
 
-export const rates = { name: 'Metrics', load: () => ask('status'), everyMs: 4000, view };
+export const rates = {
+  name: 'Metrics',
+  load,
+  everyMs: 4000,
+  view,
+  open,
+  link: () => ({ minutes: chosen }),
+  leave: closeCharts,
+};
 
-const rate = value => (value < 10 ? String(Math.round(value * 10) / 10) : number(Math.round(value)));
+const MINUTE_MS = 60_000;
+const SPANS_MIN = [5, 15, 30, 60];
 
-const percent = value => `${Math.round(value * 10) / 10}%`;
+/** The time range of all charts. If undefined, it is the shortest one that has all samples. */
+let chosen;
+
+function open(values) {
+  if (values.has('minutes')) chosen = SPANS_MIN.find(minutes => String(minutes) === values.get('minutes'));
+}
+
+async function load() {
+  const [status] = await Promise.all([ask('status'), loadCharts()]);
+  return status;
+}
+
+function spanOf(histories) {
+  const oldestMs = Math.min(...histories.flatMap(({ rows }) => rows[0]?.[0] ?? []), Date.now());
+  return chosen ?? SPANS_MIN.find(minutes => Date.now() - oldestMs <= minutes * MINUTE_MS) ?? SPANS_MIN.at(-1);
+}
+
+const spanText = minutes => (minutes === 60 ? 'hour' : `${minutes} minutes`);
+
+const spanField = (span, page) =>
+  h(
+    'div.pager.field',
+    {},
+    h('label', { for: 'span' }, 'Time range'),
+    h(
+      'select',
+      { id: 'span', onchange: ({ target }) => page.redraw((chosen = Number(target.value))) },
+      ...SPANS_MIN.map(value => h('option', { value, selected: value === span }, `Last ${spanText(value)}`)),
+    ),
+  );
 
 function view(status, page) {
   const { histories, events } = recent(status, page);
   const marks = elections(events);
   const lines = (...pairs) => pairs.map(([name, points]) => ({ name, points }));
-  const each = (name, detail) =>
-    histories.map(history => ({
-      name: history.address,
-      points: ofMember(history, name),
-      detail: detail?.(history),
-    }));
+  const each = name => histories.map(history => ({ name: history.address, points: ofMember(history, name) }));
   const charts = [
     {
       title: 'Statements per second',
@@ -48,7 +81,7 @@ function view(status, page) {
     },
     { title: 'Disk write latency (p99)', format: duration, lines: each('logWriteMs99') },
     { title: 'Memory', format: bytes, lines: each('memoryBytes') },
-    { title: 'Disk', format: bytes, lines: each('diskBytes', freeSpace) },
+    { title: 'Disk', format: bytes, lines: each('diskBytes'), note: freeSpace(histories) },
   ];
   const paged = histories.filter(history => ofMember(history, 'pageFileBytes').some(([, size]) => size > 0));
   if (paged.length > 0) {
@@ -59,17 +92,20 @@ function view(status, page) {
     );
   }
   const isEmpty = histories.every(({ rows }) => rows.length === 0);
+  const span = spanOf(histories);
+  const times = timeAxis(Date.now(), span * MINUTE_MS);
   return [
-    h('h1', {}, 'The last hour'),
-    isEmpty && h('p.quiet', {}, 'Metrics appear 10 seconds after a node starts.'),
-    h('section.charts', { 'aria-label': 'Metrics' }, ...charts.map(item => chart(item, marks, page))),
+    h('div.toolbar', {}, h('h1', {}, `The last ${spanText(span)}`), spanField(span, page)),
+    h('p.quiet', { hidden: !isEmpty }, 'Metrics appear 10 seconds after a node starts.'),
+    h('section.charts', { 'aria-label': 'Metrics' }, ...charts.map(item => chart(item, times, marks))),
     h('section.events', { 'aria-label': 'Events' }, h('h2', {}, 'Events'), eventList(events)),
   ];
 }
 
-function freeSpace(history) {
-  const free = ofMember(history, 'diskFreeBytes').at(-1)?.[1] ?? 0;
-  return free === 0 ? undefined : `${bytes(free)} free`;
+/** Returns the free space of the fullest disk. */
+function freeSpace(histories) {
+  const free = histories.flatMap(history => ofMember(history, 'diskFreeBytes').at(-1)?.[1] || []);
+  return free.length === 0 ? undefined : ` at least ${bytes(Math.min(...free))} free`;
 }
 
 /** The latest cluster-wide metrics, for the home page. */
@@ -85,7 +121,7 @@ export function figures(status, page) {
     ['Reads per second', last(total(histories, 'reads')), rate],
     ['Write latency (p99)', last(ofBusiest(histories, 'writeMs99', 'writes')), duration],
     [
-      'Databases',
+      'Database size',
       Math.max(...histories.map(history => last(ofMember(history, 'databaseBytes')) ?? 0), 0) || undefined,
       bytes,
     ],

@@ -47,7 +47,7 @@ export function schemaTree(schema, look) {
     h(
       'details',
       {},
-      h('summary', {}, name, type === 'view' && h('span.quiet', {}, ' view')),
+      h('summary', { title: name }, name, type === 'view' && h('span.quiet', {}, ' view')),
       h('ul', {}, ...columns.map(({ column, about }) => h('li', {}, column, ' ', h('span.quiet', {}, about)))),
       indexes.length > 0 &&
         h('ul.indexes', {}, ...indexes.map(index => h('li', {}, h('span.quiet', {}, 'index on '), index.columns))),

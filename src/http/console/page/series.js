@@ -1,7 +1,7 @@
 /** Makes lines for charts of the figures of all members. */
 
 /** Each node measures every 10 s, at moments of its own. */
-export const STEP_MS = 10_000;
+const STEP_MS = 10_000;
 
 /** A node that has not measured for this long does not run. */
 const SILENT_MS = 3 * STEP_MS;
@@ -48,3 +48,20 @@ export function ofBusiest(histories, name, busy) {
 }
 
 const inOrder = values => [...values].toSorted(([a], [b]) => a - b);
+
+/** Returns the time axis that ends at `nowMs`. */
+export function timeAxis(nowMs, spanMs) {
+  const steps = spanMs / STEP_MS;
+  return Array.from({ length: steps + 1 }, (_, i) => stepOf(nowMs) - (steps - i) * STEP_MS);
+}
+
+/** Returns a value for each time: null where the node did not run, and undefined where it only skipped a step. */
+export function aligned(points, times) {
+  const values = new Map(points);
+  let next = 0;
+  return times.map(at => {
+    if (values.has(at)) return values.get(at);
+    while (next < points.length && points[next][0] < at) next++;
+    return next > 0 && next < points.length && points[next][0] - points[next - 1][0] <= SILENT_MS ? undefined : null;
+  });
+}

@@ -6,6 +6,7 @@ import {
   database,
   databasePicker,
   expireSchema,
+  openDatabase,
   pathOf,
   requireDatabase,
 } from './database.js';
@@ -21,15 +22,19 @@ import { csvOf, growingTable, MAX_ROWS } from './table.js';
 import { unfilteredVerb } from './unfiltered.js';
 import { counted, duration, number, sentence } from './words.js';
 
-export const sql = { name: 'SQL', load, view };
+export const sql = { name: 'SQL', load, view, open, link };
 
 const HISTORY = 'dqlite-node-sql';
 const MAX_HISTORY = 50;
 const PROGRESS_MS = 500;
+/** A longer statement is left out of the URL. */
+const MAX_LINK_LENGTH = 20_000;
 
 let createEditor;
 let editor;
 let draft = '';
+/** The statement in the URL: the latest one that was run or opened. */
+let linked = '';
 let mayChange = false;
 /** The restore point that statements run against, or undefined for current data. */
 let moment;
@@ -51,6 +56,19 @@ async function load() {
 function setText(text) {
   draft = text;
   editor?.setText(text);
+}
+
+/** Anybody can write a link, so its statement is shown in read-only mode, and never runs by itself. */
+function open(values) {
+  openDatabase(values);
+  if (!values.has('sql')) return;
+  [linked, moment, mayChange] = [values.get('sql'), undefined, false];
+  setText(linked);
+}
+
+function link() {
+  const isLinked = moment === undefined && linked.length <= MAX_LINK_LENGTH;
+  return { database, sql: isLinked ? linked : undefined };
 }
 
 /** Opens the SQL page with a prefilled statement. Called by other pages. */
@@ -76,7 +94,7 @@ function startEditor(page) {
 }
 
 function view(databases, page) {
-  const notice = requireDatabase(databases);
+  const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
   if (editor === undefined) startEditor(page);
   const schema = currentSchema(page);
@@ -220,6 +238,7 @@ async function run(page, isPlan = false) {
   const startMs = performance.now();
   const own = (last = { database, text, moment, controller, isWrite: isWritable() && !isPlan });
   remember(text);
+  linked = text;
   const say = words => page.redraw((own.status = words));
   result.replaceChildren();
   say('Running …');

@@ -48,3 +48,11 @@ export function csvOf(columns, rows) {
   };
   return [columns, ...rows].map(row => `${row.map(field).join(',')}\r\n`).join('');
 }
+
+/** The header of a column that sorts a list. Numbers sort in descending order. */
+export const sortHeader = (text, isNumeric, isSorted, onclick) =>
+  h(
+    isNumeric ? 'th.number' : 'th',
+    { scope: 'col', 'aria-sort': isSorted && (isNumeric ? 'descending' : 'ascending') },
+    h('button', { type: 'button', onclick }, text),
+  );

@@ -1,6 +1,14 @@
 /** The table browser: one page of a table, sorted and filtered by the node, and updated when the table changes. */
 
-import { checkSchema, currentSchema, database, databasePicker, pathOf, requireDatabase } from './database.js';
+import {
+  checkSchema,
+  currentSchema,
+  database,
+  databasePicker,
+  openDatabase,
+  pathOf,
+  requireDatabase,
+} from './database.js';
 import { inform } from './dialog.js';
 import { h, smallButton } from './dom.js';
 import { keepFresh } from './live.js';
@@ -9,7 +17,7 @@ import { needsValue, OPERATORS, PAGE_ROWS, pageQuery, rowOf } from './select.js'
 import { cell, isNumber } from './table.js';
 import { number, sentence } from './words.js';
 
-export const tables = { name: 'Tables', load: () => ask('databases'), view, leave };
+export const tables = { name: 'Tables', load: () => ask('databases'), view, leave, open: openLink, link };
 
 /** What the user has chosen: `{ database, name, filters, sort, offset }`. */
 let choice;
@@ -25,11 +33,41 @@ function leave() {
 
 const open = name => (choice = { database, name, filters: [], sort: undefined, offset: 0 });
 
+function openLink(values) {
+  openDatabase(values);
+  if (!values.has('table')) return;
+  open(values.get('table'));
+  choice.filters = values.getAll('filter').flatMap(filterOf);
+  if (values.has('sort')) choice.sort = { column: values.get('sort'), isDescending: values.get('order') === 'desc' };
+}
+
+/** In a link, a filter is a JSON array of the column, the operator and the value. */
+function filterOf(text) {
+  try {
+    const [column, name, value] = JSON.parse(text).map(String);
+    return Object.hasOwn(OPERATORS, name) ? { column, operator: name, value: value ?? '' } : [];
+  } catch {
+    return [];
+  }
+}
+
+function link() {
+  if (choice === undefined || choice.database !== database) return { database };
+  const { name, filters, sort } = choice;
+  return {
+    ...{ database, table: name, sort: sort?.column, order: sort?.isDescending ? 'desc' : undefined },
+    filter: filters.map(filter => JSON.stringify([filter.column, filter.operator, filter.value])),
+  };
+}
+
 function view(databases, page) {
-  const notice = requireDatabase(databases);
+  const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
   const schema = currentSchema(page);
-  if (schema !== undefined && (choice?.database !== database || !schema.has(choice.name))) open([...schema.keys()][0]);
+  if (schema !== undefined && (choice?.database !== database || choice.name === undefined)) {
+    // Tenants have the same tables.
+    open(schema.has(choice?.name) ? choice.name : [...schema.keys()][0]);
+  }
   const table = schema?.get(choice.name);
   if (table === undefined) leave();
   else follow(table, page);
@@ -39,6 +77,7 @@ function view(databases, page) {
       'div.desk',
       {},
       h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), tableList(schema, page)),
+      table === undefined && schema?.size > 0 && h('p.quiet', {}, `${database} has no table ${choice.name}.`),
       table !== undefined &&
         h(
           'section.query',
@@ -57,7 +96,12 @@ function tableList(schema, page) {
   const item = ([name, { type }]) =>
     h(
       'button',
-      { type: 'button', 'aria-current': name === choice.name && 'true', onclick: () => page.redraw(open(name)) },
+      {
+        type: 'button',
+        title: name,
+        'aria-current': name === choice.name && 'true',
+        onclick: () => page.redraw(open(name)),
+      },
       name,
       type !== 'table' && h('span.quiet', {}, ` ${type}`),
     );

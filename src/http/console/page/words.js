@@ -35,3 +35,7 @@ export function clock(time) {
   const day = isToday ? '' : `${date.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })}, `;
   return `${day}${date.toLocaleTimeString('en-GB')}`;
 }
+
+export const rate = value => (value < 10 ? String(Math.round(value * 10) / 10) : number(Math.round(value)));
+
+export const percent = value => `${Math.round(value * 10) / 10}%`;

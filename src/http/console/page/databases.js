@@ -1,0 +1,165 @@
+/** The databases page: a searchable list with the size and load of each database. */
+
+import { banner, h, smallButton } from './dom.js';
+import { linkTo } from './link.js';
+import { ask, Refusal } from './node.js';
+import { compareNames, matching } from './picker.js';
+import { sortHeader } from './table.js';
+import { bytes, counted, duration, number, percent, rate } from './words.js';
+
+export const databaseList = { name: 'Databases', load, everyMs: pollMs, view, open, link, leave };
+
+const PAGE_ROWS = 50;
+
+const COLUMNS = {
+  bytes: ['Size', bytes],
+  rate: ['Calls/s', rate],
+  busy: ['Busy', percent],
+  calls: ['Calls', number],
+  executionMs: ['Total time', duration],
+};
+
+let search = '';
+let sort = 'name';
+let offset = 0;
+/** The previous totals. The load is the difference to them. */
+let sample;
+
+/** Each response lists all databases, so a long list is polled less often. */
+function pollMs(answer) {
+  return Math.max(3000, answer?.databases.length ?? 0);
+}
+
+function open(values) {
+  if (values.size === 0) return;
+  [search, offset] = [values.get('search') ?? '', 0];
+  sort = Object.hasOwn(COLUMNS, values.get('sort')) ? values.get('sort') : 'name';
+}
+
+function link() {
+  return { search, sort: sort === 'name' ? undefined : sort };
+}
+
+function leave() {
+  sample = undefined;
+}
+
+async function load() {
+  // A leader of an older version has no statistics.
+  const orNothing = error => (error instanceof Refusal ? undefined : Promise.reject(error));
+  const [listed, report] = await Promise.all([ask('databases'), ask('statements?limit=0').catch(orNothing)]);
+  const former = sample;
+  sample = report && {
+    atMs: performance.now(),
+    origin: `${report.node} ${report.since}`,
+    totals: new Map(report.databases.map(totals => [totals.database, totals])),
+  };
+  const databases = listed.map(entry => ({ ...entry, ...(sample && loadOf(entry.name, former, sample)) }));
+  return { databases: databases.toSorted((a, b) => compareNames(a.name, b.name)), node: report?.node };
+}
+
+function loadOf(name, former, latest) {
+  const idle = { calls: 0, executionMs: 0 };
+  const { calls, executionMs } = latest.totals.get(name) ?? idle;
+  // Another leader has other totals.
+  if (former?.origin !== latest.origin) return { calls, executionMs };
+  const before = former.totals.get(name) ?? idle;
+  const ms = latest.atMs - former.atMs;
+  const growth = (now, then) => Math.max(0, now - then) / ms;
+  return {
+    calls,
+    executionMs,
+    rate: 1000 * growth(calls, before.calls),
+    busy: 100 * growth(executionMs, before.executionMs),
+  };
+}
+
+function view({ databases, node }, page) {
+  if (databases.length === 0) return [banner('plain', 'No databases yet', 'The first write creates a database.')];
+  const found = matching(databases, search);
+  if (sort !== 'name') found.sort((a, b) => (b[sort] ?? 0) - (a[sort] ?? 0));
+  if (offset >= found.length) offset = 0;
+  const total = databases.reduce((sum, entry) => sum + entry.bytes, 0);
+  const header = (key, text) =>
+    sortHeader(text, key !== 'name', key === sort, () => page.redraw(([sort, offset] = [key, 0])));
+  return [
+    h(
+      'div.intro',
+      {},
+      h('h1', {}, 'Databases'),
+      h(
+        'p.quiet',
+        {},
+        `${counted(databases.length, 'database')}, ${bytes(total)} in total.`,
+        node !== undefined && ` Busy is the share of time in which the leader, ${node}, runs a database’s statements.`,
+      ),
+    ),
+    h(
+      'section.work',
+      { 'aria-label': 'Database list' },
+      toolbar(found.length, page),
+      h(
+        'div.rows.grid.list',
+        {},
+        h(
+          'table',
+          {},
+          h(
+            'thead',
+            {},
+            h(
+              'tr',
+              {},
+              header('name', 'Name'),
+              ...Object.entries(COLUMNS).map(([key, [text]]) => header(key, text)),
+              h('th', { scope: 'col' }, h('span.hidden', {}, 'Pages')),
+            ),
+          ),
+          h('tbody', {}, ...found.slice(offset, offset + PAGE_ROWS).map(row)),
+        ),
+        found.length === 0 && h('p.quiet', {}, 'No database matches.'),
+      ),
+    ),
+  ];
+}
+
+function toolbar(count, page) {
+  // A disabled button would lose the keyboard focus.
+  const turn = (text, to) => {
+    const isPossible = to >= 0 && to < count;
+    return smallButton(text, () => isPossible && page.redraw((offset = to)), {
+      'aria-disabled': !isPossible && 'true',
+    });
+  };
+  const range = `${number(offset + 1)}–${number(Math.min(offset + PAGE_ROWS, count))} of ${number(count)}`;
+  return h(
+    'div.toolbar',
+    {},
+    h('input', {
+      ...{ id: 'search', type: 'search', value: search, placeholder: 'Search', 'aria-label': 'Search databases' },
+      ...{ autocomplete: 'off', oninput: ({ target }) => page.redraw(([search, offset] = [target.value, 0])) },
+    }),
+    h(
+      'div.pager',
+      {},
+      h('span.quiet', { role: 'status' }, count > 0 && range),
+      turn('Previous', offset - PAGE_ROWS),
+      turn('Next', offset + PAGE_ROWS),
+    ),
+  );
+}
+
+function row(entry) {
+  const { name: database } = entry;
+  const to = (target, text) =>
+    h('a', { href: linkTo(target, { database }), 'aria-label': `${text}: ${database}` }, text);
+  return h(
+    'tr',
+    {},
+    h('td', { title: database }, h('a', { href: linkTo('tables', { database }) }, database)),
+    ...Object.entries(COLUMNS).map(([key, [, format]]) =>
+      h(entry[key] ? 'td.number' : 'td.number.quiet', {}, entry[key] === undefined ? '–' : format(entry[key])),
+    ),
+    h('td.links', {}, to('statements', 'Statements'), to('sql', 'SQL'), to('history', 'History')),
+  );
+}

@@ -1,0 +1,19 @@
+/** Links to a page and its state, such as `#tables?database=shop&table=item`. The browser never sends them to the node. */
+
+/** A value can be a list. Undefined and empty values are left out. */
+export function linkTo(page, values = {}) {
+  const pairs = Object.entries(values).flatMap(([name, value]) => [value].flat().map(each => [name, each]));
+  const query = String(new URLSearchParams(pairs.filter(([, value]) => value !== undefined && value !== '')));
+  return query === '' ? `#${page}` : `#${page}?${query}`;
+}
+
+export function readLink(hash) {
+  const [, page, query] = /^#?([^?]*)\??(.*)$/s.exec(hash);
+  return { page, values: new URLSearchParams(query) };
+}
+
+/** Whether two links lead to different objects, so that the browser's Back button should return to the first. */
+export function isOtherObject(former, next) {
+  const [before, after] = [readLink(former).values, readLink(next).values];
+  return ['database', 'table'].some(name => before.has(name) && before.get(name) !== after.get(name));
+}

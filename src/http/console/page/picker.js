@@ -1,0 +1,108 @@
+/** Chooses a database: from a drop-down list if there are few, and by a search otherwise. */
+
+import { inform } from './dialog.js';
+import { h, show } from './dom.js';
+import { bytes, number } from './words.js';
+
+const MAX_OPTIONS = 30;
+const MAX_MATCHES = 10;
+const ALL = 'All databases';
+
+/** Sorts `tenant-2` before `tenant-10`. */
+export const compareNames = new Intl.Collator('en', { numeric: true }).compare;
+
+/** Returns the databases whose names contain the parts of `search` in order, ignoring case. `*` separates the parts. */
+export function matching(databases, search) {
+  const parts = search.trim().toLowerCase().split('*');
+  return databases.filter(({ name }) => {
+    const text = name.toLowerCase();
+    let end = 0;
+    return parts.every(part => {
+      const start = text.indexOf(part, end);
+      end = start + part.length;
+      return start >= 0;
+    });
+  });
+}
+
+/** With `hasAll`, the user can also choose all databases, for which `chosen` and the argument of `choose` are undefined. */
+export function picker({ databases, chosen, choose, hasAll = false }) {
+  const options = () => [
+    hasAll && h('option', { value: '', selected: chosen === undefined }, ALL),
+    chosen !== undefined &&
+      databases.every(({ name }) => name !== chosen) &&
+      h('option', { value: chosen, selected: true }, `${chosen} (missing)`),
+    ...databases
+      .toSorted((a, b) => compareNames(a.name, b.name))
+      .map(({ name, bytes: size }) =>
+        h('option', { value: name, selected: name === chosen }, `${name} (${bytes(size)})`),
+      ),
+  ];
+  return h(
+    'span.field',
+    {},
+    h('label', { for: 'database' }, 'Database'),
+    databases.length <= MAX_OPTIONS
+      ? h('select', { id: 'database', onchange: ({ target }) => choose(target.value || undefined) }, ...options())
+      : h(
+          'button.plain.picker',
+          {
+            ...{
+              id: 'database',
+              type: 'button',
+              'aria-haspopup': 'dialog',
+              'aria-label': `Database: ${chosen ?? ALL}`,
+            },
+            onclick: () => search(databases, choose, hasAll),
+          },
+          chosen ?? ALL,
+        ),
+  );
+}
+
+function search(databases, choose, hasAll) {
+  const sorted = databases.toSorted((a, b) => compareNames(a.name, b.name));
+  const [list, count] = [h('ul.names.matches'), h('p.quiet', { role: 'status' })];
+  const take = name => {
+    list.closest('dialog').close();
+    choose(name);
+  };
+  const item = ({ name, bytes: size }) =>
+    h(
+      'li',
+      {},
+      h(
+        'button',
+        { type: 'button', onclick: () => take(name) },
+        name ?? ALL,
+        size !== undefined && h('span.quiet', {}, ` ${bytes(size)}`),
+      ),
+    );
+  const update = text => {
+    const isExact = ({ name }) => name === text.trim();
+    const found = matching(sorted, text).toSorted((a, b) => isExact(b) - isExact(a));
+    show(list, hasAll && text === '' && item({}), ...found.slice(0, MAX_MATCHES).map(item));
+    const more = found.length - MAX_MATCHES;
+    show(
+      count,
+      found.length === 0 ? 'No database matches.' : more > 0 && `${number(more)} more. Type to narrow the list.`,
+    );
+  };
+  const onkeydown = event => {
+    if (event.key !== 'Enter') return;
+    event.preventDefault();
+    list.querySelector('button')?.click();
+  };
+  const input = h('input', {
+    ...{
+      type: 'search',
+      'aria-label': 'Search databases',
+      placeholder: 'Search',
+      autocomplete: 'off',
+      autofocus: true,
+    },
+    ...{ oninput: ({ target }) => update(target.value), onkeydown },
+  });
+  update('');
+  inform('Choose a database', h('div.work', {}, input, list, count));
+}

@@ -1,0 +1,184 @@
+/** The statements page: totals per database and normalized statement, and the plan and index advice of one of them. */
+
+import { banner, h } from './dom.js';
+import { linkTo } from './link.js';
+import { ask } from './node.js';
+import { picker } from './picker.js';
+import { planTree } from './plan.js';
+import { sortHeader } from './table.js';
+import { clock, counted, duration, number, percent, sentence } from './words.js';
+
+export const statements = { name: 'Statements', load, everyMs: pollMs, view, open, link, leave };
+
+const LIMIT = 50;
+const DEFAULT_SORT = 'executionMs';
+
+/** Most statements take less than the 0.1 ms that `duration` resolves. */
+const time = ms => (ms > 0 && ms < 1 ? `${Math.max(0.001, Number(ms.toFixed(ms < 0.1 ? 3 : 2)))}ms` : duration(ms));
+
+/** By the name that the node sorts by. */
+const COLUMNS = {
+  executionMs: ['Total time', time],
+  calls: ['Calls', number],
+  meanMs: ['Mean', time],
+  p99Ms: ['p99', time],
+  lockWaitMs: ['Lock wait', time],
+  commitWaitMs: ['Commit wait', time],
+  fullScanSteps: ['Scanned rows', number],
+  errors: ['Errors', number],
+};
+
+const DETAILS = {
+  ...COLUMNS,
+  maxMs: ['Slowest', time],
+  rowsReturned: ['Rows returned', number],
+  rowsChanged: ['Rows changed', number],
+  sorts: ['Sorts', number],
+  autoIndexRows: ['Auto-indexed rows', number],
+};
+
+/** Undefined for all databases. */
+let database;
+let sort = DEFAULT_SORT;
+/** The statement whose details are shown. */
+let id;
+/** The choices of the database picker, which are loaded once per visit. */
+let databases;
+
+/** Index advice takes work on the leader, so it is not polled. Each response has the totals of all databases. */
+function pollMs(report) {
+  return id === undefined ? Math.max(5000, report?.databases.length ?? 0) : undefined;
+}
+
+function open(values) {
+  [database, id] = [values.get('database') ?? undefined, values.get('id') ?? undefined];
+  sort = Object.hasOwn(COLUMNS, values.get('sort')) ? values.get('sort') : DEFAULT_SORT;
+}
+
+function link() {
+  return { database, sort: sort === DEFAULT_SORT ? undefined : sort, id };
+}
+
+function leave() {
+  databases = undefined;
+}
+
+async function load() {
+  const query = id === undefined ? { sort, limit: LIMIT, ...(database && { database }) } : { id, explain: 1 };
+  databases ??= id === undefined ? await ask('databases') : [];
+  const report = await ask(`statements?${new URLSearchParams(query)}`);
+  const withMean = statement => ({ ...statement, meanMs: statement.executionMs / Math.max(1, statement.calls) });
+  return { ...report, statements: report.statements.map(withMean) };
+}
+
+function view(report, page) {
+  return id === undefined ? list(report, page) : details(report);
+}
+
+const scope = ({ node, since }) => `on the leader, ${node}, since ${clock(since)}`;
+
+// --- All statements ---------------------------------------------------------------------------------------------------
+
+function list(report, page) {
+  const totalMs = report.databases.reduce((sum, totals) => sum + totals.executionMs, 0);
+  const header = ([key, [text]]) => sortHeader(text, true, key === sort, () => page.refresh((sort = key)));
+  const choose = name => page.refresh((database = name));
+  return [
+    h(
+      'div.intro',
+      {},
+      h('h1', {}, 'Statements'),
+      h(
+        'p.quiet',
+        {},
+        `Totals ${scope(report)}. Total time excludes waiting. Open a statement for its plan.`,
+        report.evicted > 0 && ` ${counted(report.evicted, 'statement')} had to be evicted to limit memory.`,
+      ),
+    ),
+    h(
+      'section.work',
+      { 'aria-label': 'Statement list' },
+      h('div.toolbar', {}, picker({ databases, chosen: database, choose, hasAll: true })),
+      h(
+        'div.rows.grid.list.statements',
+        {},
+        h(
+          'table',
+          {},
+          h('thead', {}, h('tr', {}, h('th', { scope: 'col' }, 'Statement'), ...Object.entries(COLUMNS).map(header))),
+          h('tbody', {}, ...report.statements.map(statement => row(statement, totalMs))),
+        ),
+        report.statements.length === 0 && h('p.quiet', {}, 'No statements have run yet.'),
+      ),
+    ),
+  ];
+}
+
+function row(statement, totalMs) {
+  const share = h('small', {}, percent(totalMs === 0 ? 0 : Math.min(100, (100 * statement.executionMs) / totalMs)));
+  return h(
+    'tr',
+    {},
+    h(
+      'td.statement',
+      {},
+      h('a', { href: linkTo('statements', { ...link(), id: statement.id }) }, h('code', {}, statement.sql)),
+      h('small', {}, statement.database),
+    ),
+    ...Object.entries(COLUMNS).map(([key, [, format]]) =>
+      h(statement[key] ? 'td.number' : 'td.number.quiet', {}, format(statement[key]), key === DEFAULT_SORT && share),
+    ),
+  );
+}
+
+// --- One statement ----------------------------------------------------------------------------------------------------
+
+function details(report) {
+  const [statement] = report.statements;
+  const back = h('p', {}, h('a', { href: linkTo('statements', { ...link(), id: undefined }) }, '← All statements'));
+  if (statement === undefined) {
+    const text = `It has not run ${scope(report)}, or its statistics were evicted.`;
+    return [back, banner('plain', 'No statistics for this statement', text)];
+  }
+  const { database: name, sql, explanation } = statement;
+  const figure = ([key, [text, format]]) => h('div', {}, h('dt', {}, text), h('dd', {}, format(statement[key])));
+  return [
+    h('div.intro', {}, back, h('h1', {}, `Statement in ${name}`), h('p.quiet', {}, `Totals ${scope(report)}.`)),
+    h('section.panel', { 'aria-label': 'Statement' }, h('pre', { tabindex: '0' }, sql), editorLink(name, sql)),
+    h('dl.figures.many', { 'aria-label': 'Totals' }, ...Object.entries(DETAILS).map(figure)),
+    explanation.error !== undefined && h('p.problem', {}, `${sentence(explanation.error)}.`),
+    (explanation.error === undefined || explanation.plan.length > 0) &&
+      h(
+        'div.charts',
+        {},
+        h('section.panel', { 'aria-label': 'Plan' }, h('h2', {}, 'Plan'), treeOf(explanation.plan)),
+        advice(name, explanation),
+      ),
+  ];
+}
+
+const editorLink = (name, sql) =>
+  h('p', {}, h('a', { href: linkTo('sql', { database: name, sql }) }, 'Open in the SQL editor'));
+
+const treeOf = (steps, options) =>
+  planTree(
+    steps.map(step => [step.id, step.parent, 0, step.detail]),
+    options,
+  );
+
+function advice(name, { advice: indexes }) {
+  const sql = indexes.map(index => `${index.sql.replace(/;$/, '')};`).join('\n');
+  return h(
+    'section.panel',
+    { 'aria-label': 'Index advice' },
+    h('h2', {}, 'Index advice'),
+    indexes.length === 0
+      ? h('p.quiet', {}, 'No index was found that improves this plan.')
+      : [
+          h('pre', { tabindex: '0' }, sql),
+          editorLink(name, sql),
+          h('p.quiet', {}, 'Nothing was created. On a copy of the schema, SQLite then chose this plan:'),
+          treeOf(indexes[0].plan, { hasLegend: false }),
+        ],
+  );
+}
