@@ -12,12 +12,15 @@ import { temporaryDirectory } from '../test/support/temporary.ts';
 import { startCpuClocks } from './bench/processes.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
-const USAGE = `npm run tenants -- [--databases N] [--archive]
+const USAGE = `npm run tenants -- [--databases N] [--followers] [--archive]
 
-Creates N databases (default: 1000) with five tables each on one node, uses all of them from three clients, and prints the
-time, the CPU time and the node's memory and sockets after each phase.`;
+Creates N databases (default: 1000) with five tables each on one node (with --followers, on three), uses all of them from three clients, and prints the
+time, the CPU time and the leader's memory and sockets after each phase.`;
 
-const { values } = scriptArguments({ databases: { type: 'string' }, archive: { type: 'boolean' } }, USAGE);
+const { values } = scriptArguments(
+  { databases: { type: 'string' }, followers: { type: 'boolean' }, archive: { type: 'boolean' } },
+  USAGE,
+);
 const count = orUsage(USAGE, () => numberOption('databases', values.databases, [1, 1_000_000])) ?? 1000;
 const CALLERS = 16;
 const MATCH = ['--match', 'tenant-*'];
@@ -70,6 +73,10 @@ try {
   writeFileSync(path.join(migrations, '1_tables.sql'), [0, 1, 2, 3, 4].map(table).join('\n'));
   const options = { servers: [address], acquireTimeoutMs: 120_000 };
   const instances = await Promise.all([0, 1, 2].map(() => connectMany(options)));
+  for (const id of values.followers === true ? [2n, 3n] : []) {
+    const own = { id, directory: path.join(folder, `data-${id}`), address: `127.0.0.1:${await freePort()}` };
+    await serve(scope, { ...own, args: [...archive, '--join', address] });
+  }
   for (const tenants of instances) {
     scope.after(() => tenants.close());
     void (async () => {
@@ -77,7 +84,7 @@ try {
     })();
   }
   console.log(
-    `| ${count} databases | time (s) | node CPU (s) | memory (MiB) | peak (MiB) | sockets |\n${'| --- '.repeat(6)}|`,
+    `| ${count} databases | time (s) | leader CPU (s) | memory (MiB) | peak (MiB) | sockets |\n${'| --- '.repeat(6)}|`,
   );
   await measure('create', () => visitAll(instances[0]!, 0, db => db.migrate(migrations)));
   await measure('three instances read and write each', () =>
@@ -89,12 +96,14 @@ try {
   await measure('export', () => command('export', path.join(folder, 'export')));
   if (archive.length > 0) await measure('history, 20 commits', () => command('history'));
   await measure('idle', () => sleep(15_000));
+  if ((await instances[0]!.cluster.leader()).address !== address) throw new Error('the leader has changed');
   for (const tenants of instances) await tenants.close();
-  await measure('restart', async () => {
-    node.child.signal('SIGTERM');
-    await node.child.end();
-    node = await start();
-  });
+  if (values.followers !== true)
+    await measure('restart', async () => {
+      node.child.signal('SIGTERM');
+      await node.child.end();
+      node = await start();
+    });
 } finally {
   for (const end of ends) await end();
 }

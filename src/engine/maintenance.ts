@@ -16,7 +16,7 @@ const RECYCLE_SLICE = 10_000;
 const IDLE_MS = 10_000;
 /** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
-/** The shared connections of a database take from 200 KiB to about 2 MiB, depending on their caches. */
+/** The shared connections of a database take from 100 KiB to about 2 MiB, depending on their caches. */
 const BUDGET_PER_OPEN_BYTES = 4 * 1024 * 1024;
 const DEFAULT_MAX_OPEN = 256;
 

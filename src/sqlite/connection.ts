@@ -40,6 +40,7 @@ import {
   DBCONFIG_DQS_DDL,
   DBCONFIG_DQS_DML,
   DBCONFIG_ENABLE_FKEY,
+  DBCONFIG_LOOKASIDE,
   DBSTATUS_DEFERRED_FKS,
   DBSTATUS_MEMORY,
   DBSTATUS_SCHEMA,
@@ -83,6 +84,12 @@ export interface ClientCounters {
  * much of the shared heap.
  */
 const TEMP_CACHE_KIB = 2000;
+
+/**
+ * Beyond this many connections, new ones get no lookaside buffer. It speeds up compilation, but its 48 KiB are half of the
+ * memory of a connection to a small database.
+ */
+const MAX_LOOKASIDE_CONNECTIONS = 128;
 
 /** This build of SQLite treats UTF-16 texts as UTF-8. It would fail, or write a schema that nobody can read. */
 const UTF16 =
@@ -167,6 +174,8 @@ export class Connection implements OpenConnection, StatementOwner {
   #setUp(): void {
     const { sqlite } = this;
     const { exports } = sqlite;
+    if (sqlite.connections.size > MAX_LOOKASIDE_CONNECTIONS)
+      exports.sqlite3__wasm_db_config_pii(this.pointer, DBCONFIG_LOOKASIDE, 0, 0, 0);
     exports.sqlite3_extended_result_codes(this.pointer, 1);
     exports.sqlite3_set_authorizer(this.pointer, sqlite.authorizerCallback, 0);
     exports.sqlite3_commit_hook(this.pointer, sqlite.commitCallback, 0);

@@ -29,6 +29,7 @@ export const TYPE_NULL = 5;
 export const LIMIT_LENGTH = 0;
 export const LIMIT_LIKE_PATTERN_LENGTH = 8;
 
+export const DBCONFIG_LOOKASIDE = 1001;
 export const DBCONFIG_ENABLE_FKEY = 1002;
 export const DBCONFIG_DEFENSIVE = 1010;
 export const DBCONFIG_DQS_DML = 1013;

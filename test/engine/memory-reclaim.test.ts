@@ -49,6 +49,20 @@ test('databases that clients keep open also close their connections, except unde
   world.close();
 });
 
+test('among many small databases, a connection takes less than 40 KiB of the heap', async () => {
+  const world = await EngineWorld.create();
+  const { sqlite } = world.engine;
+  const visit = (first: number, count: number): void => {
+    for (let i = first; i < first + count; i++) world.exec(world.connect(`tenant-${i}`), 'CREATE TABLE t (x)');
+  };
+  visit(0, 70);
+  const [bytes, connections] = [sqlite.usedBytes, sqlite.connections.size];
+  visit(70, 10);
+  const each = (sqlite.usedBytes - bytes) / (sqlite.connections.size - connections);
+  assert.ok(each < 40 * 1024, `${each} bytes`);
+  world.close();
+});
+
 test('idle runners stop after a minute', async () => {
   const world = await EngineWorld.withWriters();
   world.clock.pass(50_000);

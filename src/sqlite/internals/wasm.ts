@@ -117,6 +117,7 @@ export interface Exports {
   sqlite3_commit_hook(db: Pointer, callback: Pointer, context: Pointer): Pointer;
   sqlite3_set_authorizer(db: Pointer, callback: Pointer, context: Pointer): number;
   sqlite3__wasm_db_config_ip(db: Pointer, option: number, value: number, out: Pointer): number;
+  sqlite3__wasm_db_config_pii(db: Pointer, option: number, pointer: Pointer, first: number, second: number): number;
   __wasm_call_ctors(): void;
   sqlite3_libversion(): Pointer;
   sqlite3__wasm_enum_json(): Pointer;
