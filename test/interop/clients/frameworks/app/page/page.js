@@ -3,6 +3,7 @@ import { sql } from 'dqlite-node/client';
 import { connection } from 'next/server';
 import { getDb } from '../../lib/db.js';
 
+// oxlint-disable-next-line import/no-default-export -- Next.js requires it
 export default async function Page() {
   await connection();
   const { answer } = await (await getDb()).sql`SELECT ${sql`${6} * 7`} AS answer`.first();
