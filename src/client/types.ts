@@ -123,7 +123,10 @@ export interface PoolOptions {
   readonly idleTimeoutMs?: number | undefined;
   /** How long a call waits for a connection across all attempts, including finding the leader. Default 10 s. */
   readonly acquireTimeoutMs?: number | undefined;
-  /** How often the client checks that an idle connection's server is alive and still the leader. Default 5 s. */
+  /**
+   * How often the client checks that an idle connection's server is alive and still the leader. If a call gets no
+   * response, the client looks for another leader within this time. Default 5 s.
+   */
   readonly checkIntervalMs?: number | undefined;
 }
 

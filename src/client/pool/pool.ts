@@ -399,20 +399,21 @@ export class Pool implements LimitedPool {
     this.#remove(session);
   }
 
-  #startChecking(): void {
+  /** A call is silent if two looks in a row find no response, so there are two looks in each interval. */
+  #startChecking(isSecondHalf = false): void {
     if (this.#checkTimer !== undefined || this.#phase !== 'open') return;
     const { host, checkIntervalMs } = this.#settings;
-    this.#checkTimer = host.clock.setTimer(checkIntervalMs, () => {
+    this.#checkTimer = host.clock.setTimer(checkIntervalMs / 2, () => {
       this.#checkTimer = undefined;
-      this.#check();
+      this.#suspectSilent();
+      if (isSecondHalf) this.#check();
       const hasConnections = this.#all.size > 0 || this.#leftover?.isBroken === false;
-      if (hasConnections || this.#settings.minConnections > 0) this.#startChecking();
+      if (hasConnections || this.#settings.minConnections > 0) this.#startChecking(!isSecondHalf);
     });
   }
 
   /** Closes surplus idle connections, and checks that the others are still connected to the leader. */
   #check(): void {
-    this.#suspectSilent();
     const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
     const nowMs = host.clock.monotonicMs();
     if (this.#leftover !== undefined && nowMs - this.#leftover.usedMs >= idleTimeoutMs) this.#leftover.close();
