@@ -1,0 +1,90 @@
+/** A witness with other software: real S3 servers, members that do not support it, and the console in Chromium. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { test } from 'node:test';
+import { nodeHost } from '../../src/host/index.ts';
+import { checkCreate } from '../support/archive/object-store.ts';
+import { BUCKET, startGarage, startSeaweedFs, type S3Server } from '../support/archive/s3-servers.ts';
+import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
+import { Child } from '../support/child.ts';
+import { TestCluster, type MemberOptions } from '../support/cluster/cluster.ts';
+import { compileCNode } from '../support/cluster/peers.ts';
+import { statusShowing, witnessIs } from '../support/cluster/witness.ts';
+import { Page } from '../support/http/browser.ts';
+import { choose, fits, HTTP, options } from '../support/http/console.ts';
+import { freePort } from '../support/ports.ts';
+import { temporaryDirectory, type Scope } from '../support/temporary.ts';
+
+const LOCATION = `s3://${BUCKET}/witness`;
+
+/** The nodes have no witness option, so they reach the witness with the settings of their archive. */
+const withArchive = (server: S3Server): MemberOptions => ({ archive: { ...server, to: `s3://${BUCKET}` } });
+
+test('SeaweedFS has one winner in each race, and holds a witness inside an archive', async t => {
+  const server = await startSeaweedFs(t);
+  await checkCreate(await nodeHost().objectsAt({ ...server, url: `s3://${BUCKET}/races` }), 20);
+  const cluster = await TestCluster.start(t, 2, withArchive(server));
+  await cluster.admin.setWitness(LOCATION);
+  await witnessIs(cluster.servers, 'protected');
+  for (const member of cluster.members) await member.stop();
+});
+
+test('Garage ignores If-None-Match, and is refused', async t => {
+  const cluster = await TestCluster.start(t, 2, withArchive(await startGarage(t)));
+  await assert.rejects(cluster.admin.setWitness(LOCATION), /overwrites an object that must be created only once/);
+  for (const member of cluster.members) await member.stop();
+});
+
+const OTHERS: Record<string, (scope: Scope, directory: string, address: string) => Promise<string[]>> = {
+  'C dqlite': async (scope, directory, address) => [
+    await compileCNode(scope, temporaryDirectory(scope)),
+    ...[directory, '2', address, '1000'],
+  ],
+  ...Object.fromEntries(
+    RELEASES.filter(({ version }) => ['0.6.0', '0.7.0'].includes(version)).map(release => [
+      `version ${release.version}`,
+      async (_scope: Scope, directory: string, address: string) => [
+        ...[process.execPath, mainOf(releaseFolder(release)), 'serve', '--id', '2', '--new'],
+        ...['--dir', directory, '--address', address],
+      ],
+    ]),
+  ),
+};
+
+for (const [name, commandOf] of Object.entries(OTHERS)) {
+  test(`a member with ${name} prevents a witness, and gets no vote from one`, async t => {
+    const cluster = await TestCluster.start(t, 1, { roles: {} });
+    const { admin } = cluster;
+    const address = `127.0.0.1:${await freePort()}`;
+    const [program, ...args] = await commandOf(t, temporaryDirectory(t), address);
+    await new Child(t, program!, args).line(/./);
+    const location = temporaryDirectory(t);
+    await admin.setWitness(location);
+    await admin.add({ id: 2n, address, role: 'standby' });
+    const unsupported = new RegExp(`${address} does not support a witness`);
+    const { witness, members } = await statusShowing(cluster.servers, 'why', ({ problems }) =>
+      unsupported.test(problems.join()),
+    );
+    assert.deepEqual([witness?.state, members[1]!.role], ['oneCopy', 'standby']);
+    await assert.rejects(admin.setWitness(path.join(location, 'other')), unsupported);
+  });
+}
+
+test('the console adds a witness, and shows its states', options, async t => {
+  const cluster = await TestCluster.start(t, 2, HTTP);
+  const page = await Page.open(t);
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/`);
+  await choose(page, 'Add a witness');
+  await page.shows(/It stores no data/);
+  await page.evaluate('document.querySelector("[name=location]").focus()');
+  await page.type(temporaryDirectory(t));
+  await fits(page, 'witness-question');
+  await page.press('Enter');
+  await page.shows(/Protected: either node continues/);
+  await fits(page, 'witness-protected');
+  await cluster.members[1]!.stop();
+  await page.shows(/Accepting writes\s+One copy: new commits/);
+  await fits(page, 'witness-one-copy');
+  assert.deepEqual(page.complaints, []);
+});
