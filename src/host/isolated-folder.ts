@@ -16,8 +16,10 @@ import { firstModule } from './threads.ts';
 import { within } from './timers.ts';
 import type { Clock, Timer } from './types.ts';
 
-/** Requests fail if none makes progress for this long. An idle helper exits after the same time. */
+/** Requests fail if none makes progress for this long. */
 const SILENCE_MS = 60_000;
+/** An idle helper exits after this time. That of a witness is used every minute, so a failover need not start one. */
+const IDLE_MS = 90_000;
 /** How long `close` waits for a killed helper. The kernel cannot interrupt every call. */
 const EXIT_MS = 500;
 const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
@@ -152,7 +154,8 @@ class Helper {
   /** Only this timer keeps the process alive, and only while calls wait. */
   #restartTimer(): void {
     this.#timer?.cancel();
-    this.#timer = this.#clock.setTimer(SILENCE_MS, () => this.#timedOut(), this.#calls.size > 0);
+    const isWaiting = this.#calls.size > 0;
+    this.#timer = this.#clock.setTimer(isWaiting ? SILENCE_MS : IDLE_MS, () => this.#timedOut(), isWaiting);
   }
 
   #timedOut(): void {
