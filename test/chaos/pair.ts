@@ -131,7 +131,9 @@ export class PairChaos extends AnyCluster {
     await this.#verify(history);
     this.#count('acknowledged writes', history.acknowledged);
     this.#count('linearizable reads', history.reads);
-    this.#options.report(`${name}: longest pause ${Math.round(longestGapMs)} ms, protected after ${recoverySeconds} s`);
+    this.#options.report(
+      `${name}: longest pause ${Math.round(writer.longestGapMs)} ms, protected after ${recoverySeconds} s`,
+    );
     return history;
   }
 

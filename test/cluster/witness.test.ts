@@ -14,7 +14,6 @@ import { statusShowing, witnessIs } from '../support/cluster/witness.ts';
 import { ask } from '../support/http/http.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { until } from '../support/wait.ts';
 
 const hasTwoMembers = (servers: readonly unknown[]): boolean => servers.length === 2;
 
@@ -114,7 +113,6 @@ test('a directory that the two nodes do not share is refused', async t => {
     const admin = administer({ servers: join });
     await admin.found();
     await statusShowing(join, 'a standby', ({ members }) => members[1]?.role === 'standby');
-    await until(() => nodes.every(({ clusterId }) => clusterId !== undefined), 'both nodes know the cluster ID');
     await assert.rejects(admin.setWitness('/mnt/share'), { message: new RegExp(`${join[1]}: .*/mnt/share`) });
     assert.equal((await nodes[0]!.status()).witness, undefined);
   } finally {

@@ -80,7 +80,7 @@ test('the console adds a witness, and shows its states', options, async t => {
   await page.evaluate('document.querySelector("[name=location]").focus()');
   await page.type(temporaryDirectory(t));
   await fits(page, 'witness-question');
-  await page.press('Enter');
+  await choose(page, 'Save');
   await page.shows(/Protected: either node continues/);
   await fits(page, 'witness-protected');
   await cluster.members[1]!.stop();

@@ -39,6 +39,20 @@ test('a supervised application fails over, and its old instances are fenced', { 
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
 
+test('two machines with a shared directory fail over, and wait when they must', { skip }, async t => {
+  const faults = '^(leader killed|follower loses power|both down|share unmounted on one side)';
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--witness', 'directory', '--fault', faults);
+  t.diagnostic(stdout);
+  assert.equal(code, 0, `${stdout}${stderr}`);
+});
+
+test('an application on two machines with SeaweedFS restarts only if its own machine is lost', { skip }, async t => {
+  const faults = ['--fault', '^(active machine|standby) killed'];
+  const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--witness', 's3', '--supervisor', ...faults);
+  t.diagnostic(stdout);
+  assert.equal(code, 0, `${stdout}${stderr}`);
+});
+
 test('lost writes are found', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--nodes', '3', '--lose-writes');
   assert.equal(code, 1, `${stdout}${stderr}`);

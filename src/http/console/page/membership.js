@@ -94,12 +94,8 @@ export function changeWitness({ witness }, page) {
     title: witness === undefined ? 'Add a witness?' : 'Move the witness, or turn it off?',
     content: [
       h('p', {}, 'The witness decides which of two voters continues when the other is lost. It stores no data.'),
-      h('label.field', {}, 'S3 location, or the absolute path of a directory that both machines share', field),
-      h(
-        'p.quiet',
-        {},
-        'Each node uses its own S3 credentials. It must not depend on either machine to reach the location.',
-      ),
+      h('label.stacked', {}, 'S3 location, or the absolute path of a directory that both machines share', field),
+      h('p.quiet', {}, 'The location must not be on either machine. Each node uses its own S3 credentials.'),
       witness !== undefined &&
         h('p', {}, 'An empty location turns the witness off. Two machines then have no failover.'),
     ],
