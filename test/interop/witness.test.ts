@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
 import { nodeHost } from '../../src/host/index.ts';
+import { FakeS3 } from '../support/archive/fake-s3.ts';
 import { checkCreate } from '../support/archive/object-store.ts';
 import { BUCKET, startGarage, startSeaweedFs, type S3Server } from '../support/archive/s3-servers.ts';
 import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
@@ -72,13 +73,17 @@ for (const [name, commandOf] of Object.entries(OTHERS)) {
 }
 
 test('the console adds a witness, and shows its states', options, async t => {
-  const cluster = await TestCluster.start(t, 2, HTTP);
+  const { endpoint } = await FakeS3.start(t);
+  const cluster = await TestCluster.start(t, 2, {
+    ...HTTP,
+    ...withArchive({ endpoint, keys: { id: 'id', secret: 'secret' } }),
+  });
   const page = await Page.open(t);
   await page.visit(`http://${cluster.members[0]!.node.httpAddress}/`);
   await choose(page, 'Add a witness');
   await page.shows(/It stores no data/);
   await page.evaluate('document.querySelector("[name=location]").focus()');
-  await page.type(temporaryDirectory(t));
+  await page.type(LOCATION);
   await fits(page, 'witness-question');
   await choose(page, 'Save');
   await page.shows(/Protected: either node continues/);
@@ -87,4 +92,5 @@ test('the console adds a witness, and shows its states', options, async t => {
   await page.shows(/Accepting writes\s+One copy: new commits/);
   await fits(page, 'witness-one-copy');
   assert.deepEqual(page.complaints, []);
+  await cluster.members[0]!.stop();
 });

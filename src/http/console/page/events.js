@@ -13,7 +13,7 @@ const MOST = 200;
 const ROLES = ['voter', 'standby', 'spare'];
 
 /** What a client has asked for. `nameOf` returns the address of a member. */
-function changeOf({ kind, id, role = 0, address }, nameOf) {
+function changeOf({ kind, id, role = 0, address, location }, nameOf) {
   switch (kind) {
     case 'found':
       return 'bootstrapped the cluster';
@@ -25,6 +25,8 @@ function changeOf({ kind, id, role = 0, address }, nameOf) {
       return `asked the leader to remove ${nameOf(id)}`;
     case 'transfer':
       return id === '0' ? 'requested a leadership transfer' : `requested a leadership transfer to ${nameOf(id)}`;
+    case 'witness':
+      return location === '' ? 'asked to turn the witness off' : `asked to use the witness ${location}`;
     case 'rights':
       return 'requested a change to client permissions';
     default:
