@@ -75,9 +75,10 @@ export class PairApplicationChaos {
     const losses: Record<string, Fault['inject']> = {
       killed: victim => end(victim, 'SIGKILL'),
       stopped: victim => end(victim, 'SIGTERM'),
-      async 'loses power'({ name }) {
-        await lan.power(name, false);
-        return () => lan.power(name, true);
+      async 'loses power'(victim) {
+        await lan.power(victim.name, false);
+        const start = await end(victim, 'SIGKILL');
+        return () => lan.power(victim.name, true).then(start);
       },
     };
     const partition = async (): Promise<() => unknown> => {
