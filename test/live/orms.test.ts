@@ -20,10 +20,8 @@ interface Schema {
 
 const task = sqliteTable('task', { id: integer(), isDone: integer({ mode: 'boolean' }), tags: text({ mode: 'json' }) });
 
-/** Compiles only if the two types are the same. */
-function sameType<A, B>(
-  ..._: (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? [] : [never]
-): void {}
+/** `true` only if the two types are the same. */
+type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 
 let node: Node;
 after(() => node.close());
@@ -52,7 +50,7 @@ test('a Kysely live query returns what execute() does, with joins and plugins', 
     .select(eb => jsonArrayFrom(eb.selectFrom('task').select('ownerId')).as('allTasks'));
   let results = 0;
   for await (const rows of liveKysely(query)) {
-    sameType<typeof rows, Awaited<ReturnType<typeof query.execute>>>();
+    assert.ok(true satisfies Same<typeof rows, Awaited<ReturnType<typeof query.execute>>>);
     assert.deepEqual(rows, await query.execute());
     assert.deepEqual([rows[0]!.tags, rows[0]!.allTasks[0]], [['urgent'], { ownerId: 1 }]);
     if (++results === 3) break;
@@ -70,7 +68,7 @@ test('a Drizzle live query uses the casing, and bypasses the cache', async () =>
   }
   const loop = liveDrizzle(drizzle(client, { casing: 'snake_case', cache: new Unused() }).select().from(task).limit(1));
   const rows = (await loop.next()).value!;
-  sameType<typeof rows, (typeof task.$inferSelect)[]>();
+  assert.ok(true satisfies Same<typeof rows, (typeof task.$inferSelect)[]>);
   assert.deepEqual(rows, [{ id: 1, isDone: true, tags: ['urgent'] }]);
   await loop.return();
 });

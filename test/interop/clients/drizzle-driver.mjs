@@ -151,8 +151,8 @@ const queries = [
   db.$count(book),
 ];
 const loops = [...queries.map(query => live(query)), live(byId, { placeholders: { id: 2 } })];
-for (const write of [() => {}, () => db.insert(book).values({ ...written, id: 2, authorId: 2, isRare: false })]) {
-  await write();
+for (const isSecond of [false, true]) {
+  if (isSecond) await db.insert(book).values({ ...written, id: 2, authorId: 2, isRare: false });
   const results = await Promise.all(loops.map(async loop => (await loop.next()).value));
   assert.deepEqual(results, await Promise.all([...queries, byId.all({ id: 2 })]));
 }
