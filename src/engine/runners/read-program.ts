@@ -21,8 +21,7 @@ import {
   type Statement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { explain } from '../statistics/explain.ts';
-import { EXPLAIN_MS } from '../statistics/planner.ts';
+import { explain, EXPLAIN_MS } from '../statistics/explain.ts';
 import { compile } from '../text/compile.ts';
 import { Cursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
@@ -70,7 +69,7 @@ class ReadProgram {
     const { job } = request;
     try {
       if (request.kind === 'run' && request.start?.explains !== undefined) {
-        this.#explain(job, request.start);
+        this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_MS), request.start);
       } else if (request.kind === 'run') {
         this.#run(job, request.maxMs, request.start);
       } else {
@@ -141,18 +140,18 @@ class ReadProgram {
     }
   }
 
-  #explain(number: number, { version, sql, explains }: ReadStart): void {
+  #explain(number: number, maxMs: number, { version, sql, explains }: ReadStart): void {
     this.#clock.begin(number);
     const sqlite = this.#sqlite;
     sqlite.vfs.readSet = undefined;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     const work = (): string => {
       const connection = new Connection(sqlite, store, 'session');
-      const explanation = explain(connection, decodeUtf8(sql), explains!);
+      const explanation = explain(connection, decodeUtf8(sql), explains!, maxMs);
       connection.close();
       return JSON.stringify(explanation);
     };
-    const bytes = encodeUtf8(sqlite.run(() => sqlite.limited({ maxStepMs: EXPLAIN_MS, refusal: 'pages' }, work)));
+    const bytes = encodeUtf8(sqlite.run(() => sqlite.limited({ maxStepMs: maxMs, refusal: 'pages' }, work)));
     this.#send({
       kind: 'piece',
       bytes,

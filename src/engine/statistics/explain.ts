@@ -14,9 +14,17 @@ export interface Evidence {
   readonly yielded: number | undefined;
 }
 
-export function explain(connection: Connection, text: string, { mayScan, yielded }: Evidence): Explanation {
+/** The time for one statement's plan and advice. */
+export const EXPLAIN_MS = 3000;
+
+export function explain(
+  connection: Connection,
+  text: string,
+  { mayScan, yielded }: Evidence,
+  maxMs: number,
+): Explanation {
   const sql = text.replaceAll(`(?${MORE})`, '(?, ?)').replaceAll(`)${MORE}`, ')');
-  const planner = new Planner(connection);
+  const planner = new Planner(connection, connection.sqlite.environment.monotonicMs() + maxMs);
   let plan: PlanStep[] = [];
   try {
     plan = planner.plan(sql);

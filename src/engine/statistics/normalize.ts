@@ -153,7 +153,7 @@ class Normalizer {
   }
 
   #mayBeString(): boolean {
-    if (this.#follows(/^default$/i)) return true;
+    if (this.#follows(/^(?:default|attach|database)$/i)) return true;
     if (this.#strictNames || this.#sql[this.#position] === '.') return false;
     return !this.#follows(BEFORE_NAME) || /^(?:distinct|vacuum)$/i.test(this.#textOf(this.#beforePrevious));
   }

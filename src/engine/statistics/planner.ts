@@ -8,14 +8,11 @@ import { PagePool, PageStore } from '../../pages/index.ts';
 import { Connection, SqliteError, withStandIns } from '../../sqlite/index.ts';
 import { compile } from '../text/compile.ts';
 
-/** The time for one statement's plan and advice. */
-export const EXPLAIN_MS = 3000;
-
 export class Planner {
   readonly #connection: Connection;
   readonly #endMs: number;
 
-  constructor(connection: Connection, endMs: number = connection.sqlite.environment.monotonicMs() + EXPLAIN_MS) {
+  constructor(connection: Connection, endMs: number) {
     this.#connection = connection;
     this.#endMs = endMs;
   }
@@ -25,7 +22,7 @@ export class Planner {
     const connection = this.#connection;
     const { sqlite, pointer } = connection;
     if (sqlite.environment.monotonicMs() >= this.#endMs) {
-      throw new SqliteError(SQLITE_INTERRUPT, `the search for an index was stopped after ${EXPLAIN_MS / 1000} s`);
+      throw new SqliteError(SQLITE_INTERRUPT, 'the search for an index took too long');
     }
     const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
     const { statement } = withStandIns(sqlite, pointer, sqlite.nullCallback, () => compile(connection, text, 0, false));
