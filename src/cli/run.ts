@@ -44,6 +44,7 @@ or 0 if the signal ended it. SIGHUP, SIGQUIT and SIGUSR2 are passed on to the ap
 
 const OPTIONS = { ...NODE_OPTIONS, ...RUN_OPTIONS } as const;
 type RunValues = Values<typeof OPTIONS>;
+type Prepare = Parameters<Machine['run']>[1];
 
 /** How long one attempt to bootstrap the cluster waits for the other nodes. */
 const BOOTSTRAP_MS = 3000;
@@ -65,8 +66,7 @@ export async function run(args: string[]): Promise<number> {
     thread: true,
   };
   const protection = protectionOf(values);
-  const nodeFiles = [options.directory, protection.secretFile, archiveOf(options)?.to, witnessOf(options)?.to];
-  const reserved = nodeFiles.filter(file => file !== undefined);
+  const reserved = reservedPathsOf(options, protection);
   const files = await RunFiles.open(values, { command, directory: options.directory, reserved });
   const host = hostOfClient(nodeHost(), protection);
   const times = leaseTimes(timingOf(options).electionTimeoutMs);
@@ -95,17 +95,14 @@ export async function run(args: string[]): Promise<number> {
     // A tool that opens a database before the first import would create it empty.
     const onReady = (): void => shareSettings(options.directory, env, logger);
     shareSettings(options.directory, undefined, logger);
-    const isNew = await joinCluster(node, options, host, logger, machine.stopping);
+    await joinCluster(node, options, host, logger, machine.stopping);
     if (machine.stopping.aborted && failure === undefined) return 0;
-    if (isNew) await findVotingOnly(node, options.join!, host, logger);
     if (files === undefined) onReady();
     const { cluster } = new LeaderAccess(host, [options.address, ...(options.join ?? [])]);
     const context = { ...application, node, cluster, nodeOptions: { ...options, ...protection } };
     files?.run({ ...context, machine, logger, onReady }).catch(fail);
-    const code = await machine.run(
-      leaderOf(node, host),
-      start => files?.prepare(start) ?? prepareWithoutFiles(context, start),
-    );
+    const prepare: Prepare = start => files?.prepare(start) ?? prepareWithoutFiles(context, start);
+    const code = await machine.run(leaderOf(node, host), prepare);
     if (failure !== undefined) throw failure.error;
     await files?.refreshAtExit(application.stopTimeoutMs, logger);
     return code;
@@ -114,6 +111,12 @@ export async function run(args: string[]): Promise<number> {
     await files?.close();
     await started?.close();
   }
+}
+
+/** Returns the node's own files, which no glob may match. */
+function reservedPathsOf(options: NodeOptions, { secretFile }: Protection): string[] {
+  const paths = [options.directory, secretFile, archiveOf(options)?.to, witnessOf(options)?.to];
+  return paths.filter(file => file !== undefined);
 }
 
 /** Splits the options from the command, and fills in options from the environment. Throws UsageError. */
@@ -164,14 +167,14 @@ function environmentOf(
   };
 }
 
-/** Resolves when the node is a member, or when `signal` aborts, with whether it had to bootstrap the cluster. */
+/** Resolves when the node is a member, or when `signal` aborts. Bootstraps the cluster if none exists. */
 async function joinCluster(
   node: Node,
   { join }: NodeOptions,
   host: Host,
   logger: Logger,
   signal: AbortSignal,
-): Promise<boolean> {
+): Promise<void> {
   const cluster = join && new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs: BOOTSTRAP_MS }).cluster;
   let reported = '';
   let isNew = false;
@@ -186,7 +189,7 @@ async function joinCluster(
     }
     await sleep(host.clock, POLL_MS, true);
   }
-  return isNew;
+  if (isNew && !signal.aborted) await findVotingOnly(node, join!, host, logger);
 }
 
 /** Asks the nodes of a new cluster whether they only vote. Never rejects: without the record, an import waits for them. */

@@ -134,7 +134,7 @@ const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (val
     failure: isOptionalText,
     version: isOptionalText,
     files: isOptionalText,
-    setup: value => value === undefined || isSetup(value as MachineSetup),
+    setup: value => value === undefined || isSetup(value),
     concerns: value =>
       value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
     isEverywhere: isFlag,
