@@ -5,9 +5,11 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { administer } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/host/index.ts';
+import { askWitness } from '../../src/cluster/index.ts';
+import { clientFile, createSecret, hostOfClient, nodeHost, readSecret } from '../../src/host/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
+import { TestCluster } from '../support/cluster/cluster.ts';
 import { JoiningCluster, JoiningNode } from '../support/cluster/joining.ts';
 import { dqliteNode } from '../support/cluster/serve.ts';
 import { statusShowing, witnessIs } from '../support/cluster/witness.ts';
@@ -118,4 +120,17 @@ test('a directory that the two nodes do not share is refused', async t => {
   } finally {
     for (const node of nodes) await node.close();
   }
+});
+
+test('only administrators set the witness, and only members exchange it', async t => {
+  const secret = createSecret();
+  const cluster = await TestCluster.start(t, 1, { secret });
+  await cluster.admin.enforceRights(true);
+  const client = clientFile(readSecret(secret, 'the secret'));
+  const setWitness = administer({ servers: cluster.servers, secret: client }).setWitness(temporaryDirectory(t));
+  await assert.rejects(setWitness, /admin/);
+  const sync = (secret: string): Promise<string | undefined> =>
+    askWitness(hostOfClient(nodeHost(), { secret }), cluster.servers[0]!, '{}');
+  assert.equal(await sync(client), undefined);
+  assert.match((await sync(secret))!, /invalid WITNESSSYNC request/);
 });

@@ -4,6 +4,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { withTextIds } from '../../lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter, type StatisticsReport } from '../../lib/statement-statistics.ts';
+import { witnessLocationError } from '../../lib/witness-location.ts';
 import { clientRole, type Request } from '../../protocol/client/index.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
@@ -188,7 +189,8 @@ export class Cluster {
    * can create an object only once.
    */
   async setWitness(location: string | undefined, options?: CallOptions): Promise<void> {
-    if (location === '') throw new DqliteError('USAGE', 'the witness location is empty: pass undefined to turn it off');
+    const invalid = location === undefined ? undefined : witnessLocationError(location);
+    if (invalid !== undefined) throw new DqliteError('USAGE', invalid);
     await this.#askForJson({ kind: 'witness', location: location ?? '' }, 'does not support a witness', options);
   }
 

@@ -1,6 +1,7 @@
 /** Membership changes, leadership transfers and the witness, for the console and for scripts. */
 
 import { lacksRight, SqliteError } from '../../engine/index.ts';
+import { witnessLocationError } from '../../lib/witness-location.ts';
 import { clientRole, type Request } from '../../protocol/client/index.ts';
 import { membershipFailure, setWitness, type GatewayNode } from '../../server/index.ts';
 import { peerOf } from '../access.ts';
@@ -43,7 +44,13 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
 
 /** Throws Failure. */
 function changeOf(fields: Fields): MemberChange {
-  if (fields['witness'] !== undefined) return { kind: 'witness', location: text(fields, 'witness') };
+  if (fields['witness'] !== undefined) {
+    const location = text(fields, 'witness');
+    // Check it before the request is logged, because it may contain credentials.
+    const invalid = location === '' ? undefined : witnessLocationError(location);
+    if (invalid !== undefined) throw new Failure('REQUEST_INVALID', invalid);
+    return { kind: 'witness', location };
+  }
   const kind = (['assign', 'remove', 'transfer'] as const).find(name => fields[name] !== undefined);
   if (kind === undefined)
     throw new Failure(

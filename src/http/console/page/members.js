@@ -78,6 +78,7 @@ function headline(status, brakes, isBlocked) {
 
 function consequence({ canWrite, mayFail, members: all, witness }) {
   if (witness?.state === 'protected') return 'Protected: either node continues if the other is lost.';
+  if (witness?.state === 'waiting') return 'No node has taken over. One continues alone only if the witness allows it.';
   if (witness?.state === 'oneCopy') return 'One copy: new commits are stored on one disk only.';
   if (witness?.state === 'noFailover' && canWrite) return 'No failover: the loss of a node can stop writes.';
   if (canWrite && mayFail === 0) return 'If one more node fails, writes stop.';
