@@ -120,8 +120,9 @@ export class Databases implements AsyncDisposable {
     options: EachOptions<T>,
     work: (db: Client, name: string, signal: AbortSignal) => Promise<T>,
   ): Promise<Map<string, T>> {
-    const { match = '', signal } = { ...options };
-    const names = (await this.list(match, { signal })).map(({ name }) => name);
+    this.#checkOpen();
+    const { match, signal } = { ...options };
+    const names = (await listMatching(this.cluster, match, { signal })).map(({ name }) => name);
     return eachDatabase(names, options, (name, own) => work(this.get(name, { create: false }), name, own));
   }
 
