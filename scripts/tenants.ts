@@ -6,7 +6,9 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { numberOption } from '../src/cli/usage.ts';
 import { connectMany, type Client, type Databases } from '../src/client/index.ts';
-import { dqliteNode, serve } from '../test/support/cluster/serve.ts';
+import { Child } from '../test/support/child.ts';
+import { serve } from '../test/support/cluster/serve.ts';
+import { MAIN } from '../test/support/paths.ts';
 import { freePort } from '../test/support/ports.ts';
 import { temporaryDirectory } from '../test/support/temporary.ts';
 import { startCpuClocks } from './bench/processes.ts';
@@ -48,8 +50,8 @@ async function measure(phase: string, work: () => Promise<unknown>): Promise<voi
 }
 
 async function command(name: string, ...args: string[]): Promise<void> {
-  const { code, stderr } = await dqliteNode(scope, name, '-s', address, ...MATCH, ...args);
-  if (code !== 0) throw new Error(stderr);
+  const child = new Child(scope, process.execPath, [MAIN, name, '-s', address, ...MATCH, ...args]);
+  if ((await child.exited).code !== 0) throw new Error(child.stderr);
 }
 
 async function visitAll(tenants: Databases, first: number, work: (db: Client) => Promise<unknown>): Promise<void> {

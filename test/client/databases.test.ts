@@ -14,7 +14,7 @@ import { FakeServer } from '../support/client/fake-server.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
-import { until } from '../support/wait.ts';
+import { until, within } from '../support/wait.ts';
 
 const MISSING = { code: 'SQLITE', sqliteName: 'SQLITE_CANTOPEN', message: /^the database ".*" does not exist$/ };
 const DELETE = 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT';
@@ -44,7 +44,7 @@ async function start(t: TestContext, count: number, options?: Partial<ConnectMan
 }
 
 async function nextOf(events: AsyncIterator<DatabaseChanges>): Promise<unknown> {
-  const { changed, deleted, reset } = (await events.next()).value as DatabaseChanges;
+  const { changed, deleted, reset } = (await within(events.next(), 'an event')).value as DatabaseChanges;
   return { changed: changed.toSorted(), deleted, reset };
 }
 

@@ -22,6 +22,20 @@ const MUTANTS = [
     patch: { file: 'feed/parts', find: 'movable.add(name);', replace: ';' },
     foundBy: ['feed/events', 'in parts'],
   },
+  {
+    what: 'a subscriber to many databases resumes too late',
+    patch: {
+      file: 'feed/database-watch',
+      find: 'changeIndex.since(after.index)',
+      replace: 'changeIndex.since(after.index + 2)',
+    },
+    foundBy: ['client/databases', 'resumes at a position'],
+  },
+  {
+    what: 'a waiting write creates a deleted database again',
+    patch: { file: 'engine/database/database', find: 'session.databaseDeleted();', replace: ';' },
+    foundBy: ['client/databases', 'deleted while a write waits'],
+  },
 ] as const;
 
 for (const { what, patch, foundBy } of MUTANTS) {

@@ -6,7 +6,7 @@
 import { within, type ClientHost } from '../host.ts';
 import type { Connector } from '../pool/shared-socket.ts';
 import { ServerConnection } from '../transport/connection.ts';
-import { clusterOf, HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
+import { clusterOf, HEAD_START_MS, leaderNamedBy, type LeaderFinder } from '../transport/leader.ts';
 
 /** The key of the attempt to reach the leader, whose address is not known yet. */
 const LEADER = '';
@@ -18,7 +18,7 @@ interface Checked {
 }
 
 export class NodeSockets implements Connector {
-  readonly #finder: Finder;
+  readonly #finder: LeaderFinder;
   readonly #host: ClientHost;
   readonly #timeoutMs: number;
   /** The socket for new channels, by address. A socket closes with its last channel. */
@@ -26,7 +26,7 @@ export class NodeSockets implements Connector {
   /** The attempts in progress. Each resolves with whether its connection can be shared. */
   readonly #dialing = new Map<string, Promise<boolean>>();
 
-  constructor(finder: Finder, host: ClientHost, connectTimeoutMs: number) {
+  constructor(finder: LeaderFinder, host: ClientHost, connectTimeoutMs: number) {
     this.#finder = finder;
     this.#host = host;
     this.#timeoutMs = connectTimeoutMs;
@@ -66,6 +66,8 @@ export class NodeSockets implements Connector {
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
       connection.clusterId = await clusterOf(connection);
+      // Pools may use the socket too.
+      this.#finder.checkCluster(connection);
       connection.canMultiplex &&= connection.streamsOnChannels;
       return connection;
     } catch (error) {
