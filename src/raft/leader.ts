@@ -262,12 +262,12 @@ export class Leader {
   }
 
   /** Appends or rejects the change that waits for the witness. */
-  closeEnded(): void {
+  closeEnded(isClosed: boolean): void {
     const core = this.#core;
     const closing = this.#closing;
     if (closing === undefined) return;
     this.#closing = undefined;
-    if (this.canPropose && !core.witness.mustClose) return this.#appendChange(closing.request, closing.change);
+    if (this.canPropose && isClosed) return this.#appendAllowed(closing);
     // The change may have been the promotion of a spare.
     this.#syncProgress();
     core.finish(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
@@ -352,10 +352,15 @@ export class Leader {
     const core = this.#core;
     if (core.witness.mustClose) {
       this.#closing = { request, change };
-      if (core.witness.isClaimed) this.closeEnded();
+      if (core.witness.isClaimed) this.closeEnded(false);
       else core.witness.request('close');
       return;
     }
+    this.#appendAllowed({ request, change });
+  }
+
+  #appendAllowed({ request, change }: RequestedChange): void {
+    const core = this.#core;
     this.#appendConfiguration(request, changedConfiguration(core.configurations.current, change));
     if (request === OWN_REQUEST && change.kind === 'assign' && change.role === 'spare') this.#noteDemotion(change.id);
   }

@@ -291,7 +291,13 @@ export class Raft {
         this.#witnessAnswered(input.index, input.decision);
         break;
       case 'closeFailed':
-        this.#leader?.closeEnded();
+        this.#leader?.closeEnded(false);
+        break;
+      case 'notArmed':
+        this.#leader?.closeEnded(!core.witness.isBound);
+        break;
+      case 'witnessUsed':
+        core.witness.isUsed = true;
         break;
       case 'renew':
         if (this.#leader === undefined) core.finish(input.request, 'notLeader');
@@ -374,7 +380,7 @@ export class Raft {
   #witnessAnswered(index: Index, decision: Decision | undefined): void {
     const core = this.#core;
     if (!core.witness.answered(index, decision)) return;
-    this.#leader?.closeEnded();
+    if (core.witness.isBound) this.#leader?.closeEnded(decision === 'closed');
     // The peer will take over, so clients need not wait for the quorum check.
     if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWon)
       this.#becomeFollower(core.term, undefined);

@@ -115,6 +115,10 @@ export type Input =
   | { readonly kind: 'peerLost' }
   /** The store shows the configuration at `index` as armed, with this decision or none yet. May come at any time. */
   | { readonly kind: 'witnessAnswered'; readonly index: Index; readonly decision: Decision | undefined }
+  /** The cluster has a witness, so a configuration may be armed although this node is not bound to it. */
+  | { readonly kind: 'witnessUsed' }
+  /** Answers a 'close' on a node that is not bound: the peer is not bound either, or this process appended the entry. */
+  | { readonly kind: 'notArmed' }
   /** The store did not confirm a 'close'. It may still carry it out. */
   | { readonly kind: 'closeFailed' }
   /** Appends the latest configuration again, which gives it a new key in the witness. Answered by `finished`. */

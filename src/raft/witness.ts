@@ -7,7 +7,8 @@
  * 2. Claim: a voter that has lost its peer tries to create the decision that names itself.
  * 3. Take over: the voter that the decision names makes itself the only voter, if the configuration is still the latest
  *    in its log (`Election.takeOver`, `Leader.takeOver`).
- * 4. Close: a leader that is bound to its configuration changes it only after the decision is 'closed'.
+ * 4. Close: a leader changes a two-voter configuration only after the decision is 'closed'. If it is not bound, it needs
+ *    evidence that the configuration is not armed, because an old copy of a directory has lost its binding.
  */
 
 import type { Server } from './configuration.ts';
@@ -32,6 +33,8 @@ export class Witness {
   readonly #core: Core;
   /** The index of the configuration that this node is bound to; 0 if there is none. The host keeps it on disk. */
   index: Index;
+  /** Whether the cluster has or had a witness, as far as this node knows. */
+  isUsed = false;
   /** What the store has answered about that configuration. */
   isArmed = false;
   decision: Decision | undefined = undefined;
@@ -72,7 +75,7 @@ export class Witness {
 
   /** Rule 4: whether the leader must not append a change yet. */
   get mustClose(): boolean {
-    return this.isBound && this.decision !== 'closed';
+    return this.isBound ? this.decision !== 'closed' : this.isUsed && this.peer !== undefined;
   }
 
   /**
@@ -108,7 +111,7 @@ export class Witness {
   }
 
   request(action: 'arm' | 'claim' | 'close'): void {
-    this.#core.emit({ kind: 'witnessRequest', action, index: this.index });
+    this.#core.emit({ kind: 'witnessRequest', action, index: this.#core.configurations.currentIndex });
   }
 
   /** Takes an answer of the store. Returns whether the decision is new to this node. */

@@ -188,6 +188,7 @@ export class Replica implements Replicator, CoreLoop {
   start(): void {
     const isHeld = this.witness.mustHold;
     this.step({ kind: 'start', isHeld });
+    if (this.witness.hasSetting) this.step({ kind: 'witnessUsed' });
     // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
     // Requests wait for that, and so does the start of the node.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();

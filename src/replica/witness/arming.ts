@@ -1,11 +1,11 @@
 /** The leader's work that keeps a two-voter configuration armed: proving the store, binding both voters, and renewing. */
 
 import { DqliteError } from '../../lib/errors.ts';
-import { voters, type Peer, type Term } from '../../raft/index.ts';
+import type { Index, Peer, Term } from '../../raft/index.ts';
 import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
 import type { Exchange } from './exchange.ts';
 import { Key } from './key.ts';
-import { BINDING, bindingOf, encodeBinding, type Binding } from './notes.ts';
+import { BINDING, bindingOf, encodeBinding, voterIds, type Binding } from './notes.ts';
 
 export class Arming {
   readonly #context: Context;
@@ -13,6 +13,8 @@ export class Arming {
   readonly #task: Task;
   /** Settles when the current attempt has ended. */
   #running: Promise<unknown> = Promise.resolve();
+  /** The index of the latest configuration, if this process has appended it. */
+  #appendedIndex: Index | undefined = undefined;
   /** The key of the configuration that this node was last bound to. */
   lastKey: Key | undefined;
 
@@ -38,6 +40,30 @@ export class Arming {
     if (this.#isNeeded) this.#task.run(() => this.update());
   }
 
+  /** Must be called when the latest configuration has changed. */
+  configurationChanged(): void {
+    const { role, configurationIndex } = this.#context.node.raft;
+    this.#appendedIndex = role === 'leader' ? configurationIndex : undefined;
+  }
+
+  /**
+   * Answers the core's request to close a configuration that this node is not bound to. The binding may have been lost
+   * with an old copy of the directory, so the peer must confirm that it has none either.
+   */
+  async closeUnbound(): Promise<void> {
+    const { node } = this.#context;
+    const { term, configurationIndex: index, witness } = node.raft;
+    const peer = witness.peer!;
+    const isOwn = this.#appendedIndex === index;
+    if (!isOwn && this.#exchange.answerOf(peer.id) === undefined) {
+      await this.#exchange.send(peer, { kind: 'greet' }).catch(problemOf);
+    }
+    if (node.raft.term !== term || node.raft.configurationIndex !== index) return;
+    const answer = this.#exchange.answerOf(peer.id);
+    const isPeerUnbound = answer === 'unsupported' || (answer !== undefined && answer.bound !== index);
+    node.step({ kind: isOwn || isPeerUnbound ? 'notArmed' : 'closeFailed' });
+  }
+
   /** Arms the configuration, or gives up its key if the witness must not be used. Rejects with DqliteError or FileError. */
   update(): Promise<void> {
     const running = this.#running.then(() => (this.#isNeeded ? this.#update() : undefined));
@@ -45,9 +71,10 @@ export class Arming {
     return running;
   }
 
-  /** Proves that the store rejects a second create, and that these members see the same store. Resolves with its id. */
+  /** Proves that the store works for this node and these members, and that all see the same one. Resolves with its id. */
   async prove(location: string, members: readonly Peer[]): Promise<string> {
-    const storeId = await this.#context.storeAt(location).prove(this.#context.options.random);
+    const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
+    const [storeId] = await Promise.all([store.establishId(random), store.prove(random)]);
     await Promise.all(members.map(member => this.#exchange.send(member, { kind: 'check', location, storeId })));
     return storeId;
   }
@@ -71,13 +98,19 @@ export class Arming {
     const { node, setting } = this.#context;
     const { witness } = node.raft;
     if (!witness.mayArm) return false;
+    if (this.#isHalfBound) return true;
     const { key } = this;
     const answer = this.#exchange.answerOf(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
     if (key === undefined) return answer !== undefined;
-    if (key.binding.version !== setting.version || key.reading === 'missing' || witness.decision === 'closed')
-      return true;
-    return answer !== undefined && answer.bound !== key.binding.index;
+    return key.binding.version !== setting.version || key.reading === 'missing' || witness.decision === 'closed';
+  }
+
+  /** Whether exactly one of the two voters is bound. That is repaired at once, whether or not the store works. */
+  get #isHalfBound(): boolean {
+    const { witness, configurationIndex } = this.#context.node.raft;
+    const answer = this.#exchange.answerOf(witness.peer!.id);
+    return typeof answer === 'object' && (answer.bound === configurationIndex) !== witness.isBound;
   }
 
   async #update(): Promise<void> {
@@ -86,11 +119,12 @@ export class Arming {
     const peer = raft.witness.peer!;
     const answer = this.#exchange.answerOf(peer.id);
     if (setting?.location === undefined || answer === 'unsupported') return this.#renew();
+    if (this.#isHalfBound) await this.#renew();
     const { location, version } = setting;
     // The old key stays until a new one is known to work: the peer may still be able to use it.
     const storeId = await this.prove(location, [peer]);
-    if (!this.#isNeeded) return;
-    if (this.key !== undefined || answer?.bound === raft.configurationIndex) await this.#renew();
+    if (this.key !== undefined && !this.#isNeeded) return;
+    if (this.key !== undefined) await this.#renew();
     if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw changed();
     const { term, configurationIndex: index, configuration } = raft;
     const binding = { index, version, storeId, voters: voterIds(configuration), location };
@@ -119,8 +153,3 @@ export class Arming {
 
 const changed = (): DqliteError =>
   new DqliteError('CONFIGURATION', 'the leader or the membership changed while the witness was being updated');
-
-const voterIds = (configuration: Parameters<typeof voters>[0]): string =>
-  voters(configuration)
-    .map(({ id }) => id)
-    .join();

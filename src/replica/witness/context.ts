@@ -118,6 +118,7 @@ export class Context {
     const previous = this.setting;
     if (setting === undefined || !isNewer(setting, previous)) return;
     this.setting = setting;
+    this.node.guardedStep({ kind: 'witnessUsed' });
     await this.write({ [SETTING]: encodeSetting(setting) });
     const { location } = setting;
     if (location !== previous?.location) this.node.logger.info({ location: location ?? 'none' }, 'the witness changed');

@@ -36,7 +36,7 @@ export class CopyCheck {
 
   /** Whether the directory is known to be an old copy. A newer setting has other records, so the store is asked again. */
   get isOld(): boolean {
-    return this.#isBehindMember || this.#supersededVersion === this.#context.setting!.version;
+    return this.#isBehindMember || this.#supersededVersion === this.#version;
   }
 
   /** Why this node still waits. */
@@ -49,10 +49,14 @@ export class CopyCheck {
     this.#task.run(() => this.#check().finally(this.#ended));
   }
 
+  get #version(): number {
+    return this.#context.setting?.version ?? 0;
+  }
+
   async #check(): Promise<void> {
     const { node, others, options } = this.#context;
     const { raft } = node;
-    const { version } = this.#context.setting!;
+    const version = this.#version;
     let storeProblem: string | undefined;
     const fromStore = this.#milestones.newest().then(
       (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
@@ -75,9 +79,11 @@ export class CopyCheck {
     this.#isBehindMember ||= verdicts.includes('old', 1);
     if (this.isOld)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
-    if (version !== this.#context.setting!.version) return this.#check();
-    // `recover` overrides the wait, and a node without other members has nobody to wait for.
-    const mustWait = others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
+    if (version !== this.#version) return this.#check();
+    // `recover` overrides the wait, and a node without other members has nobody to wait for. Without a setting, this is
+    // probably the first start with the option.
+    const mustWait =
+      version > 0 && others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
     if (mustWait && !verdicts.includes('current')) {
       throw new DqliteError('IO', `it cannot tell whether its directory is an old copy, because ${storeProblem}`);
     }

@@ -7,6 +7,7 @@
  * `copy-check.ts` keep an old copy of a directory from leading alone.
  */
 
+import { within } from '../../host/index.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import { voters, type Peer, type ServerId } from '../../raft/index.ts';
 import { Arming } from './arming.ts';
@@ -30,6 +31,8 @@ import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
 
 /** A problem or a wait is logged once it has lasted this many election timeouts. */
 const LASTING = 2;
+/** Below the sender's timeout, so that it learns the reason. */
+const CHECK_LIMIT_MS = 4000;
 
 export class WitnessDriver {
   readonly #context: Context;
@@ -60,9 +63,17 @@ export class WitnessDriver {
     this.#startMs = context.nowMs;
   }
 
+  get hasSetting(): boolean {
+    return this.#context.setting !== undefined;
+  }
+
   /** Whether the core must start held. */
   get mustHold(): boolean {
-    return this.#context.setting?.location !== undefined && this.#context.node.raft.isOnlyVoter;
+    const { setting, options, others, node } = this.#context;
+    // A copy from before the witness was set has no setting.
+    const hasWitness =
+      setting === undefined ? options.option !== undefined && others.length > 0 : setting.location !== undefined;
+    return hasWitness && node.raft.isOnlyVoter;
   }
 
   /** Resolves when a held node has been released, or has found that it must wait. */
@@ -83,9 +94,10 @@ export class WitnessDriver {
 
   /** Undefined if the cluster has no witness. */
   get state(): WitnessState | undefined {
-    const { node, setting } = this.#context;
-    if (setting?.location === undefined) return undefined;
-    const common = { location: setting.location, takeovers: this.#takeovers };
+    const { node, setting, options } = this.#context;
+    const location = setting === undefined && node.raft.witness.isHeld ? options.option : setting?.location;
+    if (location === undefined) return undefined;
+    const common = { location, takeovers: this.#takeovers };
     const count = voters(node.raft.configuration).length;
     if (count > 2) return { ...common, protection: 'majority' };
     const waiting = this.#waiting;
@@ -134,13 +146,16 @@ export class WitnessDriver {
 
   /** Carries out a `witnessRequest` of the core. */
   request(action: 'arm' | 'claim' | 'close'): void {
-    this.#arming.lastKey!.request(action);
+    const { key } = this.#arming;
+    if (key !== undefined) key.request(action);
+    else if (action === 'close') this.#arming.closeUnbound().catch((error: unknown) => this.#context.node.fail(error));
   }
 
   /** Must be called when the latest configuration has changed. */
   configurationChanged(): void {
     const { node } = this.#context;
     const { raft } = node;
+    this.#arming.configurationChanged();
     const peer = this.#watch?.peer;
     const isAlone = peer !== undefined && raft.isOnlyVoter && raft.role === 'leader';
     if (isAlone && (this.#watch!.isLost || raft.witness.decision === raft.id)) {
@@ -221,7 +236,7 @@ export class WitnessDriver {
       // A downgraded leader may have changed the membership without closing.
       if (this.#exchange.answerOf(peer.id) !== 'unsupported') key.peerLost();
     } else if (raft.witness.mayArm && this.#context.options.promotes) {
-      // Nobody can claim this configuration, so the leader may leave it like any other.
+      // If the configuration is closed or not armed, the leader can still leave it.
       this.#demotion.run(() => this.#context.assign(peer, 'standby'));
     }
   }
@@ -235,7 +250,7 @@ export class WitnessDriver {
     // A member that `recover` has left behind must not learn the new setting: the store marks only the old one as superseded.
     if (!context.mayBeMember(message.from))
       throw new DqliteError('CONFIGURATION', 'it does not know the sender as a member');
-    if (this.#isLeaving) throw new DqliteError('CLOSED', 'it is stopping');
+    if (this.#isLeaving && message.kind !== 'greet') throw new DqliteError('CLOSED', 'it is stopping');
     await context.adopt(decodeSetting(message.setting));
     await this.#act(message);
     const { index, peer } = raft.witness;
@@ -252,17 +267,24 @@ export class WitnessDriver {
     const { peer } = this.#context.node.raft.witness;
     if (message.kind === 'greet') return;
     if (message.kind === 'check') {
-      const { location, storeId } = message;
-      if ((await this.#context.storeAt(location).id()) === storeId) return;
-      throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
-        hint: 'use a bucket, or a share that is mounted on both machines',
-      });
+      const checked = this.#check(message.location, message.storeId).then(() => true);
+      if (await within(this.#context.node.clock, CHECK_LIMIT_MS, checked)) return;
+      throw new DqliteError('TIMEOUT', `the witness ${message.location} did not respond within ${CHECK_LIMIT_MS} ms`);
     }
     if (String(peer?.id) !== message.from)
       throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
     if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
     else if (message.kind === 'read') await this.#arming.key?.decide().catch(problemOf);
     else await this.#context.assign(peer!, 'standby');
+  }
+
+  /** Reads the id first, so that nothing is written into the directory of an unmounted share. */
+  async #check(location: string, storeId: string): Promise<void> {
+    const store = this.#context.storeAt(location);
+    if ((await store.id()) === storeId) return store.prove(this.#context.options.random);
+    throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
+      hint: 'use a bucket, or a share that is mounted on both machines',
+    });
   }
 
   // --- Reporting ------------------------------------------------------------------------------------------------
@@ -275,6 +297,8 @@ export class WitnessDriver {
     if (key?.problem !== undefined) return key.problem;
     if (key === undefined || !isArmed || decision !== undefined)
       return 'the witness is not armed for the current voters';
+    if (!key.isProven) return 'the witness has not been tested since the start';
+    if (raft.leader === undefined) return 'there is no leader';
     return isInStep ? undefined : `${raft.address} has not caught up since its start`;
   }
 

@@ -19,8 +19,13 @@ export class Key {
   #rounds = 0;
   /** The last answer of the store; undefined before the first one. */
   reading: Reading['kind'] | undefined = undefined;
-  /** Why the last request failed, or why its answer is useless. */
-  problem: string | undefined = undefined;
+  #readProblem: string | undefined = undefined;
+  /** Only a create that succeeds ends it. */
+  #createProblem: string | undefined = undefined;
+  /** Whether the store has rejected a second create of this process. Credentials and mounts change at restarts. */
+  #isProven: boolean;
+  /** The probe that the next routine check removes. */
+  #probe: string | undefined = undefined;
   /** Settles when the leader's attempt to arm has ended. */
   arming: Promise<void> = Promise.resolve();
 
@@ -30,20 +35,59 @@ export class Key {
     this.#context = context;
     this.#check = new Task(context.node, STORE_BACKOFF);
     this.#claim = new Task(context.node, CLAIM_BACKOFF);
+    this.#isProven = isNew;
     if (isNew) this.#check.dueMs = context.nowMs + ARMING_MS;
   }
 
-  /** Reads the key at the start and then every minute, to find a late claim or a lost record. */
+  get isProven(): boolean {
+    return this.#isProven;
+  }
+
+  /** Why the store fails, or why its answer is useless. */
+  get problem(): string | undefined {
+    return this.#readProblem ?? this.#createProblem;
+  }
+
+  /** Reads the key at the start and then every minute, to find a late claim, a lost record or a failing store. */
   tick(): void {
-    const { raft } = this.#context.node;
     this.#check.run(async () => {
-      if (this.reading === 'armed' && this.problem === undefined) {
-        if (raft.witness.decision !== undefined) return;
-        const store = this.#context.storeAt(this.binding.location);
-        if (await store.isUndecided(this.binding, this.#rounds++).catch(() => false)) return;
+      if (this.reading === 'armed' && this.problem === undefined && this.#isProven) {
+        if (this.#context.node.raft.witness.decision !== undefined || (await this.#isUnchanged().catch(() => false)))
+          return;
+        this.#isProven = false;
       }
       await this.decide();
+      if (!this.#isProven || this.#createProblem !== undefined) await this.#prove();
     }, CHECK_MS);
+  }
+
+  /** The routine check has two requests: a listing, and in turn a create, a removal and the store id. */
+  async #isUnchanged(): Promise<boolean> {
+    const store = this.#context.storeAt(this.binding.location);
+    if (!(await store.isUndecided(this.binding))) return false;
+    const probe = this.#probe;
+    this.#probe = undefined;
+    if (probe !== undefined) await store.removeProbe(probe);
+    else if (this.#rounds++ % 2 === 1) return (await store.id()) === this.binding.storeId;
+    else this.#probe = await store.createProbe(this.#context.options.random);
+    return true;
+  }
+
+  async #prove(): Promise<void> {
+    try {
+      await this.#context.storeAt(this.binding.location).prove(this.#context.options.random);
+      [this.#isProven, this.#createProblem] = [true, undefined];
+    } catch (error) {
+      this.#createProblem = problemOf(error);
+      this.#checkSoon();
+      throw error;
+    }
+  }
+
+  /** The check finds out when the store works again, and the outcome of a request that has failed. */
+  #checkSoon(): void {
+    if (this.#check.problem === undefined)
+      this.#check.dueMs = Math.min(this.#check.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
   }
 
   /** Must be called at every tick while the peer is lost. */
@@ -68,6 +112,7 @@ export class Key {
   async decide(proposal?: Decision): Promise<void> {
     const { node } = this.#context;
     const { index, location } = this.binding;
+    if (proposal !== undefined && !this.#isProven) await this.#prove();
     try {
       const reading = await this.#context.storeAt(location).decide(this.binding, proposal, node.raft.commitIndex);
       // A node that lacks entries which it had when it claimed was restored from an old copy.
@@ -75,14 +120,14 @@ export class Key {
         reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
       this.reading = isOldCopy ? 'superseded' : reading.kind;
       if (reading.kind !== 'armed' || isOldCopy) throw unusable(this.reading, location);
-      this.problem = undefined;
-      this.#check.dueMs = this.#context.nowMs + CHECK_MS;
+      this.#readProblem = undefined;
+      if (proposal !== undefined) this.#createProblem = undefined;
+      if (this.#isProven && this.#createProblem === undefined) this.#check.dueMs = this.#context.nowMs + CHECK_MS;
       node.guardedStep({ kind: 'witnessAnswered', index, decision: reading.decision });
     } catch (error) {
-      // The routine check finds out when the store works again, and the outcome of this request.
-      if (this.problem === undefined)
-        this.#check.dueMs = Math.min(this.#check.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
-      this.problem = problemOf(error);
+      this.#readProblem = problemOf(error);
+      if (proposal !== undefined) this.#createProblem = this.#readProblem;
+      this.#checkSoon();
       throw error;
     }
   }
@@ -115,6 +160,12 @@ function unusable(kind: Reading['kind'], location: string): DqliteError {
     return new DqliteError('IO', `the witness ${location} has no arming record for the current voters`, {
       hint: 'check that the share is mounted, and that no lifecycle rule deletes its objects',
     });
+  }
+  if (kind === 'retired') {
+    return new DqliteError(
+      'CONFIGURATION',
+      `the witness ${location} shows that "recover" has run on a directory of this cluster`,
+    );
   }
   return new DqliteError(
     'CONFIGURATION',

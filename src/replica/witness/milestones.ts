@@ -4,13 +4,13 @@ import { DqliteError } from '../../lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
 import type { Arming } from './arming.ts';
 import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
-import { ORIGIN_CLOSED } from './notes.ts';
+import { ORIGIN_CLOSED, voterIds } from './notes.ts';
 import { closeOrigin } from './retire.ts';
 import { WitnessStore } from './store.ts';
 
 const unknownStore = (location: string): DqliteError =>
   new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
-    hint: 'check that the share is mounted',
+    hint: 'check that the share is mounted. If the store was emptied, run "dqlite-node cluster witness" with this location again',
   });
 
 export class Milestones {
@@ -37,9 +37,10 @@ export class Milestones {
     const index = node.raft.committedConfigurationIndex;
     if (setting?.location === undefined || this.#recorded === `${setting.version} ${index}`) return;
     const { version, location } = setting;
+    const voters = voterIds(node.raft.committedConfiguration);
     this.#task.run(async () => {
       const store = await this.#knownStore(version, location);
-      await store.record(version, index);
+      await store.record(version, index, voters);
       await this.#closeOrigin(location);
       this.#recorded = `${version} ${index}`;
       // Old records do no harm, and the credentials may not allow deleting.
@@ -49,7 +50,11 @@ export class Milestones {
 
   /** Resolves with the newest recorded configuration. Rejects with DqliteError if the store has none. */
   async newest(): Promise<Index> {
-    const { version, location } = this.#context.setting!;
+    const { setting, options } = this.#context;
+    // The cluster had a witness after this node's directory was last written.
+    if (setting === undefined)
+      return (await this.#context.storeAt(options.option!).newestVersion()) === undefined ? 0 : Infinity;
+    const { version, location } = setting;
     // Another member has reported that the witness is turned off.
     if (location === undefined) return 0;
     const newest = await (await this.#knownStore(version, location)).newest(version);

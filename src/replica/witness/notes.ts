@@ -1,7 +1,7 @@
 /** The lines of `dqlite-node-id` that concern the witness (raft and disk spec section 5.13). */
 
 import { DqliteError } from '../../lib/errors.ts';
-import type { Index, Peer } from '../../raft/index.ts';
+import { voters, type Configuration, type Index, type Peer } from '../../raft/index.ts';
 
 /** Where a cluster's witness is. Members exchange their settings, and the newest one wins. */
 export interface Setting {
@@ -73,6 +73,13 @@ export function decodeBinding(line: string | undefined): Binding | undefined {
 export function bindingOf(file: NoteFile, lastIndex: Index): Binding | undefined {
   const binding = decodeBinding(file.note(BINDING));
   return binding !== undefined && binding.index <= lastIndex ? binding : undefined;
+}
+
+/** Returns the voters as bindings and records name them. */
+export function voterIds(configuration: Configuration): string {
+  return voters(configuration)
+    .map(({ id }) => id)
+    .join();
 }
 
 export function isNewer(setting: Setting, than: Setting | undefined): boolean {

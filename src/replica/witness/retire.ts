@@ -13,14 +13,14 @@ import {
   SETTING,
   type NoteFile,
 } from './notes.ts';
-import { LAST_INDEX, WitnessStore, type OpenStore } from './store.ts';
+import { WitnessStore, type OpenStore } from './store.ts';
 
 const ADVICE = 'make sure that the former members stay stopped';
 
 /**
- * For `recover`, which has written the configuration at `index`: closes the directory's key, and marks all configurations of the old membership as superseded, so that
- * no former member leads alone after a restart. The recovered cluster gets new keys in any case. Resolves with warnings.
- * Rejects with FileError, or DqliteError if the file is invalid.
+ * For `recover`, which has written the configuration at `index`: closes the key, and marks the old membership as
+ * superseded, so that no former member leads alone after a restart. The recovered cluster gets new keys in any case.
+ * Resolves with warnings. Rejects with FileError, or DqliteError if the file is invalid.
  */
 export async function retireWitness(
   file: NoteFile,
@@ -42,8 +42,14 @@ export async function retireWitness(
         warnings.push(`the witness ${location} has no record of this cluster, so it was not closed: ${ADVICE}`);
       } else {
         const decision = await store.closeNewest();
-        await store.record(setting.version, LAST_INDEX);
+        const newest = await store.newestCommitted(setting.version);
+        await store.retire(setting.version);
         if (![undefined, 'closed', String(self.id)].includes(decision)) warnings.push(tookOver(decision!));
+        else if (newest !== undefined && (newest.index >= index || !newest.voters.includes(String(self.id)))) {
+          warnings.push(
+            `the cluster has continued without this node, and may have later writes or still be running: ${ADVICE}`,
+          );
+        }
       }
     } catch (error) {
       warnings.push(notClosed(error));

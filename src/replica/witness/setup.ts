@@ -7,7 +7,6 @@ import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
 import type { Exchange } from './exchange.ts';
 import type { Milestones } from './milestones.ts';
 import { nextVersion, type Setting } from './notes.ts';
-import { LAST_INDEX } from './store.ts';
 
 const retry = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): DqliteError =>
   new DqliteError(code, message, { hint: 'retry when all members are running' });
@@ -34,18 +33,20 @@ export class Setup {
   }
 
   tick(): void {
-    if (this.#isOptionPending && !this.#isSetting)
-      this.#task.run(() => this.set(this.#context.options.option, 'option'));
+    const { options, setting } = this.#context;
+    if (this.#isSetting) return;
+    if (this.#isOptionPending) this.#task.run(() => this.set(options.option, 'option', true));
+    else if (this.#isRetired) this.#task.run(() => this.set(setting!.location, setting!.origin, true));
   }
 
   /** Rejects with DqliteError or FileError. */
-  async set(location: string | undefined, origin: Setting['origin']): Promise<void> {
+  async set(location: string | undefined, origin: Setting['origin'], isAutomatic = false): Promise<void> {
     if (this.#isSetting) throw retry('CONFIGURATION', 'the witness is already being changed');
     this.#isSetting = true;
     try {
       await this.#context.identified();
       if (this.#context.node.identity.id === undefined) throw retry('CONFIGURATION', 'the cluster has no id yet');
-      await this.#change(location, origin);
+      await this.#change(location, origin, isAutomatic);
     } finally {
       this.#isSetting = false;
     }
@@ -57,19 +58,26 @@ export class Setup {
     return options.option !== undefined && isReplaceable && node.engine.isLeading;
   }
 
-  async #change(location: string | undefined, origin: Setting['origin']): Promise<void> {
+  /** Whether `recover` has retired this node's key. If both voters still commit, it has run on a copy of a directory. */
+  get #isRetired(): boolean {
+    const { key } = this.#arming;
+    return key?.reading === 'retired' && key.binding.version === this.#context.setting?.version;
+  }
+
+  async #change(location: string | undefined, origin: Setting['origin'], isAutomatic: boolean): Promise<void> {
     const context = this.#context;
     const members = context.others.filter(({ role }) => role !== 'spare');
     const greet = (member: Peer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
     const tryToGreet = (member: Peer): Promise<unknown> => greet(member).catch(problemOf);
     // A member may know a newer setting, which the new version must exceed.
     await Promise.all(members.map(location === undefined ? tryToGreet : greet));
-    if (origin === 'option' && !this.#isOptionPending) return;
+    if (isAutomatic && !this.#isOptionPending && !this.#isRetired) return;
     if (location !== undefined) await this.#arming.prove(location, members);
     if (!(await context.leads())) throw retry('NOT_LEADER', 'the leader changed before the witness was set');
     const { setting } = context;
     // A new version has new keys, so repeating the command also repairs a store whose records do not fit.
-    const isUnusable = this.#milestones.problem !== undefined || this.#arming.key?.reading === 'superseded';
+    const isUnusable =
+      this.#milestones.problem !== undefined || this.#isRetired || this.#arming.key?.reading === 'superseded';
     if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
       await context.adopt({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
     }
@@ -79,11 +87,16 @@ export class Setup {
     if (setting !== undefined && this.#arming.key?.binding.version === setting.version && setting !== context.setting) {
       throw retry('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
     }
+    const { peer } = context.node.raft.witness;
+    // Two voters without a witness stop when either fails.
+    if (location === undefined && setting?.location !== undefined && peer !== undefined && context.options.promotes) {
+      await context.assign(peer, 'standby');
+    }
     const isKnownToAll = answers.every(answer => typeof answer === 'object');
     if (setting?.location === undefined || setting === context.setting || !isKnownToAll || !(await context.leads()))
       return;
     // An old copy of a directory still has the previous setting. That store may be lost, so nothing waits for it.
     const previous = context.storeAt(setting.location);
-    previous.record(setting.version, LAST_INDEX).catch(() => {});
+    previous.retire(setting.version).catch(() => {});
   }
 }

@@ -20,10 +20,12 @@ export type Reading =
   /** The arming record or the store id is missing, so a decision may have been deleted too. */
   | { readonly kind: 'missing' }
   /** The cluster has committed a later configuration. */
-  | { readonly kind: 'superseded' };
+  | { readonly kind: 'superseded' }
+  /** `recover` or a change of the setting has ended the use of these keys. */
+  | { readonly kind: 'retired' };
 
 /** An index that no configuration reaches. A record with it supersedes all others. */
-export const LAST_INDEX: Index = Number.MAX_SAFE_INTEGER;
+const LAST_INDEX: Index = Number.MAX_SAFE_INTEGER;
 const REQUEST_MS = 5000;
 /** The number of configurations whose records are kept. */
 const KEPT = 8;
@@ -49,20 +51,37 @@ export class WitnessStore {
     this.#clock = clock;
   }
 
-  /** Proves that a second create fails, and resolves with the store's id. A store without an id gets a new one. */
-  async prove(random: Random): Promise<string> {
+  /** Resolves with the store's id. A store without an id gets a new one. */
+  async establishId(random: Random): Promise<string> {
     const name = `${this.#root}id`;
-    const second = randomId(random);
-    await this.#create(name, randomId(random));
-    const isCreatedTwice = await this.#create(name, second);
+    if ((await this.id()) === undefined) await this.#create(name, randomId(random));
     const id = await this.id();
-    if (isCreatedTwice || id === second) {
-      throw new DqliteError('CONFIGURATION', `${this.location} overwrites an object that must be created only once`, {
-        hint: 'use a directory, or an S3 server that supports If-None-Match',
-      });
-    }
     if (id === undefined || !/^[\da-f]{32}$/.test(id)) throw this.#error(`${name} is missing or invalid`);
     return id;
+  }
+
+  /** Proves that this node can create an object, and that its second create fails. Each node has its own way to the store. */
+  async prove(random: Random): Promise<void> {
+    const name = await this.createProbe(random);
+    const isCreatedTwice = await this.#create(name, 'second');
+    const text = await this.#read(name);
+    void this.removeProbe(name);
+    if (!isCreatedTwice && text === 'first') return;
+    throw new DqliteError('CONFIGURATION', `${this.location} overwrites an object that must be created only once`, {
+      hint: 'use a directory, or an S3 server that supports If-None-Match',
+    });
+  }
+
+  /** Creates an object with a new name, because a server can reject a taken name before it checks permissions or space. */
+  async createProbe(random: Random): Promise<string> {
+    const name = `${this.#root}probe-${randomId(random)}`;
+    await this.#create(name, 'first');
+    return name;
+  }
+
+  /** Never rejects: a probe that stays does no harm. */
+  async removeProbe(name: string): Promise<void> {
+    await this.#request(objects => objects.remove([name])).catch(() => {});
   }
 
   id(): Promise<string | undefined> {
@@ -88,7 +107,7 @@ export class WitnessStore {
     const text = await this.#read(name);
     const [isArmed, id, newest] = await Promise.all([this.#isArmed(binding), this.id(), this.newest(binding.version)]);
     if (id !== binding.storeId) return { kind: 'missing' };
-    if (newest > binding.index) return { kind: 'superseded' };
+    if (newest > binding.index) return { kind: newest === LAST_INDEX ? 'retired' : 'superseded' };
     if (!isArmed) return { kind: 'missing' };
     if (text === undefined) {
       if (proposal !== undefined) throw failure ?? this.#error(`${name} is missing after it was created`);
@@ -100,15 +119,28 @@ export class WitnessStore {
     return { kind: 'armed', decision: BigInt(winner), committed: Number(index) };
   }
 
-  /** A routine check in two requests: there is no decision, and the store still has the record that `round` selects. */
-  async isUndecided(binding: Binding, round: number): Promise<boolean> {
-    if ((await this.#read(this.#name(binding, 'decision'))) !== undefined) return false;
-    return round % 2 === 0 ? this.#isArmed(binding) : (await this.id()) === binding.storeId;
+  /** A routine check in one request: the configuration is the newest, is armed, and has no decision. */
+  async isUndecided({ version, index }: Binding): Promise<boolean> {
+    const records = (await this.#records(version, KEPT)).filter(record => record.index >= index);
+    const isArmed = records.some(({ kind }) => kind === 'armed');
+    return isArmed && records.every(record => record.index === index && record.kind !== 'decision');
   }
 
-  /** Records that the configuration at `index` is committed, so that an old copy of a directory can be recognized. */
-  async record(version: number, index: Index): Promise<void> {
-    await this.#create(this.#name({ version, index }, 'committed'), 'committed');
+  /** Records that a configuration with these voters is committed, so that an old copy of a directory can be recognized. */
+  async record(version: number, index: Index, voters: string): Promise<void> {
+    await this.#create(this.#name({ version, index }, 'committed'), voters);
+  }
+
+  /** Marks all configurations under this version of the setting as superseded. */
+  retire(version: number): Promise<void> {
+    return this.record(version, LAST_INDEX, 'retired');
+  }
+
+  /** Resolves with the newest configuration that `record` has recorded, and the ids of its voters. */
+  async newestCommitted(version: number): Promise<{ index: Index; voters: string[] } | undefined> {
+    const records = await this.#records(version, KEPT);
+    const newest = records.find(({ index, kind }) => kind === 'committed' && index !== LAST_INDEX);
+    return newest && { index: newest.index, voters: (await this.#read(newest.name))?.split(',') ?? [] };
   }
 
   /** Resolves with the index of the newest recorded configuration; 0 if there is none. */
@@ -126,12 +158,17 @@ export class WitnessStore {
     }
   }
 
-  /** Closes the newest armed configuration. Resolves with its decision; undefined if none is armed. */
-  async closeNewest(): Promise<string | undefined> {
+  /** Resolves with the newest version of the setting that has records. */
+  async newestVersion(): Promise<number | undefined> {
     const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT }));
     const folder = listed.find(({ name }) => /^\d{16}\/$/.test(name));
-    if (folder === undefined) return undefined;
-    const version = LAST_INDEX - Number(folder.name.slice(0, -1));
+    return folder && LAST_INDEX - Number(folder.name.slice(0, -1));
+  }
+
+  /** Closes the newest armed configuration. Resolves with its decision; undefined if none is armed. */
+  async closeNewest(): Promise<string | undefined> {
+    const version = await this.newestVersion();
+    if (version === undefined) return undefined;
     const armed = (await this.#records(version, LIST_LIMIT)).find(({ kind }) => kind === 'armed');
     if (armed === undefined) return undefined;
     const name = this.#name({ version, index: armed.index }, 'decision');

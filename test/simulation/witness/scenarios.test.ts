@@ -57,6 +57,10 @@ scenario(
     await assert.rejects(witness.set('/bad'), /overwrites an object/);
     world.store.faults.set(follower.name, 'unmounted');
     await assert.rejects(witness.set(LOCATION), new RegExp(`${follower.address}: it sees another store`));
+    world.store.faults.set(follower.name, 'read-only');
+    await assert.rejects(witness.set(LOCATION), new RegExp(`${follower.address}: .* read-only`));
+    world.store.faults.set(follower.name, 'overwriting');
+    await assert.rejects(witness.set(LOCATION), new RegExp(`${follower.address}: .* overwrites an object`));
     world.store.faults.clear();
     await follower.close();
     await assert.rejects(witness.set(LOCATION), /is not responding/);
@@ -158,7 +162,7 @@ scenario('without the store, writes continue and changes fail until the witness 
   await world.writes(5000);
   assert.equal(await demote(pair), 'notClosed');
   await leader.replica!.witness.set(undefined);
-  assert.equal(await demote(pair), undefined);
+  assert.ok(leader.replica!.raft.isOnlyVoter);
   assert.deepEqual(
     world.members.map(({ state }) => state),
     [undefined, undefined],
@@ -206,6 +210,88 @@ scenario('a survivor that `recover` has left behind never leads again', async ({
     leader.end('kill');
   }
 });
+
+scenario('a voter that has lost its binding with an old copy does not lead beside its peer', async pair => {
+  const { world, leader, follower } = pair;
+  const copy = follower.copy();
+  assert.equal(await demote(pair), undefined);
+  await world.protected();
+  await world.startClients();
+  leader.end('crash');
+  follower.replaceDisk(copy);
+  world.store.faults.set(follower.name, 'unmounted');
+  await Promise.all([leader.start(), follower.start()]);
+  // Without an answer, neither voter learns that only one of them is bound.
+  for (const { replica } of world.members) replica!.witness.answer = () => Promise.resolve('{"error":"lost"}');
+  await world.writes(20_000);
+  await leader.node!.handover();
+  await world.until(() => world.leader === follower, 'the handover');
+  world.network.partition([leader.name], [follower.name]);
+  await world.sleep(15_000);
+  assert.deepEqual(
+    world.members.filter(({ node }) => node!.isLeader),
+    [leader],
+  );
+});
+
+scenario(
+  'a store that stops accepting writes is reported, also after a failed claim',
+  async ({ world, leader, follower }) => {
+    for (const { name } of world.members) world.store.faults.set(name, 'read-only');
+    await world.until(
+      () => world.members.every(({ state }) => state!.protection === 'no-failover'),
+      'a report',
+      4 * MINUTE_MS,
+    );
+    leader.end('kill');
+    await world.sleep(5000);
+    assert.equal(await world.reaches(() => !follower.state!.waiting?.reason.includes('read-only'), MINUTE_MS), false);
+    world.store.faults.clear();
+    await world.until(() => world.leader === follower, 'the takeover');
+  },
+);
+
+scenario('a voter does not claim if its store overwrites since a restart', async ({ world, leader, follower }) => {
+  for (const machine of world.members) machine.end('kill');
+  world.store.faults.set(follower.name, 'overwriting');
+  await Promise.all([leader.start(), follower.start()]);
+  await world.sleep(10_000);
+  assert.match(follower.state!.problem ?? '', /overwrites an object/);
+  leader.end('kill');
+  assert.equal(await world.reaches(() => follower.replica!.raft.isOnlyVoter, 20_000), false);
+});
+
+scenario('two running voters get new keys after `recover` has run on a copy', async ({ world, follower, count }) => {
+  const spare = world.machines[2]!;
+  spare.replaceDisk(follower.copy());
+  await spare.recover();
+  await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
+  await world.protected();
+});
+
+scenario('`recover` warns if the peer has continued alone after a planned stop', async ({ world, follower }) => {
+  await follower.close();
+  await world.sleep(1000);
+  assert.match((await follower.recover()).join(), /has continued without this node/);
+});
+
+scenario(
+  'a copy from before the witness was set does not lead if it has the option',
+  async ({ world, leader, follower }) => {
+    const copy = leader.copy();
+    await leader.replica!.witness.set(LOCATION);
+    await world.protected();
+    leader.replaceDisk(copy);
+    await world.until(() => follower.replica!.raft.isOnlyVoter, 'the takeover');
+    follower.end('kill');
+    leader.hasOption = true;
+    await leader.start();
+    assert.match(leader.state!.waiting?.reason ?? '', /old copy/);
+    await follower.start();
+    await world.protected();
+  },
+  false,
+);
 
 scenario('the store keeps a bounded number of records', async pair => {
   for (let round = 0; round < 15; round++) {

@@ -133,6 +133,16 @@ class WitnessSimulation {
       this.#world.store.expire(this.#location, this.#random.chance(0.5) ? 1 : this.#random.float());
     },
     'old copy': machine => this.#restoreCopy(machine),
+    'old copy that comes to lead': async machine => {
+      if (!this.#restoreCopy(machine)) return false;
+      const world = this.#world;
+      world.store.faults.set(machine.name, this.#random.pick(STORE_FAULTS));
+      this.#start(this.#peerOf(machine));
+      await world.sleep(this.#random.below(10_000));
+      if (world.leader !== machine) void world.leader?.node?.handover();
+      await world.sleep(this.#random.below(2000));
+      return this.#isolate(machine);
+    },
     'machine replaced': machine => {
       if (!this.#isQuiet) return false;
       this.#survivor = this.#peerOf(machine);

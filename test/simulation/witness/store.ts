@@ -10,10 +10,12 @@ import { SimulatedObjects } from '../../../src/simulation/index.ts';
  * - `slow`: requests take seconds.
  * - `late`: creates take effect after their timeout, even if the process has ended.
  * - `flaky`: some requests fail, before or after they have taken effect.
+ * - `read-only`: creates fail.
+ * - `overwriting`: creates ignore their condition. Random runs leave it out: it is only detected at a start or an arming.
  * - `unmounted`: the machine sees a directory of its own.
  */
-export const STORE_FAULTS = ['down', 'slow', 'late', 'flaky', 'unmounted'] as const;
-export type StoreFault = (typeof STORE_FAULTS)[number];
+export const STORE_FAULTS = ['down', 'slow', 'late', 'flaky', 'read-only', 'unmounted'] as const;
+export type StoreFault = (typeof STORE_FAULTS)[number] | 'overwriting';
 
 export class FaultyStore {
   /** The fault of each machine that has one. */
@@ -52,9 +54,10 @@ export class FaultyStore {
   open(location: string, machine: string, clock: Clock): Objects {
     const send = <T>(work: (objects: Objects) => Promise<T>, isCreate = false): Promise<T> =>
       new Promise((resolve, reject) => {
+        const isSilent = this.faults.get(machine) !== 'read-only' && this.#random.chance(0.3);
         this.#serve(location, machine, work, isCreate).then(
           result => clock.setTimer(1, () => resolve(result)),
-          (error: unknown) => clock.setTimer(this.#random.pick([1, 1, 60_000]), () => reject(error)),
+          (error: unknown) => clock.setTimer(isSilent ? 60_000 : 1, () => reject(error)),
         );
       });
     return {
@@ -62,7 +65,14 @@ export class FaultyStore {
       list: (folder, options) => send(objects => objects.list(folder, options)),
       read: name => send(objects => objects.read(name)),
       write: () => Promise.reject(new Error('a witness never overwrites')),
-      create: (name, bytes) => send(objects => objects.create(name, bytes), true),
+      create: (name, bytes) =>
+        send(
+          objects =>
+            this.faults.get(machine) === 'overwriting'
+              ? objects.write(name, bytes).then(() => true)
+              : objects.create(name, bytes),
+          true,
+        ),
       remove: names => send(objects => objects.remove(names)),
     };
   }
@@ -79,6 +89,7 @@ export class FaultyStore {
     times.push(this.#clock.monotonicMs());
     const fails = (): boolean => fault === 'down' || (fault === 'flaky' && random.chance(0.15));
     if (fails()) throw new DqliteError('IO', 'the request was lost');
+    if (fault === 'read-only' && isCreate) throw new DqliteError('IO', 'the store is read-only');
     const isLate = fault === 'late' && isCreate;
     const delayMs = isLate ? 5000 + random.below(20_000) : random.below(fault === 'slow' ? 3000 : 20);
     this.pendingCreates += Number(isCreate);

@@ -52,12 +52,15 @@ export class Machine {
   isRunning = false;
   /** Whether the next process behaves like a version that knows no witness. */
   isOldVersion = false;
+  /** Whether the next process has the `witness` option. */
+  hasOption: boolean;
   /** The lines that such a version keeps, but does not understand. */
   #hidden: Record<string, string | undefined> | undefined = undefined;
 
   constructor(world: WitnessWorld, name: string) {
     this.#world = world;
     this.name = name;
+    this.hasOption = world.options.hasOption ?? true;
     this.address = `${name}.example:9001`;
     this.host = this.#newHost(undefined);
   }
@@ -70,7 +73,7 @@ export class Machine {
     if (this.isRunning) return;
     this.isRunning = true;
     const [world, { host, isOldVersion }] = [this.#world, this];
-    const { leases, snapshotThreshold, hasOption = true } = world.options;
+    const { leases, snapshotThreshold } = world.options;
     host.objectsAt = async location => world.store.open(location as string, this.name, host.clock);
     starting.set(host.clock, replica => {
       this.replica = replica;
@@ -81,7 +84,7 @@ export class Machine {
       ...{ address: this.address, directory: DIRECTORY, host, insecure: true, leases, snapshotThreshold },
       snapshotTrailing: snapshotThreshold,
       join: world.members.map(({ address }) => address),
-      witness: hasOption && !isOldVersion ? LOCATION : undefined,
+      witness: this.hasOption && !isOldVersion ? LOCATION : undefined,
       logger: world.logger(this.name, fields => world.noted(this.name, fields)),
       onFailure: error => world.violated(new Violation(`${this.name} gave up: ${String(error)}`, { cause: error })),
     });
