@@ -6,7 +6,7 @@ import { nodeHost } from '../host/index.ts';
 import { isSameAddress } from '../lib/address-text.ts';
 import { DqliteError } from '../lib/errors.ts';
 import { IdFile } from '../node/directory/id-file.ts';
-import { closeRecoveredWitness } from '../node/witness.ts';
+import { planWitnessRecovery } from '../node/witness.ts';
 import type { Configuration, Server } from '../raft/index.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../admin/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
@@ -30,6 +30,7 @@ the former members must not take over. The S3 options are for that.
 
   --dir PATH               the data directory
   --member ID,ADDRESS,ROLE a member of the new cluster; ROLE is voter, standby or spare; can be repeated
+  --copy                   the directory is a copy, and the original cluster keeps running: leave its witness alone
   --yes                    do not ask for confirmation
 
 ${S3_USAGE}`;
@@ -37,6 +38,7 @@ ${S3_USAGE}`;
 const OPTIONS = {
   dir: { type: 'string' },
   member: { type: 'string', multiple: true },
+  copy: { type: 'boolean' },
   yes: { type: 'boolean' },
   ...S3_OPTIONS,
 } as const;
@@ -52,20 +54,27 @@ export async function run(args: string[]): Promise<number> {
   const s3 = placeOf(undefined, values);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
-  const { self } = await IdFile.open(host.files, dir);
+  const idFile = await IdFile.open(host.files, dir);
+  const { self } = idFile;
   if (self !== undefined && !configuration.servers.some(({ id }) => id === self.id)) {
     throw new DqliteError('CONFIGURATION', `${dir} belongs to node ${self.id}, but no --member has that id`, {
       hint: `add --member ${self.id},${self.address},voter`,
     });
   }
+  const witness = await planWitnessRecovery(host, idFile, {
+    lastIndex: present.lastIndex,
+    isCopy: values.copy === true,
+    s3,
+  });
   console.log(plan(dir, present, configuration));
+  if (witness.plan.length > 0) console.log(`${witness.plan.join('\n')}\n`);
   if (values.yes !== true && !(await confirmed())) {
     console.log('Nothing was changed.');
     return 1;
   }
   const index = await recover(host, dir, configuration);
   console.log(`Wrote the new membership to ${dir} as entry ${index}.`);
-  for (const warning of await closeRecoveredWitness(host, dir, index, s3)) console.error(`warning: ${warning}`);
+  for (const warning of await witness.finish(index)) console.error(`warning: ${warning}`);
   const goFiles = GO_FILES.filter(file => existsSync(path.join(dir, file)));
   if (goFiles.length > 0) {
     console.log(`Check the addresses in ${goFiles.join(' and ')}, which recover does not update.`);

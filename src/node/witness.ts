@@ -2,8 +2,8 @@
 
 import { openPlace } from '../archive/index.ts';
 import { absolutePath, parseS3Url, type Host, type Objects, type S3Options } from '../host/index.ts';
-import { retireWitness } from '../replica/index.ts';
-import { IdFile } from './directory/id-file.ts';
+import { describeWitness, detachWitness, retireWitness, witnessLocationOf } from '../replica/index.ts';
+import type { IdFile } from './directory/id-file.ts';
 import { archiveOf, witnessOf, type NodeOptions } from './options.ts';
 
 type StoreOptions = Pick<NodeOptions, 'archive' | 'witness'>;
@@ -32,20 +32,37 @@ export async function openWitness(
   return openPlace(host, { ...settings, endpoint, region, addressing, to: location });
 }
 
-/**
- * Must follow `recover`, which has written a membership at `index`, so that no former member can take over. Resolves
- * with warnings.
- */
-export async function closeRecoveredWitness(
+/** What `recover` does about the witness. */
+export interface WitnessRecovery {
+  /** Lines for the plan that the operator confirms. */
+  readonly plan: readonly string[];
+  /** Must follow the new membership, which is at `index`. Resolves with warnings. */
+  finish(index: number): Promise<string[]>;
+}
+
+/** Only reads. With `isCopy`, the store is never contacted, because the original cluster still uses it. */
+export async function planWitnessRecovery(
   host: Host,
-  directory: string,
-  index: number,
-  settings: S3Options,
-): Promise<string[]> {
-  const file = await IdFile.open(host.files, directory);
-  if (file.self === undefined) return [];
-  const open = (to: string): Promise<Objects> => openWitness({ host, options: { witness: { ...settings, to } } }, to);
-  return retireWitness(file, file.self, index, open, host.clock);
+  file: IdFile,
+  { lastIndex, isCopy, s3 }: { readonly lastIndex: number; readonly isCopy: boolean; readonly s3: S3Options },
+): Promise<WitnessRecovery> {
+  const { self } = file;
+  if (self === undefined) return { plan: [], finish: async () => [] };
+  if (isCopy) {
+    const location = witnessLocationOf(file);
+    return {
+      plan: location === undefined ? [] : [`The witness ${location} is not changed, and this copy stops using it.`],
+      finish: () => detachWitness(file, self, host.clock).then(() => []),
+    };
+  }
+  const open = (to: string): Promise<Objects> => openWitness({ host, options: { witness: { ...s3, to } } }, to);
+  const found = await describeWitness(file, self, lastIndex, open, host.clock);
+  const effect =
+    'The witness will stop the former members from taking over. If this is a copy of a running cluster, add --copy.';
+  return {
+    plan: found === undefined ? [] : [found, effect],
+    finish: index => retireWitness(file, self, index, open, host.clock),
+  };
 }
 
 /** Returns the S3 options of `witness`, or those of `archive` if it has none. */

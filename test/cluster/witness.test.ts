@@ -1,7 +1,7 @@
 /** Setting up a witness for real nodes, and what operators see. test/chaos/pair.ts has the faults. */
 
 import assert from 'node:assert/strict';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { administer } from '../../src/client/index.ts';
@@ -41,7 +41,7 @@ test('the command sets, shows, moves and turns off the witness of a running pair
 
   const [survivor, victim] = cluster.nodes as [JoiningNode, JoiningNode];
   await victim.kill();
-  await witnessIs(cluster.addresses, 'oneCopy');
+  const { members } = await witnessIs(cluster.addresses, 'oneCopy');
   const { code, stdout } = await dqliteNode(t, 'status', '-s', cluster.addresses.join());
   assert.equal(code, 1);
   assert.match(
@@ -50,6 +50,29 @@ test('the command sets, shows, moves and turns off the witness of a running pair
   );
 
   await survivor.kill();
+  const copy = path.join(temporaryDirectory(t), 'copy');
+  cpSync(victim.directory, copy, { recursive: true });
+  const moved = await dqliteNode(
+    t,
+    'serve',
+    '--dir',
+    copy,
+    '--address',
+    '127.0.0.1:1',
+    '--join',
+    cluster.addresses.join(),
+  );
+  assert.match(moved.stderr, /If another node leads, start this one with --join and an empty directory/);
+  const recover = async (...args: string[]): Promise<string> => {
+    const member = `${members.find(({ address }) => address === victim.address)!.id},${victim.address},voter`;
+    return (await dqliteNode(t, 'recover', '--dir', copy, '--member', member, ...args)).stdout;
+  };
+  const records = readdirSync(second!, { recursive: true });
+  assert.match(await recover(), /WARNING: .* another node has continued without this one/);
+  assert.match(await recover('--copy', '--yes'), /this copy stops using it[^]*Wrote the new membership/);
+  assert.doesNotMatch(await recover('--yes'), /witness/);
+  assert.deepEqual(readdirSync(second!, { recursive: true }), records);
+
   await victim.start();
   const waits = new RegExp(`waiting for ${survivor.address}.*continued without.*recover.*every write`);
   await statusShowing(cluster.addresses, 'the wait', ({ problems }) => problems.some(problem => waits.test(problem)));

@@ -12,6 +12,7 @@ import { knownSpelling } from '../../lib/address-text.ts';
 import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Configuration, ServerId } from '../../raft/index.ts';
+import { witnessLocationOf } from '../../replica/index.ts';
 import { RESTORING, type IdFile, type Identity } from './id-file.ts';
 import type { Info } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
@@ -94,10 +95,12 @@ export function randomId(random: Random): ServerId {
  */
 export function knownSelf(
   options: NodeOptions,
-  { self: noted }: IdFile,
+  idFile: IdFile,
   info: Info | undefined,
   { servers }: Configuration,
 ): Identity {
+  const { self: noted } = idFile;
+  const hasWitness = witnessLocationOf(idFile) !== undefined;
   const { directory, id: asked } = options;
   const address = knownSpelling(options.address, [noted, ...servers]);
   const refusal = (what: string, hint: string): DqliteError =>
@@ -107,7 +110,7 @@ export function knownSelf(
   if (id === undefined) {
     const what = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
     const [only, ...others] = servers;
-    if (only !== undefined && others.length === 0) throw refusal(what, newAddress(options, only, servers));
+    if (only !== undefined && others.length === 0) throw refusal(what, newAddress(options, only, servers, hasWitness));
     throw refusal(what, 'start the node with the --id (id) and address of the member that owns this directory');
   }
   const self = { id, address };
@@ -117,7 +120,7 @@ export function knownSelf(
     const owner = servers.find(server => server.address === address);
     const hint =
       noted.id === id
-        ? newAddress(options, noted, servers)
+        ? newAddress(options, noted, servers, hasWitness)
         : 'omit --id (id): the node reads its id from the directory and keeps its data';
     const copied =
       owner === undefined
@@ -134,7 +137,7 @@ export function knownSelf(
   }
   throw refusal(
     `node ${id} has the address ${byId.address} in this directory, not ${address}`,
-    newAddress(options, byId, servers),
+    newAddress(options, byId, servers, hasWitness),
   );
 }
 
@@ -143,6 +146,7 @@ function newAddress(
   { directory, id, address, join }: NodeOptions,
   former: Identity,
   { length }: Configuration['servers'],
+  hasWitness: boolean,
 ): string {
   if (length > 1 && (join === undefined || id !== undefined)) {
     return (
@@ -152,6 +156,13 @@ function newAddress(
   }
   const path = /\s/.test(directory) ? `"${directory}"` : directory;
   const recover = `dqlite-node recover --dir ${path} --member ${former.id},${address},voter`;
+  if (length > 1 && hasWitness) {
+    // The other node has probably taken over, and `recover` here would discard its writes.
+    return (
+      `start this node with --address ${former.address}. If that address is permanently unavailable, run "dqlite-node status". ` +
+      'If another node leads, start this one with --join and an empty directory. Otherwise see docs/guides/two-machines.md, "When a node waits"'
+    );
+  }
   return length > 1
     ? `the other members cannot accept the address change: start this node with --address ${former.address}. If that address is ` +
         `permanently unavailable, keep the data with "${recover}", then start the other nodes with --join and ` +
