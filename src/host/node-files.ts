@@ -201,7 +201,10 @@ export class NodeFiles implements Files {
       const parent = path.dirname(directory);
       if (!(error instanceof FileError) || error.code !== 'ENOENT' || parent === directory) throw error;
       await this.makeDirectory(parent);
-      await make();
+      // Another call or machine may be creating the same path.
+      await make().catch(async (again: unknown) => {
+        if ((await this.kindOf(directory)) !== 'directory') throw again;
+      });
     }
   }
 

@@ -36,6 +36,12 @@ test('a directory creates an object only once, even on a nearly full disk, and l
   await checkCreate(isolated);
 });
 
+test('concurrent creates make the missing directories once', async t => {
+  const objects = storeIn(path.join(temporaryDirectory(t), 'missing'));
+  await Promise.all(['a', 'b', 'c', 'd'].map(name => objects.create(`x/y/${name}`, Buffer.from(name))));
+  assert.equal((await objects.list('x/y/')).length, 4);
+});
+
 test('the simulator creates an object only once', async () => {
   const host = simulatedHost({ seed: 1 });
   await host.scheduler.run(checkCreate(await host.objectsAt('witness')));
