@@ -141,11 +141,16 @@ export class Arming {
   /** Replaces the configuration by an identical one. That works even if the old key cannot be closed. */
   async #renew(): Promise<void> {
     const { node } = this.#context;
-    // The new entry cannot commit without the peer. If that is down, a claim must come first.
-    if (!(await this.#context.leads()) || !node.raft.witness.mayArm) throw changed();
     const { key } = this;
-    if (key?.problem === undefined && node.raft.witness.decision === undefined)
-      await key?.decide('closed').catch(problemOf);
+    // The new entry cannot commit without the peer. If that is down, a takeover or demotion must come first.
+    const confirm = async (): Promise<void> => {
+      if (!(await this.#context.leads()) || !node.raft.witness.mayArm || this.key !== key) throw changed();
+    };
+    await confirm();
+    if (key !== undefined && key.problem === undefined && node.raft.witness.decision === undefined) {
+      await key.decide('closed').catch(problemOf);
+      await confirm();
+    }
     const error = await new Promise(resolve => node.renew(resolve));
     if (error !== undefined) throw changed();
   }

@@ -46,6 +46,8 @@ class WitnessSimulation {
   readonly #world: WitnessWorld;
   readonly #random: SeededRandom;
   readonly #copies = new Map<Machine, Disk>();
+  /** The nodes that are changing the witness. */
+  readonly #setting = new Set<unknown>();
   #location = LOCATION;
   #hasFaults = false;
   /** The machine that has the only copy of the data since its peer was replaced. */
@@ -165,7 +167,13 @@ class WitnessSimulation {
   /** Whether two voters have all data, and no claim can still take effect. */
   get #isQuiet(): boolean {
     const { members, isProtected, store } = this.#world;
-    if (members.length !== 2 || !isProtected || store.pendingCreates > 0) return false;
+    if (
+      members.length !== 2 ||
+      !isProtected ||
+      members[0]!.state!.location !== this.#location ||
+      store.pendingCreates > 0
+    )
+      return false;
     const key = String(Number.MAX_SAFE_INTEGER - members[0]!.replica!.raft.configurationIndex);
     const names = [...store.at(this.#location).stored.keys()];
     return names.some(name => name.endsWith(`${key}.armed`)) && !names.some(name => name.endsWith(`${key}.decision`));
@@ -174,9 +182,7 @@ class WitnessSimulation {
   /** Without other faults, the loss of either machine must end within the promised time. */
   async #loseMachine(): Promise<void> {
     const [world, random] = [this.#world, this.#random];
-    // A node that has just started waits out the leases of its previous run, and the store may have been emptied.
-    await world.sleep(3500);
-    if (!this.#isQuiet || !this.#hasStoreId) return;
+    if (!(await this.#isAtRest())) return;
     const [machine, how] = [random.pick(world.members), random.pick(['kill', 'crash', 'partition', 'pause'] as const)];
     this.#count(`timed failovers after a ${how}`);
     if (how === 'partition') this.#isolate(machine);
@@ -185,8 +191,12 @@ class WitnessSimulation {
     await world.writes(how === 'kill' && world.options.leases !== true ? AFTER_KILL_MS : AFTER_SILENCE_MS);
   }
 
-  get #hasStoreId(): boolean {
-    return [...this.#world.store.at(this.#location).stored.keys()].some(name => name.endsWith('/id'));
+  /** Waits for the end of leases and requests from the time of the faults. The store may have been emptied unnoticed. */
+  async #isAtRest(): Promise<boolean> {
+    const { store, members } = this.#world;
+    await this.#world.sleep(5500);
+    const hasStoreId = [...store.at(this.#location).stored.keys()].some(name => name.endsWith('/id'));
+    return this.#isQuiet && hasStoreId && !members.some(({ replica }) => this.#setting.has(replica));
   }
 
   #disturbStore(): void {
@@ -234,7 +244,7 @@ class WitnessSimulation {
   /** Restores the machine that has continued alone from a copy made before. Its writes are lost, so it must not lead. */
   async #restoreSurvivor(): Promise<void> {
     const world = this.#world;
-    if (!this.#isQuiet || !this.#hasStoreId) return;
+    if (!(await this.#isAtRest())) return;
     const machine = this.#random.pick(world.members);
     const copy = machine.copy();
     this.#peerOf(machine).end('crash');
@@ -275,9 +285,14 @@ class WitnessSimulation {
   }
 
   #set({ replica }: Machine, location: string | undefined): Promise<void> {
-    return replica!.witness.set(location).catch((error: unknown) => {
-      if (!(error instanceof DqliteError) && (error as Error).name !== 'FileError') this.#world.violated(error);
-    });
+    if (this.#setting.has(replica)) return this.#world.sleep(1000);
+    this.#setting.add(replica);
+    return replica!.witness
+      .set(location)
+      .finally(() => this.#setting.delete(replica))
+      .catch((error: unknown) => {
+        if (!(error instanceof DqliteError) && (error as Error).name !== 'FileError') this.#world.violated(error);
+      });
   }
 
   /** Adds a third machine, or removes any one of three, without waiting for the end. */

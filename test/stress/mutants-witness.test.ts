@@ -1,0 +1,77 @@
+/** The witness's safeguards are removed in a copy of the compiled package, where the simulation must notice. */
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { promisify } from 'node:util';
+import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
+
+const SEEDS = 300;
+/** Prints the first seed that breaks safety, and its violation. A cluster that is only slow or stuck does not count. */
+const search = (fault: string): string => `
+  import { simulateWitness } from './dist/test/simulation/witness/simulation.js';
+  for (let seed = 1; seed <= ${SEEDS}; seed++) {
+    const { failure } = await simulateWitness({ seed, steps: 4, fault: ${JSON.stringify(fault)} });
+    if (!/pair\\.db|both lead|leads alone/.test(failure?.message)) continue;
+    console.log('seed ' + seed + ': ' + failure.message);
+    break;
+  }`;
+
+const STORE = 'replica/witness/store';
+const UNCHECKED_STORE: readonly Patch[] = [
+  { file: STORE, find: '(await this.id()) !== binding.storeId', replace: 'false' },
+  { file: STORE, find: 'if (id !== binding.storeId)', replace: 'if (false)' },
+  { file: STORE, find: 'if (!isArmed)', replace: 'if (false)' },
+];
+
+/** The fault that exposes each mutant, and its patches. */
+const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
+  'a leader changes the configuration without closing it': [
+    'change during a claim',
+    { file: 'raft/leader', find: 'if (core.witness.mustClose) {', replace: 'if (false) {' },
+  ],
+  'a leader that has lost its binding changes the configuration': [
+    'old copy that comes to lead',
+    { file: 'raft/witness', find: 'this.isUsed && this.peer !== undefined', replace: 'false' },
+    { file: 'replica/witness/arming', find: "typeof answer === 'object' &&", replace: 'false &&' },
+  ],
+  'the store overwrites decisions': [
+    'false suspicion',
+    { file: 'simulation/objects', find: 'this.faults.overwrites !== true', replace: "!name.endsWith('decision')" },
+  ],
+  'the winner does not wait for the end of a lease': [
+    'false suspicion',
+    { file: 'raft/election', find: 'core.nowMs < leaseEndMs', replace: 'false' },
+  ],
+  'a voter claims before it has been in step with its peer': [
+    'old copy',
+    { file: 'raft/witness', find: 'this.isArmed && this.isInStep', replace: 'this.isArmed' },
+  ],
+  'an only voter leads without checking for an old copy': [
+    'old copy',
+    { file: 'replica/replica', find: 'this.witness.mustHold', replace: 'false' },
+  ],
+  'an old copy uses the decision that names it': [
+    'old copy',
+    { file: STORE, find: 'newest > binding.index', replace: 'false' },
+    { file: 'replica/witness/key', find: 'reading.committed > node.raft.storedIndex', replace: 'false' },
+  ],
+  'a decision counts in an emptied store': ['store emptied', ...UNCHECKED_STORE],
+  'a decision counts on an unmounted share': ['partition', ...UNCHECKED_STORE],
+  'recover leaves the old key open': [
+    'recover',
+    { file: 'replica/witness/retire', find: 'if (location !== undefined) {', replace: 'if (false) {' },
+  ],
+};
+
+for (const [what, [fault, ...patches]] of Object.entries(MUTANTS)) {
+  test(what, async t => {
+    const folder = patchedBuild(t, patches);
+    writeFileSync(path.join(folder, 'search.js'), search(fault));
+    const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });
+    t.diagnostic(stdout.trim());
+    assert.match(stdout, /^seed \d+: /);
+  });
+}
