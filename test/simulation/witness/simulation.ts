@@ -206,7 +206,7 @@ class WitnessSimulation {
     this.#count(`store ${fault}`);
   }
 
-  #changeDuringClaim(machine: Machine): boolean {
+  async #changeDuringClaim(machine: Machine): Promise<boolean> {
     const { leader, store } = this.#world;
     if (leader === undefined || this.#world.members.length !== 2) return false;
     const peer = this.#peerOf(leader);
@@ -215,10 +215,9 @@ class WitnessSimulation {
     if (this.#random.chance(0.5)) store.faults.set(leader.name, this.#random.pick(STORE_FAULTS));
     if (this.#random.chance(0.5)) this.#isolate(machine);
     leader.replica!.change({ kind: 'assign', id, role: 'standby' }, () => {});
-    this.#world.scheduler.schedule(this.#random.pick([0, 15, 100]), () => {
-      this.#isolate(machine);
-      peer.replica?.guardedStep({ kind: 'peerLost' });
-    });
+    await this.#world.sleep(this.#random.pick([0, 15, 100]));
+    this.#isolate(machine);
+    peer.replica?.guardedStep({ kind: 'peerLost' });
     return true;
   }
 
