@@ -80,7 +80,9 @@ test('the console adds a witness, and shows its states', options, async t => {
   });
   const page = await Page.open(t);
   await page.visit(`http://${cluster.members[0]!.node.httpAddress}/`);
-  await choose(page, 'Add a witness');
+  await page.shows(/Add a witness/);
+  // The sections above it are still loading, so the button may not keep the focus.
+  await page.evaluate(`[...document.querySelectorAll('dl.facts button')].at(-1).click()`);
   await page.shows(/It stores no data/);
   await page.evaluate('document.querySelector("[name=location]").focus()');
   await page.type(LOCATION);

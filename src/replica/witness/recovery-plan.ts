@@ -31,10 +31,14 @@ export async function describeWitness(
     if (newest === undefined) return `${unknown}: the witness ${location} has no record of this cluster.`;
     // A winner records its configuration only after it has begun to commit.
     const reading = binding?.index === newest.index ? await store.decide(binding, undefined, 0) : undefined;
-    const hasLost = reading?.kind === 'armed' && ![undefined, 'closed', self.id].includes(reading.decision);
-    return hasLost || newest.index > lastIndex || !newest.voters.includes(String(self.id))
-      ? `WARNING: the witness ${location} shows that another node has continued without this one. Its later writes will be lost. Start that node instead, if it still has its data.`
-      : `The witness ${location} shows no node that has continued without this one.`;
+    const decision = reading?.kind === 'armed' ? reading.decision : 'closed';
+    const hasLost = typeof decision === 'bigint' && decision !== self.id;
+    if (hasLost || newest.index > lastIndex || !newest.voters.includes(String(self.id))) {
+      return `WARNING: the witness ${location} shows that another node has continued without this one. Its later writes will be lost. Start that node instead, if it still has its data.`;
+    }
+    // The leader of a configuration that is not armed continues alone without the store.
+    if (decision === 'closed' && newest.voters.length > 1) return `${unknown}: the witness ${location} was not armed.`;
+    return `The witness ${location} shows no node that has continued without this one.`;
   } catch (error) {
     return `${unknown}: ${problemOf(error)}.`;
   } finally {
