@@ -84,7 +84,7 @@ class Workload {
   readonly expected = new Map<string, Required<Counts>>();
 
   count(database: string, { normalized, counts }: Pick<Statement, 'normalized' | 'counts'>): void {
-    const key = `${database}: ${normalized}`;
+    const key = `${database}: ${normalized.includes('absent') ? 'SELECT ... FROM item [not compiled]' : normalized}`;
     const before = this.expected.get(key);
     const sums = NAMES.map(name => [name, (before?.[name] ?? 0) + (name === 'calls' ? 1 : (counts[name] ?? 0))]);
     this.expected.set(key, Object.fromEntries(sums) as Required<Counts>);

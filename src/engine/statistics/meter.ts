@@ -7,7 +7,7 @@
 
 import type { ClientCounters, Sqlite, SqliteError, Statement, StatementWork } from '../../sqlite/index.ts';
 import { bytesKey, type SqlText } from '../text/sql-text.ts';
-import { normalize } from './normalize.ts';
+import { normalize, outline } from './normalize.ts';
 import { Entry, type StatisticsStore } from './store.ts';
 
 /** The statements that a runner has completed within one transaction. Flat, because there can be a great many. */
@@ -32,7 +32,7 @@ export class ScriptRecorder {
 
   add(request: SqlText, offset: number, tail: number, totalChanges: number, work: StatementWork): void {
     const { texts, samples } = this.work;
-    const text = normalize(request, offset, tail, true);
+    const text = normalize(request, offset, tail);
     if (!this.#indexes.has(text)) this.#indexes.set(text, texts.push(text) - 1);
     const { computedMs, rows, fullScanSteps, sorts, autoIndexRows } = work;
     samples.push(this.#indexes.get(text)!, tail, totalChanges, computedMs, rows, fullScanSteps, sorts, autoIndexRows);
@@ -212,11 +212,9 @@ export class StatementMeter {
     const cached = statement?.statistics;
     if (cached instanceof Entry && cached.shared !== undefined) return cached;
     const store = this.#store;
-    let text = normalize(this.#request, this.#offset, end, true);
+    let text = normalize(this.#request, this.#offset, end);
     if (text === '') return undefined;
-    if (this.#work === undefined && store.find(this.#database, text) === undefined) {
-      text = normalize(this.#request, this.#offset, end, false);
-    }
+    if (this.#work === undefined && store.find(this.#database, text) === undefined) text = outline(text);
     const entry = store.entry(this.#database, text);
     if (statement !== undefined) statement.statistics = entry;
     return entry;

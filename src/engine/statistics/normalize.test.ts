@@ -4,11 +4,11 @@ import fc from 'fast-check';
 import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
 import { quoteName, quoteText } from '../../lib/sql/quote.ts';
 import { keyBytes } from '../text/sql-text.ts';
-import { normalize } from './normalize.ts';
+import { normalize, outline } from './normalize.ts';
 
-function normalized(text: string, { strictNames = true, isValid = true } = {}): string {
+function normalized(text: string, { strictNames = true } = {}): string {
   const sql = encodeUtf8(text);
-  return decodeUtf8(keyBytes(normalize({ sql, strictNames }, 0, sql.length, isValid)));
+  return decodeUtf8(keyBytes(normalize({ sql, strictNames }, 0, sql.length)));
 }
 
 test('replaces values, and keeps what the plan depends on', () => {
@@ -35,6 +35,8 @@ test('replaces values, and keeps what the plan depends on', () => {
     ['ROLLBACK TO SAVEPOINT "a b"', 'ROLLBACK TO ?'],
     ['PRAGMA main.key(secret)', 'PRAGMA main.key = ?'],
     ['CREATE TABLE t (a DEFAULT "secret")', 'CREATE TABLE t (a DEFAULT ?)'],
+    ['CREATE TABLE t (a DEFAULT secret, b DEFAULT NULL)', 'CREATE TABLE t (a DEFAULT ?, b DEFAULT NULL)'],
+    ['SELECT RAISE(ABORT, "secret")', 'SELECT RAISE(ABORT, ?)'],
     ['-- nothing', ''],
   ] as const) {
     assert.equal(normalized(sql), expected);
@@ -47,12 +49,17 @@ test('hides double-quoted tokens that may be strings', () => {
   assert.equal(normalized(sql, { strictNames: false }), expected);
 });
 
-test('cuts a statement that did not compile at its first quote', () => {
-  assert.equal(normalized("SELECT 1 WHERE a = 'O'Brien secret'", { isValid: false }), 'SELECT ? WHERE a = [truncated]');
-  assert.equal(
-    normalized('SELECT * FROM missing WHERE a = 1', { isValid: false }),
-    'SELECT * FROM missing WHERE a = ?',
-  );
+test('the outline of a statement that did not compile has only its verb and its table', () => {
+  for (const [sql, expected] of [
+    ["SELECT 'O'Brien from secret'", 'SELECT'],
+    ['SELECT * FROM "missing" WHERE a = ‘secret’', 'SELECT ... FROM "missing"'],
+    ['INSERT INTO t VALUES (secret, 1)', 'INSERT ... INTO t'],
+    ['UPDATE t SET a = 12-secret', 'UPDATE t'],
+    ['ALTER USER bob WITH PASSWORD secret', 'ALTER'],
+    ['secret', '?'],
+  ] as const) {
+    assert.equal(outline(normalized(sql)), `${expected} [not compiled]`);
+  }
 });
 
 test('bounds the text, also if the limit falls inside a literal', () => {

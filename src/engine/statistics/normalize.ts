@@ -8,6 +8,8 @@ import { bytesKey, skipBlank, type SqlText } from '../text/sql-text.ts';
 
 /** Ends a text that is incomplete. */
 export const TRUNCATED = ' [truncated]';
+/** Ends the outline of a statement that did not compile. */
+export const NOT_COMPILED = ' [not compiled]';
 /** Replaces all but the first element of a list. */
 export const MORE = ', ...';
 
@@ -21,27 +23,34 @@ const BEFORE_VALUE = /^(?:[(,=<>]|[<>=!]=|<>|and|between|then|else)$/i;
 const BEFORE_NAME = /^(?:\.|from|join|into|update|table|as)$/i;
 const AFTER_POSITION = /^(?:[,);]|asc|desc|nulls|collate|limit|having|order|window|)$/i;
 const ENDS_ORDERING = /^(?:limit|having|window|select|rows|range|groups)$/i;
+const VERB = /^(?:select|with|values|insert|replace|update|delete|create|alter|drop|pragma|begin|commit|rollback)\b/i;
+const DEFAULT_KEYWORD = /^(?:null|true|false|values|current_(?:date|time|timestamp)|on|not|deferrable)$/i;
 /** Drivers generate savepoint names. */
 const SAVEPOINT = /^(savepoint|release|rollback(?: transaction)? to)\b.*/is;
 /** A pragma's argument can be a value without quotes. */
 const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
 
-/**
- * Returns the normalized statement at `offset` as a byte string. It may share memory with the original text.
- *
- * In a statement that did not compile, a missing quote can make a value look like SQL. Unless `isValid`, the text
- * therefore ends before its first quote.
- */
+/** Returns the normalized statement at `offset` as a byte string. It may share memory with the original text. */
 export function normalize(
   { sql, strictNames }: Pick<SqlText, 'sql' | 'strictNames'>,
   offset: number,
   end: number,
-  isValid: boolean,
 ): string {
   const start = skipBlank(sql, offset, true);
   const readEnd = Math.min(end, start + MAX_READ_BYTES);
-  const text = new Normalizer(bytesKey(sql.subarray(start, readEnd)), strictNames).run(isValid, readEnd < end);
+  const text = new Normalizer(bytesKey(sql.subarray(start, readEnd)), strictNames).run(readEnd < end);
   return text.replace(SAVEPOINT, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
+}
+
+/**
+ * Reduces a normalized text to its verb and its first table. In a statement that did not compile, a missing quote can
+ * make any value look like SQL.
+ */
+export function outline(text: string): string {
+  const [, target] = /^[^?]*?\b((?:from|into|update) ["`]?\w{1,64}["`]?)(?:[ (]|$)/i.exec(text) ?? [];
+  const verb = VERB.exec(text)?.[0] ?? '?';
+  if (target === undefined) return verb + NOT_COMPILED;
+  return `${text.startsWith(target) ? '' : `${verb} ... `}${target}${NOT_COMPILED}`;
 }
 
 class Normalizer {
@@ -65,14 +74,14 @@ class Normalizer {
     this.#strictNames = strictNames;
   }
 
-  run(isValid: boolean, isPartial: boolean): string {
+  run(isPartial: boolean): string {
     for (;;) {
       const token = this.#tokenFrom(this.#position);
       if (token === undefined) return this.#end(isPartial);
       const { kind, start, end } = token;
       if (kind === 'semicolon') return this.#end(false);
       const length = this.#output.length + this.#position - this.#copied + (kind === 'string' ? 1 : end - start);
-      if (length > MAX_TEXT_BYTES || (!isValid && (kind === 'string' || kind === 'name'))) return this.#end(true);
+      if (length > MAX_TEXT_BYTES) return this.#end(true);
       const gap = start - this.#position;
       if (gap > 1 || (gap === 1 && this.#sql[start - 1] !== ' ')) this.#replace(this.#position, start, ' ');
       this.#position = end;
@@ -132,7 +141,15 @@ class Normalizer {
     // Most words can be ruled out without making a string.
     if (length === 2 && initial === 0x62 && /^by$/i.test(this.#textOf(token))) this.#orderingDepth = this.#depth;
     else if (length === 6 && initial === 0x76 && /^values$/i.test(this.#textOf(token))) this.#valuesDepth = this.#depth;
+    else if (this.#isBareDefault(token)) this.#replace(token.start, token.end, '?');
     else if (this.#depth === this.#orderingDepth && ENDS_ORDERING.test(this.#textOf(token))) this.#orderingDepth = -1;
+  }
+
+  /** SQLite reads `DEFAULT word` as a string. */
+  #isBareDefault(word: Token): boolean {
+    const previous = this.#previous;
+    if (previous === undefined || previous.end - previous.start !== 7) return false;
+    return this.#follows(/^default$/i) && !DEFAULT_KEYWORD.test(this.#textOf(word));
   }
 
   #follows(pattern: RegExp): boolean {
@@ -154,6 +171,7 @@ class Normalizer {
 
   #mayBeString(): boolean {
     if (this.#follows(/^(?:default|attach|database)$/i)) return true;
+    if (this.#follows(/^,$/) && /^(?:abort|fail|rollback)$/i.test(this.#textOf(this.#beforePrevious))) return true;
     if (this.#strictNames || this.#sql[this.#position] === '.') return false;
     return !this.#follows(BEFORE_NAME) || /^(?:distinct|vacuum)$/i.test(this.#textOf(this.#beforePrevious));
   }

@@ -16,10 +16,12 @@ import type { Engine } from '../engine.ts';
 import { isSystemDatabase } from '../rights.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesKey, keyBytes } from '../text/sql-text.ts';
-import { TRUNCATED } from './normalize.ts';
+import { NOT_COMPILED, TRUNCATED } from './normalize.ts';
 import { Totals, type DatabaseEntries, type Entry } from './store.ts';
 
 const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
+/** A request explains no further statement after this time. */
+const REQUEST_MS = 10_000;
 
 /** `node` is this node's address. Rejects with SqliteError if the client may not read `filter.database`. */
 export async function reportStatistics(
@@ -46,9 +48,10 @@ export async function reportStatistics(
   const since = new Date(engine.statistics.sinceMs).toISOString();
   const evicted = readable.reduce((sum, { evictedCount }) => sum + evictedCount, 0);
   const statements: StatementStatistics[] = [];
+  const endMs = engine.clock.monotonicMs() + REQUEST_MS;
   for (const { key, statement } of ranked) {
     if (filter.explain !== true) statements.push(statement);
-    else statements.push({ ...statement, explanation: await explanationOf(engine, user, key, statement) });
+    else statements.push({ ...statement, explanation: await explanationOf(engine, user, key, endMs, statement) });
   }
   return { node, since, statements, databases, evicted };
 }
@@ -88,11 +91,15 @@ async function explanationOf(
   engine: Engine,
   user: string,
   key: string,
+  endMs: number,
   { sql, errors, fullScanSteps, sorts, autoIndexRows, rowsReturned, rowsChanged }: StatementStatistics,
 ): Promise<Explanation> {
   const missing = (error: string): Explanation => ({ plan: [], advice: [], error });
   if (!HAS_PLAN.test(sql)) return { plan: [], advice: [] };
-  if (sql.endsWith(TRUNCATED)) return missing('the text is incomplete, because it is too long or did not compile');
+  if (sql.endsWith(TRUNCATED)) return missing('the statement is too long');
+  if (sql.endsWith(NOT_COMPILED)) return missing('the statement failed before it was compiled');
+  if (engine.clock.monotonicMs() > endMs)
+    return missing('the time for this request is used up: ask for fewer statements');
   const { readRunners, rights, catalog } = engine;
   if (readRunners?.isAvailable !== true) return missing('this node cannot start worker threads');
   const explains = {
