@@ -10,6 +10,7 @@ import { ROOT } from '../support/paths.ts';
 import type { Scope } from '../support/temporary.ts';
 
 const RUN_MS = 300_000;
+const EACH_FAULT_ONCE = ['--seconds', '1', '--seed', '0'];
 const skip = namespacesMissing() ?? false;
 
 function chaos(scope: Scope, ...args: string[]): Promise<Finished> {
@@ -41,14 +42,14 @@ test('a supervised application fails over, and its old instances are fenced', { 
 
 test('two machines with a shared directory fail over, and wait when they must', { skip }, async t => {
   const faults = '^(leader killed|follower loses power|both down|share unmounted on one side)';
-  const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--witness', 'directory', '--fault', faults);
+  const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 'directory', '--fault', faults);
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
 
 test('an application on two machines with SeaweedFS restarts only if its own machine is lost', { skip }, async t => {
   const faults = ['--fault', '^(active machine|standby) killed'];
-  const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--witness', 's3', '--supervisor', ...faults);
+  const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 's3', '--supervisor', ...faults);
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
