@@ -17,6 +17,7 @@ export class Key {
   readonly #check: Task;
   readonly #claim: Task;
   #rounds = 0;
+  #hasWarned = false;
   /** The last answer of the store; undefined before the first one. */
   reading: Reading['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
@@ -67,10 +68,18 @@ export class Key {
     if (!(await store.isUndecided(this.binding))) return false;
     const probe = this.#probe;
     this.#probe = undefined;
-    if (probe !== undefined) await store.removeProbe(probe);
+    if (probe !== undefined) await store.removeProbe(probe).catch((error: unknown) => this.#notRemoved(error));
     else if (this.#rounds++ % 2 === 1) return (await store.id()) === this.binding.storeId;
     else this.#probe = await store.createProbe(this.#context.options.random);
     return true;
+  }
+
+  /** Failover still works, so this is no `problem`. */
+  #notRemoved(error: unknown): void {
+    const fields = { error: problemOf(error) };
+    if (!this.#hasWarned)
+      this.#context.node.logger.warn(fields, 'test objects accumulate in the witness: allow this node to delete them');
+    this.#hasWarned = true;
   }
 
   async #prove(): Promise<void> {

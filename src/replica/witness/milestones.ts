@@ -44,7 +44,7 @@ export class Milestones {
       await this.#closeOrigin(location);
       this.#recorded = `${version} ${index}`;
       // Old records do no harm, and the credentials may not allow deleting.
-      await store.prune(version).catch(problemOf);
+      await Promise.all([store.prune(version), store.pruneProbes()]).catch(problemOf);
     });
   }
 

@@ -30,6 +30,8 @@ const REQUEST_MS = 5000;
 /** The number of configurations whose records are kept. */
 const KEPT = 8;
 const LIST_LIMIT = 200;
+/** An older probe is not in use, even if the machines' clocks differ. */
+const PROBE_MS = 3_600_000;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
 const inverted = (number: number): string => String(LAST_INDEX - number).padStart(16, '0');
@@ -65,7 +67,7 @@ export class WitnessStore {
     const name = await this.createProbe(random);
     const isCreatedTwice = await this.#create(name, 'second');
     const text = await this.#read(name);
-    void this.removeProbe(name);
+    this.removeProbe(name).catch(() => {});
     if (!isCreatedTwice && text === 'first') return;
     throw new DqliteError('CONFIGURATION', `${this.location} overwrites an object that must be created only once`, {
       hint: 'use a directory, or an S3 server that supports If-None-Match',
@@ -74,14 +76,13 @@ export class WitnessStore {
 
   /** Creates an object with a new name, because a server can reject a taken name before it checks permissions or space. */
   async createProbe(random: Random): Promise<string> {
-    const name = `${this.#root}probe-${randomId(random)}`;
+    const name = `${this.#root}probes/${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
     await this.#create(name, 'first');
     return name;
   }
 
-  /** Never rejects: a probe that stays does no harm. */
   async removeProbe(name: string): Promise<void> {
-    await this.#request(objects => objects.remove([name])).catch(() => {});
+    await this.#request(objects => objects.remove([name]));
   }
 
   id(): Promise<string | undefined> {
@@ -156,6 +157,14 @@ export class WitnessStore {
     for (const group of [old.filter(({ kind }) => kind === 'armed'), old.filter(({ kind }) => kind !== 'armed')]) {
       if (group.length > 0) await this.#request(objects => objects.remove(group.map(({ name }) => name)));
     }
+  }
+
+  /** Removes the probes that a restart or a failed request has left. */
+  async pruneProbes(): Promise<void> {
+    const folder = `${this.#root}probes/`;
+    const listed = await this.#request(objects => objects.list(folder, { limit: LIST_LIMIT }));
+    const old = listed.filter(({ name }) => Number.parseInt(name, 10) < this.#clock.wallMs() - PROBE_MS);
+    if (old.length > 0) await this.#request(objects => objects.remove(old.map(({ name }) => folder + name)));
   }
 
   /** Resolves with the newest version of the setting that has records. */
