@@ -479,6 +479,8 @@ export class Client extends Executor implements AsyncDisposable {
    */
   #checkSharing(plan: Plan): void {
     const { defect } = plan.connectionUse;
+    // Another database can take over even the only connection.
+    if (defect?.state === 'setting' && this.#shared !== undefined) throw rejection(defect, plan.sql);
     if (defect === undefined || this.#soleCaller === undefined) return;
     // Reads on the local replica would not see a temporary table.
     const isInvisible = defect.state === 'temporary' && this.#replica !== undefined;

@@ -42,7 +42,7 @@ import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from '.
 import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
 import type { HeldSpace } from './old-reads.ts';
 import { Pause } from './database/pause.ts';
-import { Unfinished } from './database/pieces.ts';
+import { isLast, Unfinished } from './database/pieces.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
@@ -436,7 +436,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#appliedIndex = index;
     if (own !== undefined) {
       own.database.changedIndex = index;
-      this.changeIndex.add(own.database.key, index);
+      if (isLast(own.piece)) this.changeIndex.add(own.database.key, index);
       this.receipts.add(own.database.key, index, own.piece.receipts);
       const obstacle = own.database.committed(own.piece);
       this.#maintenance.recycle(own.database.store);
@@ -448,7 +448,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     const command = decodeCommand(data);
     if (command.kind !== 'frames') return undefined;
     const key = bytesKey(command.name);
-    this.changeIndex.add(key, index);
+    if (command.part?.isLast !== false) this.changeIndex.add(key, index);
     if (command.source !== undefined) return this.forks.apply(index, command);
     const database = this.catalog.tryOpen(key);
     if (database === undefined) return this.#applyUnreadable(index, command);

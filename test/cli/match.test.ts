@@ -75,7 +75,7 @@ test('export --match writes the same files as export, and resumes', async t => {
   const fileOf = (name: string): string => path.join(cwd, 'out', name);
   await tenants.get('tenant-2').exec('INSERT INTO t VALUES (zeroblob(3000000))');
   assert.equal((await run('export', ...MATCH, 'out'))[2], 'Exported 3 databases.\n');
-  assert.deepEqual(readdirSync(fileOf('')).toSorted(), ['tenant-1', 'tenant-2', 'tenant-3_x']);
+  assert.match(readdirSync(fileOf('')).toSorted().join(' '), /^tenant-1 tenant-2 tenant-3_x~\w{8}$/);
   await run('export', 'tenant-2', 'alone');
   assert.ok(readFileSync(fileOf('tenant-2')).equals(readFileSync(path.join(cwd, 'alone'))));
   rmSync(fileOf('tenant-1'));

@@ -209,6 +209,9 @@ test('rejects invalid options', async t => {
   const { servers, tenants } = await start(t, 0);
   for (const options of [{ database: 'a' }, { maxTotalConnections: 0 }, { create: 'no' }, { reads: 'local' }])
     await assert.rejects(connectMany({ servers, ...options } as ConnectManyOptions), { code: 'USAGE' });
+  const single = await connectMany({ servers, maxConnections: 1 });
+  await assert.rejects(single.get('a').exec('PRAGMA foreign_keys = OFF'), { code: 'USAGE' });
+  await single.close();
   assert.throws(() => tenants.get(''), { code: 'USAGE' });
   for (const options of [undefined, { match: '' }, { ...MATCH, after: 'x' }, { ...MATCH, tables: ['t'] }])
     assert.throws(() => tenants.changes(options as typeof MATCH), { code: 'USAGE' });

@@ -128,7 +128,7 @@ function nextOf(events: AsyncIterator<DatabaseChanges>): Next {
 }
 
 async function play(work: (world: ClusterWorld, tenants: Databases) => Promise<void>): Promise<void> {
-  const world = feedWorld({});
+  const world = feedWorld({ divideBytes: 100_000 });
   const live = async (): Promise<void> => {
     await world.found();
     const tenants = clientOf(world);
@@ -166,6 +166,16 @@ test('a subscriber gets the whole list after its node installs a snapshot, or if
     const token = await tenants.get('tenant-1').token();
     for (const after of [`${token}000`, `${token}_999`, token.replace(/^\w*/, 'f'.repeat(32))])
       assert.deepEqual(await nextOf(tenants.changes({ ...MATCH, after }))(), whole, after);
+  }));
+
+test('a transaction in several log entries is reported when it commits', () =>
+  play(async (world, tenants) => {
+    const nexts = await Promise.all(
+      world.members.map(async ({ node }) => nextOf((await node!.connectMany()).changes(MATCH))),
+    );
+    for (const next of nexts) await next();
+    await tenants.get('tenant-3', { create: true }).exec('CREATE TABLE t AS SELECT zeroblob(500000)');
+    for (const next of nexts) assert.deepEqual(await next(), { changed: ['tenant-3'], deleted: [], reset: false });
   }));
 
 test('a deposed leader does not report that a database is missing', () =>

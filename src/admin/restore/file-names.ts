@@ -13,12 +13,14 @@ const STEM_CHARACTERS = 100;
 /**
  * Returns distinct file names, in the order of `databases`. A database keeps its name if the file system allows that.
  * Only the file system knows which names it considers equal or too long, so this creates and removes an empty file for
- * each. Rejects with FileError.
+ * each. With `isStable`, a name that must be changed always gets a suffix, so that a later database cannot claim it.
+ * Rejects with FileError.
  */
 export async function fileNamesFor(
   { files, random }: Pick<Host, 'files' | 'random'>,
   directory: string,
   databases: readonly Uint8Array[],
+  isStable = false,
 ): Promise<string[]> {
   const prefix = `.${random.uint32().toString(16).padStart(8, '0')}-`;
   const probes: string[] = [];
@@ -40,7 +42,9 @@ export async function fileNamesFor(
   );
   const names: (string | undefined)[] = [];
   try {
-    for (const i of order) if (isUsable(plain[i]!)) names[i] = await claim(plain[i]!).catch(() => undefined);
+    for (const i of order)
+      if (isUsable(plain[i]!) && (!isStable || isUnchanged(i)))
+        names[i] = await claim(plain[i]!).catch(() => undefined);
     for (const i of order) {
       for (let attempt = 0; names[i] === undefined; attempt++) {
         names[i] = await claim(substitute(databases[i]!, attempt)).catch((error: unknown) =>
@@ -54,7 +58,7 @@ export async function fileNamesFor(
   }
 }
 
-const folded = (name: string): string => name.normalize('NFC').toLowerCase();
+export const folded = (name: string): string => name.normalize('NFC').toLowerCase();
 
 /** Returns a name that is valid on every file system, and the same in every restore. */
 function substitute(database: Uint8Array, attempt: number): string {

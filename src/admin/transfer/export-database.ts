@@ -16,7 +16,7 @@ import { missingText } from '../../lib/name-pattern.ts';
 import { DQLITE_NOTFOUND, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../pages/index.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
-import { fileNamesFor } from '../restore/file-names.ts';
+import { fileNamesFor, folded } from '../restore/file-names.ts';
 import { dumpedPages } from './dumped-pages.ts';
 import type { DatabaseAddress } from './server.ts';
 
@@ -71,19 +71,27 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
   const access = new LeaderAccess(host, servers);
   const names = (await listMatching(access.cluster, match, { signal })).map(({ name }) => name);
   if (names.length > 0) await files.makeDirectory(directory);
-  const fileNames = await fileNamesFor(host, directory, names.map(encodeUtf8));
+  const fileNames = await fileNamesFor(host, directory, names.map(encodeUtf8), true);
+  // If the file system ignores case, an existing file may belong to a database whose name differs only in case.
+  const spellings = new Map<string, number>();
+  for (const name of names.map(folded)) spellings.set(name, (spellings.get(name) ?? 0) + 1);
   const paths = new Map(names.map((name, i) => [name, files.join(directory, fileNames[i]!)]));
   if (!resume) for (const path of paths.values()) await checkOutput({ files, path, force });
   return eachDatabase(names, options, async (database, signal) => {
     const path = paths.get(database)!;
-    if (resume && (await files.kindOf?.(path)) === 'file') return { file: path, isKept: true };
+    const isAmbiguous = spellings.get(folded(database))! > 1;
+    if (resume && !isAmbiguous && (await files.kindOf?.(path)) === 'file') return { file: path, isKept: true };
     const missing = async (): Promise<DqliteError> =>
       new DqliteError('SQLITE', missingText(database), { sqliteCode: SQLITE_CANTOPEN });
     const connection = await access.openChannel();
     const abort = (): void => connection.close(abortError(signal));
     signal.addEventListener('abort', abort);
     try {
-      await save(connection, { host, database, path, force, onProgress() {}, stallMs: STALL_MS }, missing);
+      await save(
+        connection,
+        { host, database, path, force: force || (resume && isAmbiguous), onProgress() {}, stallMs: STALL_MS },
+        missing,
+      );
     } finally {
       signal.removeEventListener('abort', abort);
     }

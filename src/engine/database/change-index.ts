@@ -14,7 +14,7 @@ export class ChangeIndex {
     this.#catalog = catalog;
   }
 
-  /** Must be called for each command that is applied. */
+  /** Must be called for each command that completes a transaction. */
   add(key: string, index: number): void {
     if (this.#entries.size > this.#catalog.count + MAX_DELETED) this.restart(index - 1);
     this.#entries.set(key, index);
