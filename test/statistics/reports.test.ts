@@ -30,6 +30,7 @@ const ADVICE: readonly (readonly [sql: string, ...indexes: string[]])[] = [
   ["SELECT * FROM customer WHERE email = 'x'", 'customer_email_idx ON customer (email)'],
   ["SELECT * FROM customer WHERE lower(email) IN ('x', 'y')", 'customer_lower_email_idx ON customer (lower(email))'],
   ['SELECT * FROM "order" o WHERE o.customer = 7 ORDER BY at', 'order_customer_at_idx ON "order" (customer, at)'],
+  ['SELECT CAST(paid AS VARCHAR(9)) FROM "order" WHERE at = 3', 'order_at_idx ON "order" (at)'],
   ['SELECT * FROM recent', 'order_at_idx ON "order" (at)'],
   ['SELECT max(at) FROM "order"', 'order_at_idx ON "order" (at)'],
   ['SELECT * FROM "order" WHERE at > 1990', 'order_at_idx ON "order" (at)'],

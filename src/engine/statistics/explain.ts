@@ -14,6 +14,8 @@ export interface Evidence {
   readonly yielded: number | undefined;
 }
 
+/** The size in `CAST(a AS VARCHAR(?))` cannot be a parameter, and has no effect. */
+const TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
 /** The time for one statement's plan and advice. */
 export const EXPLAIN_MS = 3000;
 
@@ -23,7 +25,7 @@ export function explain(
   { mayScan, yielded }: Evidence,
   maxMs: number,
 ): Explanation {
-  const sql = text.replaceAll(`(?${MORE})`, '(?, ?)').replaceAll(`)${MORE}`, ')');
+  const sql = text.replaceAll(`(?${MORE})`, '(?, ?)').replaceAll(`)${MORE}`, ')').replaceAll(TYPE_SIZE, '$1');
   const planner = new Planner(connection, connection.sqlite.environment.monotonicMs() + maxMs);
   let plan: PlanStep[] = [];
   try {

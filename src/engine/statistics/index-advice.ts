@@ -239,7 +239,7 @@ class Advisor {
     const taken = new Set(this.#copy.rows('SELECT name FROM sqlite_schema').map(([name]) => fold(name!)));
     const named = indexes.map(index => {
       const stem = fold([index.table.name, ...index.terms, 'idx'].join(' '))
-        .replaceAll(/[^a-z\d]+/g, '_')
+        .replaceAll(/[^\p{L}\d]+/gu, '_')
         .replace(/^_/, '');
       let name = stem;
       for (let number = 2; taken.has(name); number++) name = `${stem}${number}`;
