@@ -11,6 +11,8 @@ import { connect } from '../../src/client/index.ts';
 import { clusterStatus } from '../../src/cluster/index.ts';
 import { createSecret, hostOfClient, nodeHost } from '../../src/host/index.ts';
 import { SeededRandom } from '../../src/lib/random.ts';
+import { Child } from '../support/child.ts';
+import { MAIN } from '../support/paths.ts';
 import type { Accounts } from '../support/supervision/accounts.ts';
 import { checkCounts, isAlive, SupervisedMachine, type Launch } from '../support/supervision/machine.ts';
 import type { Scope } from '../support/temporary.ts';
@@ -24,6 +26,8 @@ const RECOVERY_MS = 120_000;
 const ACCOUNTS = ['--replicate', 'accounts/*.db', '--allow-delete', '--file-age-seconds', '4'];
 const FILES = ['--replicate-files', 'files/**'];
 const OTHER_FILES = 'different --replicate-files';
+const WRONG_PATH: Launch = { databases: ['--replicate', 'wrong/app.db'] };
+const NO_HOOK: Launch = { wrapper: ['env', 'NODE_OPTIONS='] };
 
 export interface SupervisedOptions {
   readonly seconds: number;
@@ -215,6 +219,14 @@ export class SupervisedChaos {
       this.#misconfigure(active, this.#with(ACCOUNTS, ['--replicate-files', 'files/*']), OTHER_FILES),
     'standby with files declared as local': active =>
       this.#misconfigure(active, this.#with(ACCOUNTS, FILES, ['--local', 'files/1*/**']), OTHER_FILES),
+    'standby with a database declared as local': active =>
+      this.#misconfigure(active, this.#with(ACCOUNTS, FILES, ['--local', 'accounts/z.db']), 'different --replicate or'),
+    'standby without --replicate': active =>
+      this.#misconfigure(active, { ...this.#with(FILES), databases: [] }, 'different --replicate or'),
+    'standby with a wrong path': active => this.#misconfigure(active, WRONG_PATH, 'other replicated paths'),
+    'standby without the hook': active => this.#misconfigure(active, NO_HOOK, 'another command'),
+    'active machine with a wrong path': active => this.#moveToMistake(active, WRONG_PATH, 'other replicated paths'),
+    'active machine without the hook': active => this.#moveToMistake(active, NO_HOOK, 'another command'),
     'file over the limit': active => this.#writeForeign(active, file => writeFileSync(file, Buffer.alloc(2 ** 24 + 1))),
     'symbolic link among the files': active => this.#writeForeign(active, file => symlinkSync('../app.db', file)),
     'files of the standbys changed': async active => {
@@ -249,6 +261,26 @@ export class SupervisedChaos {
     await this.#restart(standby, mistake);
     await this.#shows(problem);
     await this.#restart(standby);
+    await this.#killWhenHealthy();
+  }
+
+  /** The operator ignores `status`, and moves the application to the machine with the mistake, where it must fail. */
+  async #moveToMistake(active: Active, mistake: Launch, problem: string): Promise<void> {
+    const machine = this.#standbyOf(active);
+    await this.#restart(machine, mistake);
+    await this.#shows(problem);
+    const move = [MAIN, 'move', '-s', this.#servers.join(), '--secret-file', this.#secretFile, machine.address];
+    const hasFailed = (): boolean => machine.supervisor.stderr.includes('the application has ended unexpectedly');
+    for (const endMs = performance.now() + RECOVERY_MS; !hasFailed();) {
+      assert.ok(performance.now() < endMs, 'the application did not fail');
+      const mover = new Child(this.#scope, process.execPath, move);
+      await until(() => hasFailed() || mover.process.exitCode !== null, 'the move ends', RECOVERY_MS);
+      mover.signal('SIGKILL');
+      await mover.end();
+    }
+    // Its failed start must not count as a verification.
+    await this.#shows(problem);
+    await this.#restart(machine);
     await this.#killWhenHealthy();
   }
 
