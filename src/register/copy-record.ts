@@ -60,6 +60,15 @@ export function formerDatabaseAt(nodeDirectory: string, file: string): string | 
   return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
 }
 
+function readRecord(file: string): Published | undefined {
+  try {
+    return JSON.parse(fs.readFileSync(file, 'utf8')) as Published;
+  } catch (error) {
+    if (error instanceof SyntaxError || (error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+    throw error;
+  }
+}
+
 export class CopyRecord {
   readonly directory: string;
   readonly #database: string;
@@ -74,12 +83,14 @@ export class CopyRecord {
   }
 
   read(): Published | undefined {
-    try {
-      return JSON.parse(fs.readFileSync(this.#path, 'utf8')) as Published;
-    } catch (error) {
-      if (error instanceof SyntaxError || (error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
-      throw error;
-    }
+    const latest = readRecord(this.#path);
+    if (latest?.file === undefined || latest.file === this.#file) return latest;
+    // The entry may have returned to an earlier path, for example after a mistake.
+    return readRecord(this.#formerRecordOf(this.#file)) ?? latest;
+  }
+
+  #formerRecordOf(file: string): string {
+    return `${pathFor(this.directory, `${this.#database}\0${file}`)}.former-record`;
   }
 
   /** Looks at the path without reading the file. An `unknown` file may be our copy with a new modification time. */
@@ -101,9 +112,12 @@ export class CopyRecord {
     syncDirectory(this.directory);
   }
 
-  /** Records that an outdated copy remains at another path. */
-  markFormerPath(file: string): void {
-    fs.writeFileSync(`${pathFor(this.directory, file)}.former`, this.#database);
+  /** If the latest copy is at another path, records that it remains there. Must be called under the lock. */
+  markFormerPath(): void {
+    const latest = readRecord(this.#path);
+    if (latest?.file === undefined || latest.file === this.#file) return;
+    fs.writeFileSync(`${pathFor(this.directory, latest.file)}.former`, this.#database);
+    fs.writeFileSync(this.#formerRecordOf(latest.file), JSON.stringify(latest));
   }
 
   /** The permissions of the imported file, which its copies inherit. */

@@ -186,7 +186,7 @@ export class PublishedFile {
       const mode = present?.mode ?? record.mode;
       if (mode !== undefined) fs.chmodSync(temporary, mode);
       const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
-      if (previous?.file !== undefined && previous.file !== this.#file) record.markFormerPath(previous.file);
+      record.markFormerPath();
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
       fs.renameSync(temporary, this.#file);
       syncDirectory(directory);

@@ -170,6 +170,19 @@ test('rejects the outdated copy that a mistyped path leaves behind', async t => 
   assert.equal(await outputOf(machine.start(`new Database('data/app.db');`, declared)), '');
 });
 
+test('recognizes its outdated copy after a mistyped path is corrected', async t => {
+  const machine = new Machine(t, await freeAddress());
+  const run = (directory: string, sql: string): Promise<string> =>
+    outputOf(
+      machine.start(`new Database('${directory}/app.db').exec('${sql}');`, { DQLITE_REPLICATE: `${directory}/app.db` }),
+    );
+  await run('data', 'CREATE TABLE t AS SELECT 1 AS a');
+  await run('dat', 'INSERT INTO t VALUES (2)');
+  assert.doesNotMatch(await run('data', 'INSERT INTO t VALUES (3)'), /differs from the database/);
+  assert.deepEqual(valuesIn(machine.file), [1, 2, 3]);
+  await outputOf(machine.start(`assert.throws(() => new Database('dat/app.db'), /outdated copy/);`));
+});
+
 test('warns if an unsupported driver writes to a replicated path', async t => {
   const machine = new Machine(t, await freeAddress());
   const source = `require('child_process').execSync('echo data > data/app.db', { env: {} });`;
