@@ -10,6 +10,7 @@ import http from 'node:http';
 import { json } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { Node } from 'dqlite-node';
+import { DatabasesError } from 'dqlite-node/client';
 import { drizzle, live } from 'dqlite-node/drizzle';
 import { desc, eq } from 'drizzle-orm';
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core';
@@ -29,7 +30,11 @@ const options = { address, directory: `data-${PORT}`, join: CLUSTER.split(',') }
 const node = await Node.start(CONSOLE === undefined ? options : { ...options, http: { address: CONSOLE } });
 const tenants = await node.connectMany({ create: false, acquireTimeoutMs: 60_000 });
 await tenants.cluster.found(); // does nothing if the cluster exists
-await tenants.migrate(MIGRATIONS, { match: 'tenant-*' });
+await tenants.migrate(MIGRATIONS, { match: 'tenant-*' }).catch(error => {
+  // One tenant that cannot be migrated must not keep the others offline.
+  if (!(error instanceof DatabasesError) || error.remaining.length > 0) throw error;
+  for (const failure of error.failed) console.error(`${failure.database} was not migrated: ${failure.error.message}`);
+});
 
 void work(tenants, 'tenant-*', async ({ db, key, payload, signal }) => {
   const body = JSON.stringify(payload);

@@ -147,3 +147,23 @@ test('a freeze needs a response from every voter, because one of them may run an
   await assert.rejects(cluster.admin.freeze(TENANT), new RegExp(`${former.address} has not responded`));
   assert.deepEqual(await cluster.admin.frozen(), []);
 });
+
+test('a transaction that a freeze has rolled back fails with the freeze, and has had no effect', async t => {
+  const db = await (await TestCluster.start(t, 1)).client(TENANT);
+  await db.exec(TABLE);
+  for (const mode of ['immediate', 'deferred', 'concurrent'] as const) {
+    for (const writesAgain of [false, true]) {
+      const transaction = db.transaction(
+        async tx => {
+          await tx.sql`INSERT INTO written VALUES (1)`;
+          await db.cluster.freeze(TENANT);
+          if (writesAgain) await tx.sql`INSERT INTO written VALUES (2)`;
+        },
+        { mode },
+      );
+      await assert.rejects(transaction, { sqliteName: 'SQLITE_READONLY_FROZEN', committed: false }, mode);
+      await db.cluster.unfreeze(TENANT);
+    }
+  }
+  assert.deepEqual(await db.sql`SELECT id FROM written`, []);
+});

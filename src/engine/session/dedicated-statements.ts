@@ -120,8 +120,8 @@ export class DedicatedStatements implements LockedWork {
     const kind = statementKind(sql, offset);
     response.statementBegins();
     if (client.abortCause !== undefined && mode !== 'prepare') {
-      if (kind !== 'rollback') throw transactionAborted(client.abortCause);
-      return this.#acknowledgeAbort();
+      if (kind === 'rollback') return this.#acknowledgeAbort();
+      throw abortedError(client, client.abortCause);
     }
     if (client.long !== undefined && !isCachePragma(sql, offset)) {
       this.#moved.interactive.run(kind);
@@ -354,4 +354,9 @@ export class DedicatedStatements implements LockedWork {
     if (needsRows(this.#request)) this.#response.deliverRows(noRows(), atOnce);
     else this.#response.succeed(atOnce);
   }
+}
+
+/** A retry cannot succeed on a frozen database, so the error names the freeze. */
+function abortedError({ database: { key }, engine: { rights } }: ClientState, cause: string): SqliteError {
+  return rights.isFrozen(key) ? rights.denial(key, 'write') : transactionAborted(cause);
 }

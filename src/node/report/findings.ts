@@ -18,6 +18,7 @@ export function findingsOf(node: Inspected): Finding[] {
   findings.push(...node.replica.storageFindings);
   findings.push(...(node.archiver?.findings ?? []));
   findings.push(...witnessFindings(node.replica.witness, initialWitness(node.options)));
+  findings.push(...freezeFindings(node));
   const { heldSpace } = node.engine;
   if (heldSpace !== undefined) findings.push(heldSpaceFinding(heldSpace));
   return findings;
@@ -41,6 +42,15 @@ function witnessFindings(
   const setting = state === undefined ? 'turned off' : state.location;
   const message = `its witness option ${option} is ignored, because the cluster's witness is ${setting}`;
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
+}
+
+/** A freeze checks the members once, and an older one can be promoted or added later. Only the leader knows their versions. */
+function freezeFindings({ raft, engine }: Parts): Finding[] {
+  const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.freezes === false);
+  if (older.length === 0 || engine.rights.frozen.length === 0) return [];
+  const addresses = older.map(({ address }) => address).join(', ');
+  const message = `a member of an older version would accept writes to frozen databases as leader: upgrade or remove ${addresses}`;
+  return [{ kind: 'freeze-not-enforced', severity: 'problem', message }];
 }
 
 function heldSpaceFinding({ bytes, reads, oldestMs }: NonNullable<Parts['engine']['heldSpace']>): Finding {
