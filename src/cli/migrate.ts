@@ -55,6 +55,7 @@ export async function run(args: string[]): Promise<number> {
     return await (status ? printStatuses : migrateMatching)(databases, directory, values);
   }
   const [database, directory] = namedWords(positionals, ['database', 'directory']);
+  if (/[*?]/.test(database)) await rejectPattern(database, access());
   await using db = await connect({ ...access(), database, create: values['no-create'] !== true });
   if (status) return await printStatus(db, directory, { ignoreHistory });
   const names = await db.migrate(directory, {
@@ -72,6 +73,16 @@ export async function run(args: string[]): Promise<number> {
   if (names.length === 0) console.log(baseline ? 'nothing to mark' : 'nothing to apply');
   else if (baseline || dryRun) console.log(names.join('\n'));
   return 0;
+}
+
+/** Without this check, a forgotten --match would create a database with the pattern as its name, and succeed. */
+async function rejectPattern(name: string, options: Omit<ConnectOptions, 'database'>): Promise<void> {
+  await using databases = await connectMany(options);
+  const matching = await databases.list(name);
+  if (matching.length === 0 || matching.some(database => database.name === name)) return;
+  throw new UsageError(
+    `there is no database "${name}". To migrate the ${counted(matching.length, 'database')} with such a name, add --match before it`,
+  );
 }
 
 async function printStatus(db: Client, directory: string, options: MigrateOptions): Promise<number> {
@@ -94,7 +105,7 @@ function migrateMatching(databases: Databases, directory: string, values: Values
   const [present, past] = baseline ? ['mark migrations in', 'Marked migrations in'] : ['migrate', 'Migrated'];
   return runMatching<string[]>(values, {
     title: 'migrating',
-    resume: 'to continue, run the command again',
+    resume: 'to continue, fix any cause and run the command again',
     run: each => databases.migrate(directory, { ...each, baseline: to ?? baseline, dryRun, ignoreHistory, warning }),
     linesOf: names => names,
     summary: results => {

@@ -45,7 +45,7 @@ test('migrate --match lists the failures, and the next run does the rest', async
     1,
     ['tenant-1: 1_add.sql', 'tenant-3/x: 1_add.sql'],
     'failed: tenant-2: the migration 1_add.sql failed: no such table: t\n' +
-      'dqlite-node: 1 database failed: to continue, run the command again\n',
+      'dqlite-node: 1 database failed: to continue, fix any cause and run the command again\n',
   ]);
   assert.deepEqual(await migrate('--status'), [0, ['tenant-2: pending  1_add.sql'], 'Up to date: 2 of 3 databases.\n']);
   await tenants.get('tenant-2').exec('ALTER TABLE u RENAME TO t');
@@ -54,6 +54,16 @@ test('migrate --match lists the failures, and the next run does the rest', async
   assert.equal((await migrate('--status'))[0], 1);
   const [code, , said] = await run('migrate', '--match', 'tenant_*', 'migrations');
   assert.deepEqual([code, String(said).split('\n')[0]], [1, 'dqlite-node: no database matches "tenant_*"']);
+});
+
+test('migrate does not create a database when --match is forgotten', async t => {
+  const { tenants, run } = await start(t);
+  const [code, , said] = await run('migrate', 'tenant-*', 'migrations');
+  assert.equal(code, 2);
+  assert.match(String(said), /To migrate the 3 databases with such a name, add --match/);
+  assert.equal((await tenants.list()).length, 4);
+  await tenants.get('tenant-?').exec('CREATE TABLE t (v)');
+  assert.deepEqual(await run('migrate', 'tenant-?', 'migrations'), [0, ['1_add.sql'], '']);
 });
 
 test('migrate --match stops at SIGINT, even while a migration waits for the lock', async t => {
