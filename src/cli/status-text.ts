@@ -25,7 +25,7 @@ const WITNESS_STATES: Readonly<Record<WitnessStatus['state'], string>> = {
   protected: 'protected: either node continues if the other is lost',
   noFailover: 'NO FAILOVER: the loss of a node can stop writes',
   oneCopy: 'ONE COPY: new commits are stored on one disk only',
-  waiting: 'waiting: no node has taken over',
+  waiting: 'waiting: writes stop until the missing node or the witness is back',
   majority: 'not in use with three or more voters',
 };
 

@@ -39,8 +39,11 @@ function witnessFindings(
     const message = `the witness ${option} is not set up: ${setupProblem ?? 'the leader does that, if it has the same option'}`;
     return [{ kind: 'witness-missing', severity: 'problem', message }];
   }
-  const setting = state === undefined ? 'turned off' : state.location;
-  const message = `its witness option ${option} is ignored, because the cluster's witness is ${setting}`;
+  const message =
+    state === undefined
+      ? `its witness option ${option} is ignored, because the cluster's witness is turned off`
+      : `its witness option ${option} differs from the cluster's witness ${state.location}. Unless "dqlite-node cluster witness" has set that one, ` +
+        'the option replaces it when this node leads: give both nodes the same option';
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
 }
 
