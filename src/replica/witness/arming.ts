@@ -74,7 +74,8 @@ export class Arming {
   /** Proves that the store works for this node and these members, and that all see the same one. Resolves with its id. */
   async prove(location: string, members: readonly Peer[]): Promise<string> {
     const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
-    const [storeId] = await Promise.all([store.establishId(random), store.prove(random)]);
+    const storeId = await store.establishId(random);
+    await store.prove(random);
     await Promise.all(members.map(member => this.#exchange.send(member, { kind: 'check', location, storeId })));
     return storeId;
   }

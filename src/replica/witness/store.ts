@@ -76,7 +76,7 @@ export class WitnessStore {
 
   /** Creates an object with a new name, because a server can reject a taken name before it checks permissions or space. */
   async createProbe(random: Random): Promise<string> {
-    const name = `${this.#root}probes/${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
+    const name = `${this.#root}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
     await this.#create(name, 'first');
     return name;
   }
@@ -161,9 +161,10 @@ export class WitnessStore {
 
   /** Removes the probes that a restart or a failed request has left. */
   async pruneProbes(): Promise<void> {
-    const folder = `${this.#root}probes/`;
-    const listed = await this.#request(objects => objects.list(folder, { limit: LIST_LIMIT }));
-    const old = listed.filter(({ name }) => Number.parseInt(name, 10) < this.#clock.wallMs() - PROBE_MS);
+    // Probes lie beside the id. A directory of their own would be removed when empty, under another node's create.
+    const folder = this.#root;
+    const listed = await this.#request(objects => objects.list(folder, { after: 'probe-', limit: LIST_LIMIT }));
+    const old = listed.filter(({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_MS);
     if (old.length > 0) await this.#request(objects => objects.remove(old.map(({ name }) => folder + name)));
   }
 

@@ -297,7 +297,7 @@ scenario('the store keeps a bounded number of records', async pair => {
   const { store, clientHost } = pair.world;
   const objects = store.at(LOCATION).at(LOCATION, clientHost.clock);
   for (const name of ['1-a', '2-b', '3-c'])
-    await objects.create(`witness-${pair.leader.node!.clusterId}/probes/${name}`, new Uint8Array(1));
+    await objects.create(`witness-${pair.leader.node!.clusterId}/probe-${name}`, new Uint8Array(1));
   for (let round = 0; round < 15; round++) {
     assert.equal(await demote(pair), undefined);
     await pair.world.protected();
