@@ -190,7 +190,7 @@ test('5.3: entries that are there already are not deleted by an old request', ()
     term: 2,
     rejected: 0,
     lastIndex: 2,
-    features: 0xd700_03e8_0000_120dn,
+    features: 0xd700_03e8_0000_920dn,
   });
 });
 
