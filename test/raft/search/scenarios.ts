@@ -3,8 +3,8 @@
 import type { Budget, Scenario } from './search.ts';
 
 export interface Bounded extends Scenario {
-  /** Replaces parts of `budget` in a long search. */
-  readonly large: Budget;
+  /** Replaces parts of `budget` in a long search. Missing if the next larger bound has many millions of states. */
+  readonly large?: Budget;
 }
 
 const TWO = ['voter', 'voter'] as const;
@@ -35,7 +35,6 @@ export const SCENARIOS: Record<string, Bounded> = {
     roles: TWO,
     setup: ARMED,
     budget: { crashes: 1, slowWrites: 1, writes: 1, networkFaults: 1 },
-    large: { timeouts: 1 },
   },
   'witness: changes to an armed pair': {
     roles: TWO,
@@ -70,7 +69,6 @@ export const SCENARIOS: Record<string, Bounded> = {
     setup: ARMED,
     changes: [[3, 'voter']],
     budget: { changes: 1, crashes: 1 },
-    large: { slowWrites: 1, timeouts: 1 },
   },
   'witness: a leadership transfer': {
     roles: TWO,
@@ -114,7 +112,6 @@ export const SCENARIOS: Record<string, Bounded> = {
     leases: true,
     setup: leased('2 to 1', '2 to 3', '3 to 1', '3 to 2'),
     budget: { transfers: 1, reads: 1, crashes: 1, campaigns: 1 },
-    large: { timeouts: 1, campaigns: 0, crashes: 0 },
   },
   'a voter has lost an entry': {
     roles: THREE,
@@ -126,6 +123,5 @@ export const SCENARIOS: Record<string, Bounded> = {
     roles: THREE,
     setup: [...LOST_ENTRY, ...Array.from({ length: 5 }, () => HEARTBEAT).flat()],
     budget: { timeouts: 2, crashes: 1 },
-    large: { timeouts: 3 },
   },
 };
