@@ -46,18 +46,14 @@ function c(nodes: 1 | 3, workload: string, connections: number): number {
 const SOURCES: Readonly<Record<string, () => number[]>> = {
   'INSERT, three nodes': () => postgres('INSERT'),
   'Point read, three nodes': () => postgres('point read'),
-  'Transaction with `retries`, three nodes': () => postgres('transaction with `retries`'),
   'Default transaction, three nodes': () => postgres('default transaction'),
   'Default transaction, 1 ms on every link': () =>
     ['default transaction', 'transaction with `retries`'].map(kind =>
       cell('ours : PostgreSQL', { workload: `${kind}, 1 ms on every link` }),
     ),
   '1 kB writes, 16 connections': () => [c(1, 'write', 16), c(3, 'write', 16)],
-  '1 kB writes, 1 connection': () => [c(1, 'write', 1), c(3, 'write', 1)],
   'Point reads, one node': () => [c(1, 'read', 1), c(1, 'read', 16)],
-  '90% reads and 10% writes, one node, 16 connections': () => [c(1, 'mix', 16)],
   'Failover after the leader crashes': () => [cell('median', { event: 'leader crash (20 runs)' })],
-  'Planned leadership transfer': () => [cell('median', { event: 'graceful leadership transfer (20 runs)' })],
 };
 
 /** A figure is a number before "times" or "ms", alone or in a list. */

@@ -18,6 +18,7 @@ import { blocksOf, commandsOf } from './support/docs/readme.ts';
 const PLAYED = [
   'README.md',
   ...[
+    'quick-start',
     'operations/membership',
     'operations/security',
     'guides/client',

@@ -1,4 +1,4 @@
-/** A machine with a node on it, started with the same command at every start, as the README says. */
+/** A machine with a node on it, started with the same command at every start, as the quick start says. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
 import { closeSync, cpSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';

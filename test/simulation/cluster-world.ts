@@ -37,7 +37,7 @@ export interface ClusterWorldOptions {
   /** The nodes have the default times, instead of short ones. */
   readonly hasDefaultTimes?: boolean | undefined;
   /**
-   * How the leader manages roles. Then the nodes are started as the README says: always with the list of all nodes, and
+   * How the leader manages roles. Then the nodes are started as the quick start says: always with the list of all nodes, and
    * without ids. By default they are started with ids and added by hand, and keep their roles.
    */
   readonly roles?: RoleOptions | undefined;

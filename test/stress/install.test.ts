@@ -1,5 +1,5 @@
 /**
- * The package as npm installs it into an empty folder, from a packed file and from a git URL: the README's first cluster runs
+ * The package as npm installs it into an empty folder, from a packed file and from a git URL: the quick start's cluster runs
  * as typed, and so does a program with a node of its own. This needs a registry for the dependencies.
  */
 
@@ -40,12 +40,12 @@ async function cloned(t: TestContext): Promise<string> {
   return folder;
 }
 
-/** Runs the README's commands and examples, up to and including the client of the first cluster. */
+/** Runs the examples of the README and the quick start, up to and including the client of the first cluster. */
 async function playFirstCluster(t: TestContext, cwd: string): Promise<void> {
   const ports = new Map<string, number>();
-  const readme = blocksOf('README.md');
-  const blocks = readme.slice(0, readme.findIndex(({ text }) => text.includes("from 'dqlite-node/client'")) + 1);
-  assert.ok(blocks.length > 0, 'the README has no client example');
+  const all = ['README.md', 'docs/quick-start.md'].flatMap(name => blocksOf(name));
+  const blocks = all.slice(0, all.findIndex(({ text }) => text.includes("from 'dqlite-node/client'")) + 1);
+  assert.ok(blocks.length > 0, 'the quick start has no client example');
   for (const [address] of blocks
     .map(({ text }) => text)
     .join('')
