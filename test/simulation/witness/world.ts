@@ -2,7 +2,7 @@
 
 import { recover } from '../../../src/admin/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
-import type { Clock } from '../../../src/host/types.ts';
+import { isOutOfResources, type Clock } from '../../../src/host/types.ts';
 import { DqliteError } from '../../../src/lib/errors.ts';
 import type { SeededRandom } from '../../../src/lib/random.ts';
 import { ID_FILE, IdFile } from '../../../src/node/directory/id-file.ts';
@@ -86,7 +86,11 @@ export class Machine {
       join: world.members.map(({ address }) => address),
       witness: this.hasOption && !isOldVersion ? LOCATION : undefined,
       logger: world.logger(this.name, fields => world.noted(this.name, fields)),
-      onFailure: error => world.violated(new Violation(`${this.name} gave up: ${String(error)}`, { cause: error })),
+      onFailure: error => {
+        // A node stops if its disk is full while it truncates or replaces its log.
+        if (isOutOfResources(error)) world.scheduler.schedule(0, () => this.host === host && this.end('kill'));
+        else world.violated(new Violation(`${this.name} gave up: ${String(error)}`, { cause: error }));
+      },
     });
     if (this.host === host) this.node = node;
   }
