@@ -6,6 +6,7 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clusterStatus } from '../../src/cluster/index.ts';
 import { nodeHost } from '../../src/host/index.ts';
+import { DELETED, Offers } from '../../src/register/files/offer.ts';
 import { Child, completeLines, run } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
 import { isAlive } from '../support/supervision/machine.ts';
@@ -51,6 +52,43 @@ test('one machine', async t => {
     await machine.supervisor.line(/^ready$/);
     assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
   });
+});
+
+test('removing one of two overlapping globs keeps the files', async t => {
+  const machine = await Machine.create(t);
+  const runOnce = async (globs: readonly string[], script = ''): Promise<void> => {
+    await machine.run(
+      script,
+      globs.flatMap(glob => ['--replicate-files', glob]),
+    );
+    await machine.kill();
+  };
+  for (const name of ['a', 'b']) machine.write(`data/keys/${name}`, name);
+  await runOnce(['data/**']);
+  // The first glob in sort order names a file.
+  await runOnce(['data/**', 'auth=data/keys/**'], "fs.renameSync('data/keys/a', 'data/keys/c')");
+  await runOnce(['data/**']);
+  assert.deepEqual(contentsOf(machine, 'data/keys'), { b: 'b', c: 'a' });
+  await runOnce(['data/**', 'keys=data/keys/**'], "fs.writeFileSync('data/keys/b', 'changed')");
+  await runOnce(['keys=data/keys/**']);
+  assert.deepEqual(contentsOf(machine, 'data/keys'), { b: 'changed', c: 'a' });
+});
+
+test('starts after a path that cannot be read is no longer replicated', async t => {
+  const machine = await Machine.create(t);
+  machine.write('data/uploads/a', 'a');
+  await machine.run('', ALL);
+  await machine.kill();
+  fs.writeFileSync(Buffer.concat([Buffer.from(machine.at('data/uploads/caf')), Buffer.of(0xe9)]), 'not UTF-8');
+  await machine.run("fs.writeFileSync('started', 'yes')", [...ALL, '--local', 'data/uploads/**']);
+  assert.equal(machine.read('started'), 'yes');
+});
+
+test('a file that one machine has changed and another has deleted needs a choice', () => {
+  const offers = new Offers();
+  offers.add('a', [['key', 'hash', 'changed']]);
+  offers.add('b', [['key', DELETED, 'changed']]);
+  assert.match(offers.choice ?? '', /key exists on a, but may have been deleted on b/);
 });
 
 test('an import waits for a serve node, unless it was in the minority at the bootstrap', async t => {

@@ -74,11 +74,16 @@ export class CoverageRecord {
     for (const coverage of this.#all) {
       if (coverage.globs === current || coverage.baseline !== undefined) continue;
       const hashes: Baseline['hashes'] = {};
-      for (const found of (await list(coverage.globs)).values()) {
+      // The operator may have excluded a path because it cannot be read.
+      for (const found of (await list(coverage.globs, '/', true)).values()) {
         await yieldIfDue();
         if (flawOf(found.stats) !== undefined || this.of(found.file, found.stats.isDirectory()) !== coverage) continue;
-        const entry = read(found)?.entry;
-        if (entry !== undefined) hashes[found.file] = entry.hash;
+        try {
+          const entry = read(found)?.entry;
+          if (entry !== undefined) hashes[found.file] = entry.hash;
+        } catch (error) {
+          if ((error as NodeJS.ErrnoException).code !== 'EACCES') throw error;
+        }
       }
       const roots = Object.fromEntries(coverage.globs.roots.map(root => [root, identityOf(root)]));
       coverage.baseline = { hashes, roots };

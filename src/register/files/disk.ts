@@ -74,10 +74,14 @@ function leadsToDirectory(link: string): boolean {
   }
 }
 
-/** Returns everything that is replicated at or below a path, with each directory before its content. */
-export async function list(globs: FileGlobs, top = '/'): Promise<Map<string, Found>> {
+/**
+ * Returns everything that is replicated at or below a path, with each directory before its content. It fails at a path
+ * that it cannot list, unless `skipsUnreadable` is true.
+ */
+export async function list(globs: FileGlobs, top = '/', skipsUnreadable = false): Promise<Map<string, Found>> {
   const all = new Map<string, Found>();
-  const visit = async (file: string): Promise<void> => {
+  const visit = (file: string): Promise<void> => (skipsUnreadable ? add(file).catch(() => {}) : add(file));
+  const add = async (file: string): Promise<void> => {
     await yieldIfDue();
     const found = all.has(file) ? undefined : find(globs, file);
     if (found === undefined) return;
@@ -85,7 +89,7 @@ export async function list(globs: FileGlobs, top = '/'): Promise<Map<string, Fou
     if (!found.stats.isDirectory()) return;
     for (const bytes of unlessMissing(() => fs.readdirSync(file, 'buffer')) ?? []) {
       const child = path.join(file, bytes.toString());
-      if (!bytes.equals(Buffer.from(bytes.toString())) && globs.isAffectedBy(child))
+      if (!skipsUnreadable && !bytes.equals(Buffer.from(bytes.toString())) && globs.isAffectedBy(child))
         throw new Error(`the name of ${child} is not valid UTF-8`);
       await visit(child);
     }

@@ -158,14 +158,23 @@ export class FileGlobs {
     return this.#globs.filter(({ name }) => name.endsWith('=')).map(({ root }) => root);
   }
 
-  /** The entries of `--local` that can override a glob, in the same form. */
+  /**
+   * The entries of `--local` that can override a glob, in the same form, and the pairs of globs that give a file different
+   * names. Removing either kind needs an import.
+   */
   get exceptions(): string[] {
     const exceptions = this.settings.local.flatMap(({ root, rest }) =>
       this.#globs
         .filter(glob => isWithin(root, glob.root) || (isWithin(glob.root, root) && rest.length > 1))
         .map(glob => path.join(glob.name, path.relative(glob.root, root), ...rest)),
     );
-    return [...new Set(exceptions)].toSorted();
+    const overlaps = this.#globs.flatMap(outer =>
+      this.#globs
+        .filter(({ root }) => isWithin(root, outer.root))
+        .filter(({ root, name }) => path.join(outer.name, relativeTo(outer.root, root)) !== name)
+        .map(inner => `${inner.entry} within ${outer.entry}`),
+    );
+    return [...new Set([...exceptions, ...overlaps])].toSorted();
   }
 
   /** Returns undefined if the path is not replicated. A directory is replicated if it can contain a match. */

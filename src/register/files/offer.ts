@@ -169,12 +169,18 @@ export class Offers {
       one => isLocalContent(one) || (one.kind === 'renamed' && one.hash !== DELETED && changed === undefined),
     );
     const other = contents.find(({ hash }) => hash !== contents[0]!.hash);
-    if (other !== undefined)
-      return `differs between ${contents[0]!.address} and ${other.address}. Keep the correct file, and move the other one away`;
-    const holder = copy ?? (changed !== undefined && contents.length === 0 ? first('kept') : undefined);
+    if (other !== undefined) {
+      // Moving a changed file away would count as its deletion.
+      const advice = changed
+        ? 'Copy the correct file over the other one'
+        : 'Keep the correct file, and move the other one away';
+      return `differs between ${contents[0]!.address} and ${other.address}. ${advice}`;
+    }
+    const deletion = all.find(({ kind, hash }) => kind === 'changed' && hash === DELETED);
+    const holder = copy ?? (deletion && (contents[0] ?? first('kept')));
     const without =
       copy === undefined
-        ? changed?.address
+        ? deletion?.address
         : [...this.#haveCopies].find(machine => !all.some(({ address }) => address === machine));
     if (holder === undefined || without === undefined) return undefined;
     return `exists on ${holder.address}, but may have been deleted on ${without}. Remove the file or copy it. If one machine has all the correct files, move the directory away on the others`;
