@@ -153,6 +153,10 @@ test('many start at once on a directory with the lock of a dead process: one get
 
 test('damage: the file and the place, and nothing is changed', async t => {
   const good = await usedDirectory(t, '--snapshot-threshold', '10', '--snapshot-trailing', '4');
+  // A slow snapshot can include the last entry, and damage in a segment that is not needed prevents no start.
+  const node = await serve(t, { directory: good });
+  await (await Connection.open(node.address, 'x.db')).exec('CREATE TABLE later (a)');
+  await node.stop();
   const names = readdirSync(good);
   const closed = names.filter(name => /^\d{16}-\d{16}$/.test(name)).sort();
   const indexOf = (name: string): number => Number(name.split('-')[2]);

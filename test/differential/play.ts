@@ -280,7 +280,8 @@ class Player {
       if (!commits) return false;
       const answer = await this.#ask(other.run, rival, 'other');
       if (!hasFailed(answer, 'SQLITE_BUSY')) rivalAnswer = answer;
-      else assert.ok(!hasTime || this.#workload.hasTemporary || ran.some(step => !step.isPlain), 'took the lock');
+      // A step that needed the lock and did not get it makes the next one take it.
+      else assert.ok(!hasTime || this.#workload.hasTemporary || steps.some(step => !step.isPlain), 'took the lock');
       return true;
     });
     this.history.push(commits ? 'COMMIT;' : 'ROLLBACK;');
