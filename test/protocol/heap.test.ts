@@ -47,7 +47,7 @@ test('hundreds of small idle transactions leave room for other databases', async
   const first = await server.connect('greedy');
   await first.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)');
   const other = await server.connect('other');
-  for (const client of await server.connectMany('greedy', 350)) {
+  for (const client of await server.connectMany('greedy', 900)) {
     await client.exec('BEGIN');
     assert.deepEqual(await client.query('SELECT a FROM t'), [[1]]);
   }
