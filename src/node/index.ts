@@ -34,4 +34,4 @@ export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions, OwnDatabasesOptions } from './own-clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';
-export { FOUNDER_IDS } from './directory/identity.ts';
+export { FOUNDER_IDS } from './directory/id-file.ts';

@@ -31,6 +31,8 @@ function declarations(root: string): ReadonlyMap<string, Declared> {
     // An alias has the members of the types that it stands for.
     const [, inherited = ''] = / extends (.*) \{$/.exec(head) ?? /^type .* = (.*);$/.exec(head) ?? [];
     const members = lines.map(line => /^ {2}(?:(?:readonly|static|get) )*(\w+)[?(<:]/.exec(line)?.[1]);
+    // Two entry points can export one name. Earlier references list only the first.
+    if (found.has(name)) continue;
     found.set(name, {
       parents: inherited.match(/\w+/g) ?? [],
       members: new Set(members.filter(member => member !== undefined)),

@@ -13,15 +13,9 @@ import { uint32At } from '../../lib/bytes.ts';
 import { DqliteError } from '../../lib/errors.ts';
 import type { Configuration, ServerId } from '../../raft/index.ts';
 import { witnessLocationOf } from '../../replica/index.ts';
-import { RESTORING, type IdFile, type Identity } from './id-file.ts';
+import { FOUNDER_IDS, RESTORING, type IdFile, type Identity } from './id-file.ts';
 import type { Info } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
-
-/**
- * A node with one of these ids and an empty directory bootstraps a cluster, unless `join` or `new` is set. C dqlite
- * uses the same ids (raft and disk spec section 5.5).
- */
-export const FOUNDER_IDS: readonly ServerId[] = [1n, 0x2dc171858c3155ben];
 
 /**
  * - `found`: the node founds a cluster of one.
