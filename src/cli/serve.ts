@@ -334,7 +334,7 @@ export function stopSignal(): Promise<'stopped'> {
       resolve('stopped');
     };
     for (const signal of STOP_SIGNALS) process.on(signal, stop);
-    process.on('message', message => message === 'shutdown' && stop());
+    if (process.connected) process.on('message', message => message === 'shutdown' && stop());
     process.channel?.unref();
   });
 }
