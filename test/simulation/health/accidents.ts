@@ -109,7 +109,12 @@ async function reload({ site }: Scene, tables: readonly string[]): Promise<void>
   const { id } = await run(db => db.cluster.leader());
   const nodes = site.machines.map(({ node }) => node!);
   const other = nodes.find(node => node.id !== id)?.id;
-  const transfer = (to: bigint): Promise<unknown> => run(db => db.cluster.transfer(to));
+  // After a disk has hung, the target can still wait for a write. Each attempt takes an election timeout.
+  const transfer = (to: bigint, attempts = 60): Promise<unknown> =>
+    run(db => db.cluster.transfer(to)).catch((error: unknown) => {
+      if (attempts === 1 || !String(error).includes('no connection to remote server')) throw error;
+      return transfer(to, attempts - 1);
+    });
   // A local reader keeps the database open on the first leader.
   const reader = await nodes.find(node => node.id === id)!.connect(DATABASE, { reads: 'local' });
   await rowsIn(reader);
