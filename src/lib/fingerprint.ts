@@ -1,4 +1,4 @@
-/** A short text that differs, but for one case in 2^64, if the bytes differ. Not for secrets. */
+/** Returns a 64-bit hash of the bytes as text. It is not cryptographic. */
 export class Fingerprint {
   #length = 0;
   #a = 0x811c9dc5 | 0;

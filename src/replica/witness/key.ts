@@ -124,7 +124,7 @@ export class Key {
     if (proposal !== undefined && !this.#isProven) await this.#prove();
     try {
       const reading = await this.#context.storeAt(location).decide(this.binding, proposal, node.raft.commitIndex);
-      // A node that lacks entries which it had when it claimed was restored from an old copy.
+      // If this node is missing entries that it had when it claimed, its directory is an old copy.
       const isOldCopy =
         reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
       this.reading = isOldCopy ? 'superseded' : reading.kind;
@@ -178,7 +178,7 @@ function unusable(kind: Reading['kind'], location: string): DqliteError {
   }
   return new DqliteError(
     'CONFIGURATION',
-    `the witness ${location} shows that the cluster has entries which this node lacks`,
+    `the witness ${location} shows that this node is missing entries of the cluster`,
     {
       hint: 'if both voters were restored from old copies, run "dqlite-node cluster witness" with this location again',
     },
