@@ -11,7 +11,7 @@ RUN npm install --global /tmp/dqlite-node-*.tgz \
 USER 1000:1000
 
 # Set `docker run --memory` to at least 512 MiB (640 with an archive). The node sizes its page cache from that limit
-# (docs/operations/running-a-cluster.md, "Memory and disk").
+# (docs/reference/limits.md).
 # Run node directly, because a shell or npx would not forward SIGTERM.
 ENTRYPOINT ["node", "--heap-growing-percent=300", "/usr/local/bin/dqlite-node"]
 CMD ["--help"]

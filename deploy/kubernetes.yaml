@@ -83,7 +83,7 @@ spec:
             httpGet: { path: /ready, port: http }
             periodSeconds: 5
             timeoutSeconds: 5
-          # The node sizes its page cache from this limit, and the databases can be larger (docs/operations/running-a-cluster.md, "Memory and disk").
+          # The node sizes its page cache from this limit, and the databases can be larger (docs/reference/limits.md).
           resources:
             requests: { cpu: 500m, memory: 2Gi }
             limits: { memory: 2Gi }

@@ -44,7 +44,8 @@ test('all files name the same minimum of memory, which has room for the page cac
     const [, amount, unit] = /(?:node|--memory` to|MemoryMax to) at least (\d+) ?([MG])/.exec(read(file))!;
     return Number(amount) * (unit === 'G' ? 1024 : 1);
   };
-  const mib = minimumIn('docs/operations/running-a-cluster.md');
+  const mib = minimumIn('docs/reference/limits.md');
+  assert.equal(minimumIn('docs/operations/running-a-cluster.md'), mib);
   for (const file of ['Dockerfile', 'dqlite-node.service']) assert.equal(minimumIn(`deploy/${file}`), mib, file);
   assert.ok(1024 * Number(/limits: \{ memory: (\d+)Gi \}/.exec(read('deploy/kubernetes.yaml'))?.[1]) >= mib);
   const { cacheBytes, maxMemoryBytes } = engineOptionsOf({}, mib * MIB);

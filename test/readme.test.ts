@@ -29,6 +29,7 @@ const PLAYED = [
     'guides/orms',
     'guides/postgresql',
     'operations/undo',
+    'reference/undo-rules',
     'operations/backup',
     'operations/s3',
   ].map(name => `docs/${name}.md`),
@@ -130,7 +131,7 @@ test('commands with parts of file names find tests', () => {
 test('limits are as they say', () => {
   const { sqlite, ...engine } = defaultEngineOptions;
   const limits = { ...engine, ...Object.fromEntries(Object.entries(sqlite).map(([k, v]) => [`sqlite.${k}`, v])) };
-  const told = [...read('docs/operations/running-a-cluster.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
+  const told = [...read('docs/reference/limits.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
   assert.ok(told.length > 8, `${told.length} limits were found`);
   for (const [, name, value, unit] of told) {
     const limit = (limits as Readonly<Record<string, number>>)[name!];
@@ -143,11 +144,16 @@ test('links between documents lead somewhere', () => {
     name.endsWith('.md'),
   );
   let count = 0;
-  for (const document of ['README.md', 'CONTRIBUTING.md', ...documents.map(name => path.join('docs', name))]) {
+  for (const document of [
+    'README.md',
+    'CHANGELOG.md',
+    'CONTRIBUTING.md',
+    ...documents.map(name => path.join('docs', name)),
+  ]) {
     const markdown = read(document).replaceAll(/^```[^]*?^```$/gm, '');
-    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]+)(?:#([^)]+))?\)/g)) {
+    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)/g)) {
       count++;
-      const text = read(path.join(path.dirname(document), file!));
+      const text = read(file === '' ? document : path.join(path.dirname(document), file!));
       if (anchor === undefined) continue;
       const anchors = [
         ...[...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) => anchorOf(heading!)),

@@ -1,4 +1,4 @@
-/** What docs/operations/monitoring.md quotes is what the code says. */
+/** The reference pages for log messages, metrics and alerts match the code. */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -6,7 +6,9 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { ROOT } from './support/paths.ts';
 
-const DOCUMENT = readFileSync(path.join(ROOT, 'docs/operations/monitoring.md'), 'utf8');
+const DOCUMENT = ['log-messages', 'metrics']
+  .map(name => readFileSync(path.join(ROOT, `docs/reference/${name}.md`), 'utf8'))
+  .join('\n');
 
 /** The quoted words in a column of the table with this heading. */
 function quotedIn(heading: string, column = 0): string[] {
