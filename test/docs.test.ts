@@ -229,7 +229,8 @@ function headingsOf(document: string, pattern: RegExp): Set<string> {
 }
 
 test('comments cite the design rules, each rule somewhere', () => {
-  const headings = headingsOf('internals/design-rules.md', /^### (.+)$/gm);
+  const parts = readdirSync(path.join(ROOT, 'docs/internals/design-rules'));
+  const headings = new Set(parts.flatMap(part => [...headingsOf(`internals/design-rules/${part}`, /^## (.+)$/gm)]));
   const cited = new Set<string>();
   for (const [file, text] of commented()) {
     for (const [, names] of text.matchAll(/design rules((?:,? (?:and )?"[^"]+")+)/gi)) {

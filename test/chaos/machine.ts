@@ -8,7 +8,7 @@ import type { Lan } from './lan.ts';
 
 const PORT = 9001;
 const START_MS = 60_000;
-/** docs/operations/running-a-cluster.md promises that a node ends within this time. */
+/** docs/operations/deployment.md promises that a node ends within this time. */
 const STOP_MS = 30_000;
 
 export interface MachineOptions {

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { messageOf } from '../../src/lib/errors.ts';
 import { DIRECTORY, NodeWorld } from './node-world.ts';
 
-/** What docs/operations/running-a-cluster.md promises. */
+/** What docs/reference/data-directory.md promises. */
 const PROMISED_MS = 100;
 const HEARTBEAT_MS = 500;
 
