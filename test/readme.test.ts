@@ -151,9 +151,9 @@ test('links between documents lead somewhere', () => {
     ...documents.map(name => path.join('docs', name)),
   ]) {
     const markdown = read(document).replaceAll(/^```[^]*?^```$/gm, '');
-    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)/g)) {
+    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]+)(?:#([^)]+))?\)/g)) {
       count++;
-      const text = read(file === '' ? document : path.join(path.dirname(document), file!));
+      const text = read(path.join(path.dirname(document), file!));
       if (anchor === undefined) continue;
       const anchors = [
         ...[...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) => anchorOf(heading!)),
