@@ -43,7 +43,7 @@ const MODULES: readonly Module[] = [
     name: 'dqlite-node',
     summary: 'Runs a node in your application. See [Embedding a node](../guides/embedding.md).',
     index: 'node/index.d.ts',
-    others: { 'archive/place.d.ts': ['ArchiveOptions'], 'sqlite/sqlite.d.ts': ['SqliteLimits'] },
+    others: { 'recovery/archive/place.d.ts': ['ArchiveOptions'], 'core/sqlite/sqlite.d.ts': ['SqliteLimits'] },
   },
   {
     // Its index exports wrappers and aliases, to match the shape of better-sqlite3. These are the declarations behind them.
@@ -53,16 +53,16 @@ const MODULES: readonly Module[] = [
       'better-sqlite3, and `DatabaseSync` that of `node:sqlite`. Members without a description behave as in those libraries. ' +
       'The type names of `@types/better-sqlite3`, such as `Database.Options` and `Database.Transaction`, are also available.',
     others: {
-      'sync/better-sqlite3/database.d.ts': ['Database', 'DatabaseOptions', 'PragmaOptions'],
-      'sync/better-sqlite3/statement.d.ts': ['Statement as Database.Statement', 'RunResult'],
-      'sync/better-sqlite3/transaction.d.ts': ['TransactionFunction'],
-      'sync/better-sqlite3/backup.d.ts': ['BackupOptions', 'BackupProgress'],
-      'sync/better-sqlite3/error.d.ts': ['SqliteError'],
-      'sync/node-sqlite/database-sync.d.ts': ['backup', 'DatabaseSync', 'DatabaseSyncOptions'],
-      'sync/node-sqlite/statement-sync.d.ts': ['StatementSync', 'StatementOptions', 'StatementResult'],
-      'sync/node-sqlite/tag-store.d.ts': ['TagStore'],
-      'sync/cluster/options.d.ts': ['ClusterOptions'],
-      'sync/lock-signal.d.ts': ['LockSignal'],
+      'drivers/sync/better-sqlite3/database.d.ts': ['Database', 'DatabaseOptions', 'PragmaOptions'],
+      'drivers/sync/better-sqlite3/statement.d.ts': ['Statement as Database.Statement', 'RunResult'],
+      'drivers/sync/better-sqlite3/transaction.d.ts': ['TransactionFunction'],
+      'drivers/sync/better-sqlite3/backup.d.ts': ['BackupOptions', 'BackupProgress'],
+      'drivers/sync/better-sqlite3/error.d.ts': ['SqliteError'],
+      'drivers/sync/node-sqlite/database-sync.d.ts': ['backup', 'DatabaseSync', 'DatabaseSyncOptions'],
+      'drivers/sync/node-sqlite/statement-sync.d.ts': ['StatementSync', 'StatementOptions', 'StatementResult'],
+      'drivers/sync/node-sqlite/tag-store.d.ts': ['TagStore'],
+      'drivers/sync/cluster/options.d.ts': ['ClusterOptions'],
+      'drivers/sync/lock-signal.d.ts': ['LockSignal'],
     },
   },
   {
@@ -70,14 +70,14 @@ const MODULES: readonly Module[] = [
     summary:
       'The [API of the `sqlite3` package](../guides/sqlite3.md). Members without a description behave as in that package.',
     others: {
-      'sync/sqlite3/database.d.ts': ['DatabaseOptions'],
-      'sync/sqlite3/callbacks.d.ts': ['Sqlite3Error'],
+      'drivers/sync/sqlite3/database.d.ts': ['DatabaseOptions'],
+      'drivers/sync/sqlite3/callbacks.d.ts': ['Sqlite3Error'],
     },
   },
   {
     name: 'dqlite-node/past',
     summary: 'Point-in-time recovery and historical queries. See [Undo](../operations/undo.md).',
-    index: 'point-in-time/index.d.ts',
+    index: 'recovery/point-in-time/index.d.ts',
   },
   {
     name: 'dqlite-node/testing',

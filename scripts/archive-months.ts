@@ -1,6 +1,6 @@
 /** The full-length runs of `test/simulation/archive-months.ts`. */
 
-import { HOUR_MS } from '../src/archive/archived-node.ts';
+import { HOUR_MS } from '../src/recovery/archive/archived-node.ts';
 import { MonthsRun } from '../test/simulation/archive-months.ts';
 import { scriptArguments } from './options.ts';
 

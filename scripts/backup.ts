@@ -19,13 +19,13 @@ import {
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseChunk } from '../src/archive/format/names.ts';
+import { parseChunk } from '../src/recovery/archive/format/names.ts';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { connect, type Client } from '../src/client/index.ts';
-import { SeededRandom } from '../src/lib/random.ts';
+import { SeededRandom } from '../src/base/lib/random.ts';
 import { Node } from '../src/node/index.ts';
-import { listMoments, openPast } from '../src/point-in-time/index.ts';
-import { SourceDatabase } from '../src/admin/index.ts';
+import { listMoments, openPast } from '../src/recovery/point-in-time/index.ts';
+import { SourceDatabase } from '../src/recovery/index.ts';
 import { shiftedHost } from '../test/support/faults/shifted-clock.ts';
 import { until } from '../test/support/wait.ts';
 import { freePort, NodeProcess } from './bench/cluster.ts';

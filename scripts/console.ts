@@ -1,5 +1,5 @@
 /**
- * Packs the web console into `dist/src/http/console/files.js`. Only `editor.js` (CodeMirror) and `plot.js` (uPlot)
+ * Packs the web console into `dist/src/node/console/files.js`. Only `editor.js` (CodeMirror) and `plot.js` (uPlot)
  * import packages. They are bundled with them and with their licenses. The other files are served as they are written.
  */
 
@@ -10,7 +10,7 @@ import { gzipSync } from 'node:zlib';
 import { build } from 'esbuild';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-const PAGE = path.join(ROOT, 'src/http/console/page');
+const PAGE = path.join(ROOT, 'src/node/console/page');
 /** These are large, and load when they are needed. */
 const BUNDLES: Readonly<Record<string, string>> = { 'editor.js': 'SQL editor', 'plot.js': 'chart module' };
 
@@ -55,6 +55,6 @@ files.set('index.html', files.get('index.html')!.replace('</head>', `${links.joi
 
 const packed = [...files].map(([name, text]) => [name, gzipSync(text).toString('base64')]);
 writeFileSync(
-  path.join(ROOT, 'dist/src/http/console/files.js'),
+  path.join(ROOT, 'dist/src/node/console/files.js'),
   `${allLicenses}export const FILES = new Map(${JSON.stringify(packed, undefined, 2)});\n`,
 );

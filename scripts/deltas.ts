@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { administer, connect, type Client } from '../src/client/index.ts';
-import { createSecret } from '../src/host/index.ts';
+import { createSecret } from '../src/base/host/index.ts';
 import type { NodeOptions } from '../src/node/index.ts';
 import { median } from '../test/support/median.ts';
 import { freePort } from '../test/support/ports.ts';

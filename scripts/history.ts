@@ -7,8 +7,8 @@ import os from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { numberOption } from '../src/cli/usage.ts';
-import { nodeHost } from '../src/host/index.ts';
-import { openPast } from '../src/point-in-time/index.ts';
+import { nodeHost } from '../src/base/host/index.ts';
+import { openPast } from '../src/recovery/point-in-time/index.ts';
 import { orUsage, scriptArguments } from './options.ts';
 
 const USAGE = `node dist/scripts/history.js [--mib N] [--log-percent N] [--only NAMES]
@@ -62,7 +62,7 @@ async function perform({ name, archive, at, database, output, sql }: Task): Prom
 async function measure(folder: string): Promise<void> {
   // The measured processes must not load this code.
   const { DATABASE, writeSyntheticArchive } = await import('../test/support/archive/synthetic-archive.ts');
-  const { streamOf } = await import('../src/simulation/index.ts');
+  const { streamOf } = await import('../src/base/simulation/index.ts');
   const databaseBytes = MIB * (orUsage(USAGE, () => numberOption('mib', values.mib, [1, 200_000])) ?? 1024);
   const percent = orUsage(USAGE, () => numberOption('log-percent', values['log-percent'], [1, 200])) ?? 10;
   const [archive, output] = [path.join(folder, 'archive'), path.join(folder, 'output')];

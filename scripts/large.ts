@@ -6,10 +6,10 @@ import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { forkInstantly } from '../src/admin/index.ts';
+import { forkInstantly } from '../src/recovery/index.ts';
 import { numberOption, UsageError } from '../src/cli/usage.ts';
 import { administer, type Client } from '../src/client/index.ts';
-import { nodeHost } from '../src/host/index.ts';
+import { nodeHost } from '../src/base/host/index.ts';
 import { freePort, NodeProcess, startCluster } from './bench/cluster.ts';
 import { median } from './bench/medians.ts';
 import {

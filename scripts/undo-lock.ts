@@ -3,9 +3,9 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { Server } from '../src/admin/transfer/server.ts';
+import { Server } from '../src/recovery/transfer/server.ts';
 import { Node } from '../src/node/index.ts';
-import { openEntry, openPast } from '../src/point-in-time/index.ts';
+import { openEntry, openPast } from '../src/recovery/point-in-time/index.ts';
 import { freePort } from '../test/support/ports.ts';
 
 const rows = Number(process.argv[2] ?? 1_000_000);

@@ -3,14 +3,14 @@
  * `dqlite-node-thread.js` beside the bundle.
  */
 
-import { packerMain as packer } from './archive/index.ts';
-import { runnerMain as runner, writerMain as writer } from './engine/index.ts';
-import { runThread } from './host/index.ts';
+import { packerMain as packer } from './recovery/archive/index.ts';
+import { runnerMain as runner, writerMain as writer } from './core/engine/index.ts';
+import { runThread } from './base/host/index.ts';
 import { main as node } from './node/thread/node-thread.ts';
-import { main as past } from './point-in-time/past-program.ts';
-import { main as query } from './point-in-time/query-program.ts';
-import { main as queryRunner } from './point-in-time/query-runner-program.ts';
-import { main as sync } from './sync/thread/sync-thread.ts';
+import { main as past } from './recovery/point-in-time/past-program.ts';
+import { main as query } from './recovery/point-in-time/query-program.ts';
+import { main as queryRunner } from './recovery/point-in-time/query-runner-program.ts';
+import { main as sync } from './drivers/sync/thread/sync-thread.ts';
 
 await runThread({
   'node-thread.js': node,

@@ -30,7 +30,7 @@ jobs:
           cache: npm
       - run: npm ci
       - name: Test nodes, the synchronous driver, crash recovery and failover
-        run: node --test dist/test/cluster/portable.test.js dist/test/client/testing.test.js dist/test/client/fake-timers.test.js
+        run: node --test dist/test/node/cluster/portable.test.js dist/test/client/testing.test.js dist/test/client/fake-timers.test.js
       - name: Run the quick suite
         if: ${{ !cancelled() }}
         run: npm test

@@ -6,9 +6,9 @@
 
 import net from 'node:net';
 import tls from 'node:tls';
-import { credentialsOf } from '../../src/host/index.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { ParameterTuple, responseType } from '../../src/protocol/client/index.ts';
+import { credentialsOf } from '../../src/base/host/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { ParameterTuple, responseType } from '../../src/protocol/wire/index.ts';
 import { percentile } from './percentile.ts';
 import {
   bytesOf,

@@ -8,8 +8,8 @@ import http from 'node:http';
 import { once } from 'node:events';
 import { setTimeout } from 'node:timers/promises';
 import { connect, DqliteError, type Client } from '../../src/client/index.ts';
-import { clusterStatus } from '../../src/cluster/index.ts';
-import { nodeHost } from '../../src/host/index.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { nodeHost } from '../../src/base/host/index.ts';
 import { startCluster, type NodeProcess } from './cluster.ts';
 import type { LoadResult } from './load.ts';
 

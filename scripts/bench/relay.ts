@@ -5,7 +5,7 @@
 
 import { once } from 'node:events';
 import net from 'node:net';
-import { Queue } from '../../src/lib/queue.ts';
+import { Queue } from '../../src/base/lib/queue.ts';
 import { answerRequests } from './load-process.ts';
 
 /** Opens a port that forwards to `target`, or sets the delay of all connections. */

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { administer } from '../../src/client/index.ts';
-import { createSecret } from '../../src/host/index.ts';
+import { createSecret } from '../../src/base/host/index.ts';
 import { freePort, NodeProcess, startCluster, type Route } from './cluster.ts';
 
 const LOAD = fileURLToPath(new URL('load.js', import.meta.url));

@@ -59,7 +59,7 @@ function canLoad(library: string): boolean {
 function libraryOf(side: SyncSide, baseline: string | undefined): string | undefined {
   if (side === 'better-sqlite3' || side === 'node:sqlite') return canLoad(side) ? side : undefined;
   const root = side === 'baseline' ? baseline : ROOT;
-  return root && pathToFileURL(path.join(root, 'dist/src/sync/index.js')).href;
+  return root && pathToFileURL(path.join(root, 'dist/src/drivers/sync/index.js')).href;
 }
 
 /** The first application is measured. The others only contribute their nodes. */

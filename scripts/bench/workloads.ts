@@ -1,7 +1,7 @@
 /** The workloads of the benchmark: what a connection sends, as bytes. One request is in flight per connection. */
 
-import { encodeUtf8, Writer } from '../../src/lib/bytes.ts';
-import { encodeRequest, ParameterTuple, valueType, type Request } from '../../src/protocol/client/index.ts';
+import { encodeUtf8, Writer } from '../../src/base/lib/bytes.ts';
+import { encodeRequest, ParameterTuple, valueType, type Request } from '../../src/protocol/wire/index.ts';
 
 export const DATABASE = 'bench.db';
 export const ROWS = 10_000;

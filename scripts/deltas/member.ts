@@ -4,8 +4,8 @@
  */
 
 import { Node, type NodeOptions } from '../../src/node/index.ts';
-import { PeerInbound } from '../../src/peers/peer-inbound.ts';
-import { PeerLink } from '../../src/peers/peer-link.ts';
+import { PeerInbound } from '../../src/core/peers/peer-inbound.ts';
+import { PeerLink } from '../../src/core/peers/peer-link.ts';
 
 export interface Usage {
   readonly cpuUs: number;

@@ -7,7 +7,7 @@
 
 import { createRequire } from 'node:module';
 import path from 'node:path';
-import Database from '../../src/sync/index.ts';
+import Database from '../../src/drivers/sync/index.ts';
 import { freePort } from '../bench/cluster.ts';
 import { median } from '../bench/medians.ts';
 import { MIB, randomId, ROW_BYTES, ROWS_PER_MIB } from './workload.ts';

@@ -1,7 +1,7 @@
 /** The options for the locations of the archive and the witness, for `serve` and for the commands that read an archive. */
 
-import type { S3Options } from '../host/index.ts';
-import { optional } from '../lib/environment.ts';
+import type { S3Options } from '../base/host/index.ts';
+import { optional } from '../base/lib/environment.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { targetVariable } from './environment.ts';
 import { durationOption } from './units.ts';

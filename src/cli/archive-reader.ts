@@ -1,6 +1,6 @@
 /** Opens a restore point of a running cluster, for `undo`, `fork` and `sql --at`. */
 
-import type { Past, PastOptions } from '../point-in-time/index.ts';
+import type { Past, PastOptions } from '../recovery/point-in-time/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
@@ -35,7 +35,7 @@ export function pastOptionsOf(values: PastValues, at: PastOptions['at']): PastOp
 /** Opens a restore point while showing a progress bar. The caller must close it. */
 export async function loadPast(options: PastOptions): Promise<Past> {
   // It loads most of the server, which the shell needs only for --at.
-  const { openPast } = await import('../point-in-time/index.ts');
+  const { openPast } = await import('../recovery/point-in-time/index.ts');
   const past = await withProgress('opening', update =>
     openPast({ ...options, onProgress: (entry, last, share) => update(share, 1, `entry ${entry} of ${last}`) }),
   );

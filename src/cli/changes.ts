@@ -1,7 +1,13 @@
 /** Lists the recent log entries that changed a database, so that users can find a restore point before a mistake. */
 
-import { counted } from '../lib/counted.ts';
-import { listChanges, listHistory, type Change, type HistoryEntry, type PastOptions } from '../point-in-time/index.ts';
+import { counted } from '../base/lib/counted.ts';
+import {
+  listChanges,
+  listHistory,
+  type Change,
+  type HistoryEntry,
+  type PastOptions,
+} from '../recovery/point-in-time/index.ts';
 
 /** Enough to fill one screen. */
 const SHOWN = 20;

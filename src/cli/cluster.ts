@@ -2,8 +2,8 @@
 
 import type { ClusterRights } from '../client/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
-import { bytesText } from '../lib/bytes-text.ts';
-import { toJson } from '../lib/json.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
+import { toJson } from '../base/lib/json.ts';
 import {
   describeServers,
   listDatabases,

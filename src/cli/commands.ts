@@ -1,8 +1,8 @@
 /** The command line: runs a subcommand, prints errors and sets the exit code (1 for a failure, 2 for a usage error). */
 
-import { FileError } from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { VERSION } from '../lib/version.ts';
+import { FileError } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { VERSION } from '../base/lib/version.ts';
 import { closestOf, HelpRequest, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js

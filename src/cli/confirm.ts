@@ -2,7 +2,7 @@
 
 import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
-import { DqliteError } from '../lib/errors.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 
 /**
  * Returns whether the user answered y or yes. Rejects with DqliteError CONFIGURATION, using `hint`, if standard input

@@ -9,9 +9,9 @@ import {
   serverAddresses,
   type Host,
   type Protection,
-} from '../host/index.ts';
-import { messageOf } from '../lib/errors.ts';
-import { withoutQuotes } from '../lib/user-text.ts';
+} from '../base/host/index.ts';
+import { messageOf } from '../base/lib/errors.ts';
+import { withoutQuotes } from '../base/lib/user-text.ts';
 import { secretFileVariable, serversVariable } from './environment.ts';
 import { UsageError, type Values } from './usage.ts';
 

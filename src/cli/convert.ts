@@ -1,8 +1,8 @@
 /** `dqlite-node convert`: makes a data directory usable by C dqlite and by versions before 0.5.0. */
 
-import { convert, survey } from '../admin/index.ts';
-import { nodeHost, silentLogger } from '../host/index.ts';
-import { bytesText } from '../lib/bytes-text.ts';
+import { convert, survey } from '../recovery/index.ts';
+import { nodeHost, silentLogger } from '../base/host/index.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
 import { obstacleSections } from './inspect-text.ts';
 import { withProgress } from './progress.ts';
 import { namedWords, readArguments } from './usage.ts';

@@ -1,9 +1,9 @@
 /** `dqlite-node delete`: deletes a database from a running cluster. */
 
 import { absentDatabase, LeaderAccess } from '../client/internal.ts';
-import { bytesText } from '../lib/bytes-text.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { SQLITE_READONLY_FROZEN } from '../lib/sqlite-codes.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
 import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { SqlSession } from './shell/session.ts';

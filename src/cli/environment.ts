@@ -1,7 +1,7 @@
 /** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
 
-import { addressList, decisive, optional } from '../lib/environment.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { addressList, decisive, optional } from '../base/lib/environment.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 
 /** The synchronous driver's variables are also read, so that commands work in an application's environment. */
 const DRIVER_SERVERS = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];

@@ -4,11 +4,11 @@ import { spawn } from 'node:child_process';
 import fs from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import path from 'node:path';
-import type { Logger } from '../host/index.ts';
-import { decisive, optional } from '../lib/environment.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import { pathWithShim, withHook } from '../register/index.ts';
-import { parseEndpoint, probe, spawnFailure } from '../supervisor/index.ts';
+import type { Logger } from '../base/host/index.ts';
+import { decisive, optional } from '../base/lib/environment.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { pathWithShim, withHook } from '../drivers/register/index.ts';
+import { parseEndpoint, probe, spawnFailure } from './supervisor/index.ts';
 import { asUsage, readArguments, UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node exec [--dir <path>] -- <command...>

@@ -1,8 +1,8 @@
 /** `dqlite-node export`: saves a database from a running server as a plain SQLite file. */
 
-import { exportDatabase, exportMatching, type ExportedDatabase } from '../admin/index.ts';
-import { bytesText } from '../lib/bytes-text.ts';
-import { counted } from '../lib/counted.ts';
+import { exportDatabase, exportMatching, type ExportedDatabase } from '../recovery/index.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
+import { counted } from '../base/lib/counted.ts';
 import { MATCH_OPTIONS, MATCH_USAGE, matchOption, runMatching } from './match.ts';
 import { withProgress } from './progress.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';

@@ -1,6 +1,6 @@
 /** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
-import { checkForkTarget, forkInstantly } from '../admin/index.ts';
+import { checkForkTarget, forkInstantly } from '../recovery/index.ts';
 import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';

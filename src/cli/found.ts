@@ -1,7 +1,7 @@
 /** `dqlite-node found`: bootstraps a cluster. All its nodes must have been started with the same `--join` list. */
 
 import { LeaderAccess } from '../client/internal.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { readOptions } from './usage.ts';
 

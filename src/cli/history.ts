@@ -1,7 +1,7 @@
 /** `dqlite-node history`: lists the commits of a database with their row counts, or the rows of one commit. */
 
-import { counted } from '../lib/counted.ts';
-import { HELPER_TABLES } from '../lib/helper-tables.ts';
+import { counted } from '../base/lib/counted.ts';
+import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
 import {
   entryJson,
   historyWindows,
@@ -11,8 +11,8 @@ import {
   type HistoryDatabases,
   type HistoryOptions,
   type PastOptions,
-} from '../point-in-time/internal.ts';
-import type { Change, HistoryEntry } from '../point-in-time/index.ts';
+} from '../recovery/point-in-time/internal.ts';
+import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';

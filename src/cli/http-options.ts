@@ -1,8 +1,8 @@
 /** The options of `serve` for the HTTP endpoint. */
 
-import { fileText } from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { valueLines, withoutQuotes } from '../lib/user-text.ts';
+import { fileText } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { addressOption } from './connection-options.ts';
 import { UsageError, type Values } from './usage.ts';

@@ -8,10 +8,10 @@ import {
   SourceDatabase,
   type Imported,
   type ImportOptions,
-} from '../admin/index.ts';
-import { openSource, type SourceFiles } from '../admin/source/index.ts';
-import { bytesText } from '../lib/bytes-text.ts';
-import { counted } from '../lib/counted.ts';
+} from '../recovery/index.ts';
+import { openSource, type SourceFiles } from '../recovery/source/index.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
+import { counted } from '../base/lib/counted.ts';
 import { withProgress } from './progress.ts';
 import {
   addressOption,

@@ -1,7 +1,7 @@
 /** Prints the result of `inspect`. */
 
 import path from 'node:path';
-import { counted } from '../lib/counted.ts';
+import { counted } from '../base/lib/counted.ts';
 import type {
   DamagedPages,
   EntryReport,
@@ -10,7 +10,7 @@ import type {
   SnapshotReport,
   State,
   Survey,
-} from '../admin/index.ts';
+} from '../recovery/index.ts';
 import { aligned } from './shell/width.ts';
 
 type Configuration = Survey['configurations'][number]['configuration'];

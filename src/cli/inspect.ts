@@ -2,10 +2,10 @@
  * `dqlite-node inspect`: shows the contents of a data directory, or extracts a database. Never writes to the directory.
  */
 
-import { nodeHost, silentLogger } from '../host/index.ts';
-import { assess, dumpDatabase, survey, type DumpOptions, type EntryReport } from '../admin/index.ts';
+import { nodeHost, silentLogger } from '../base/host/index.ts';
+import { assess, dumpDatabase, survey, type DumpOptions, type EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedText } from './inspect-text.ts';
-import { bytesText } from '../lib/bytes-text.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
 import { withProgress } from './progress.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';
 

@@ -9,7 +9,7 @@ if (major < 20 || (major === 20 && minor < 19)) {
   );
   process.exitCode = 1;
 } else {
-  void import('../host/compile-cache.ts')
+  void import('../base/host/compile-cache.ts')
     .then(({ enableCompileCache }) => enableCompileCache())
     .then(() => import('./commands.ts'))
     .then(({ runCommandLine }) => runCommandLine(process.argv.slice(2)));

@@ -1,8 +1,8 @@
 /** Runs a command on the databases that `--match` selects: progress, interruption and the list of failures. */
 
 import { DatabasesError, type EachOptions } from '../client/index.ts';
-import { counted } from '../lib/counted.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { counted } from '../base/lib/counted.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { withProgress } from './progress.ts';
 import { numberOption, UsageError, type Values } from './usage.ts';
 

@@ -2,7 +2,7 @@
 
 import { connect, connectMany, type Client, type Databases, type MigrateOptions } from '../client/index.ts';
 import type { ConnectOptions, MigrationState, MigrationStatus } from '../client/index.ts';
-import { counted } from '../lib/counted.ts';
+import { counted } from '../base/lib/counted.ts';
 import { clientProtectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOf } from './connection-options.ts';
 import { MATCH_OPTIONS, MATCH_USAGE, matchOption, printLine, runMatching } from './match.ts';
 import { namedWords, readArguments, UsageError, type Values } from './usage.ts';

@@ -1,7 +1,7 @@
 /** The options that specify a restore point: a time, or the number of a log entry. */
 
-import { parseRestorePoint, timeText } from '../host/index.ts';
-import type { Moment } from '../admin/index.ts';
+import { parseRestorePoint, timeText } from '../base/host/index.ts';
+import type { Moment } from '../recovery/index.ts';
 import { asUsage } from './usage.ts';
 
 /** Larger numbers look like Unix times (2001 or later). Few clusters have that many log entries. */

@@ -1,11 +1,11 @@
 /** `dqlite-node move`: moves a supervised application to another machine. */
 
 import { askReport, LeaderAccess, requireFencing, type ServerConnection } from '../client/internal.ts';
-import { readReport } from '../cluster/index.ts';
-import { sleep } from '../host/index.ts';
-import type { ApplicationStatus } from '../lease/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { askLease } from '../supervisor/index.ts';
+import { readReport } from '../client/cluster/index.ts';
+import { sleep } from '../base/host/index.ts';
+import type { ApplicationStatus } from '../protocol/lease/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { askLease } from './supervisor/index.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { serverNamed } from './shell/cluster-admin.ts';
 import { durationOption } from './units.ts';

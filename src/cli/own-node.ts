@@ -1,8 +1,8 @@
 /** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
-import { nodeHost, type Protection } from '../host/index.ts';
-import { isSameAddress } from '../lib/address-text.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { nodeHost, type Protection } from '../base/host/index.ts';
+import { isSameAddress } from '../base/lib/address-text.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { Node } from '../node/index.ts';
 
 /** How long to wait for a majority of the cluster. */

@@ -2,13 +2,13 @@
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
-import { nodeHost } from '../host/index.ts';
-import { isSameAddress } from '../lib/address-text.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { IdFile } from '../node/directory/id-file.ts';
+import { nodeHost } from '../base/host/index.ts';
+import { isSameAddress } from '../base/lib/address-text.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
-import type { Configuration, Server } from '../raft/index.ts';
-import { inspectRecoverable, recover, type Recoverable } from '../admin/index.ts';
+import type { Configuration, Server } from '../core/raft/index.ts';
+import { inspectRecoverable, recover, type Recoverable } from '../recovery/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { confirmed } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';

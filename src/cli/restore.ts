@@ -1,11 +1,17 @@
 /** `dqlite-node restore`: restores a cluster's databases from its archive to a point in time. */
 
 import { statSync } from 'node:fs';
-import { nodeHost } from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { counted } from '../lib/counted.ts';
-import { listClusters, listMoments, type PastOptions, type PlaceOptions, type Span } from '../point-in-time/index.ts';
-import { checkDirectory, checkOutput, clusterListText, shortId } from '../admin/index.ts';
+import { nodeHost } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { counted } from '../base/lib/counted.ts';
+import {
+  listClusters,
+  listMoments,
+  type PastOptions,
+  type PlaceOptions,
+  type Span,
+} from '../recovery/point-in-time/index.ts';
+import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { loadPast, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';

@@ -3,9 +3,9 @@
 import { createHash, X509Certificate } from 'node:crypto';
 import { statSync } from 'node:fs';
 import type { Cluster, ClusterRights, Right } from '../client/index.ts';
-import { clientOfCertificate, fileText } from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { valueLines, withoutQuotes } from '../lib/user-text.ts';
+import { clientOfCertificate, fileText } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { Table } from './shell/cluster-admin.ts';
 
 const RIGHTS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Right[];

@@ -1,9 +1,9 @@
 /** The files of `dqlite-node run --replicate`: the application's hook, the first import, and the copies at their paths. */
 
 import type { Cluster } from '../client/index.ts';
-import { nodeHost, within, type Logger } from '../host/index.ts';
-import { optional } from '../lib/environment.ts';
-import { messageOf } from '../lib/errors.ts';
+import { nodeHost, within, type Logger } from '../base/host/index.ts';
+import { optional } from '../base/lib/environment.ts';
+import { messageOf } from '../base/lib/errors.ts';
 import type { Node } from '../node/index.ts';
 import {
   beginWithoutFiles,
@@ -19,9 +19,9 @@ import {
   ReplicatedFiles,
   Setup,
   SupervisedFiles,
-} from '../register/index.ts';
-import type { FilesOptions, WithoutFilesOptions } from '../register/index.ts';
-import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from '../supervisor/index.ts';
+} from '../drivers/register/index.ts';
+import type { FilesOptions, WithoutFilesOptions } from '../drivers/register/index.ts';
+import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from './supervisor/index.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
 import { durationOption } from './units.ts';
 import { UsageError, type Values } from './usage.ts';

@@ -1,8 +1,8 @@
 /** The options of `dqlite-node run` that describe the application. */
 
-import { isLoopback, isWildcard, parseAddress } from '../host/index.ts';
-import { isApplicationName } from '../lease/index.ts';
-import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from '../supervisor/index.ts';
+import { isLoopback, isWildcard, parseAddress } from '../base/host/index.ts';
+import { isApplicationName } from '../protocol/lease/index.ts';
+import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from './supervisor/index.ts';
 import { durationOption } from './units.ts';
 import { numberOption, UsageError, type Values } from './usage.ts';
 

@@ -2,16 +2,16 @@
 
 import path from 'node:path';
 import { LeaderAccess } from '../client/internal.ts';
-import { survey } from '../cluster/index.ts';
-import { hostOfClient, LOG_LEVELS, nodeHost, sleep, stderrLogger } from '../host/index.ts';
-import type { Host, Logger, Protection } from '../host/index.ts';
-import { leaseTimes } from '../lease/index.ts';
-import { addressList, decisive, optional } from '../lib/environment.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { survey } from '../client/cluster/index.ts';
+import { hostOfClient, LOG_LEVELS, nodeHost, sleep, stderrLogger } from '../base/host/index.ts';
+import type { Host, Logger, Protection } from '../base/host/index.ts';
+import { leaseTimes } from '../protocol/lease/index.ts';
+import { addressList, decisive, optional } from '../base/lib/environment.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
-import { NO_SETUP, recordVotingOnly } from '../register/index.ts';
-import { Machine } from '../supervisor/index.ts';
+import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
+import { Machine } from './supervisor/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { shareSettings } from './exec.ts';
 import { prepareWithoutFiles, RunFiles } from './run-files.ts';

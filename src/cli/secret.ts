@@ -1,7 +1,7 @@
 /** `dqlite-node secret`: generates a cluster secret or client credentials. */
 
 import { fchmodSync, fstatSync } from 'node:fs';
-import { fileText, clientFile, createSecret, ownClientFile, readSecret, type SecretKeys } from '../host/index.ts';
+import { fileText, clientFile, createSecret, ownClientFile, readSecret, type SecretKeys } from '../base/host/index.ts';
 import { readArguments, UsageError } from './usage.ts';
 
 export const USAGE = `dqlite-node secret > cluster.secret

@@ -11,8 +11,8 @@ import {
   terminate,
   type Logger,
   type Protection,
-} from '../host/index.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+} from '../base/host/index.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
 import {
   addressOption,

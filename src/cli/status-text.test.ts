@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { ClusterStatus, MemberStatus } from '../cluster/index.ts';
+import type { ClusterStatus, MemberStatus } from '../client/cluster/index.ts';
 import { restartCheckText, statusText } from './status-text.ts';
 
 function status(members: readonly Partial<MemberStatus>[], forMs = 0): ClusterStatus {

@@ -6,10 +6,10 @@ import {
   type ClusterStatus,
   type MemberStatus,
   type WitnessStatus,
-} from '../cluster/index.ts';
-import type { ApplicationStatus } from '../lease/index.ts';
-import { bytesText } from '../lib/bytes-text.ts';
-import { counted } from '../lib/counted.ts';
+} from '../client/cluster/index.ts';
+import type { ApplicationStatus } from '../protocol/lease/index.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
+import { counted } from '../base/lib/counted.ts';
 import { aligned, onOneLine } from './shell/width.ts';
 import { durationText } from './units.ts';
 

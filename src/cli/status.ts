@@ -1,7 +1,7 @@
 /** `dqlite-node status`: prints the state of a cluster. */
 
-import { clusterStatus } from '../cluster/index.ts';
-import { toJson } from '../lib/json.ts';
+import { clusterStatus } from '../client/cluster/index.ts';
+import { toJson } from '../base/lib/json.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { Output } from './shell/io.ts';
 import { restartCheckText, statusText } from './status-text.ts';

@@ -1,14 +1,14 @@
 /** `dqlite-node top`: lists the statements that take the most time. */
 
 import { absentDatabase, LeaderAccess } from '../client/internal.ts';
-import { counted } from '../lib/counted.ts';
+import { counted } from '../base/lib/counted.ts';
 import {
   MAX_EXPLAINED,
   MAX_STATEMENTS,
   type StatementStatistics,
   type StatementTotals,
   type StatisticsReport,
-} from '../lib/statement-statistics.ts';
+} from '../base/lib/statement-statistics.ts';
 import { addressOption, CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { Output } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';

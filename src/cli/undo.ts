@@ -1,8 +1,8 @@
 /** `dqlite-node undo`: reverts one commit, or rolls back tables or a whole database in a running cluster. */
 
-import { DqliteError } from '../lib/errors.ts';
-import { momentText } from '../lib/past-question.ts';
-import { counted } from '../lib/counted.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { momentText } from '../recovery/point-in-time/past-question.ts';
+import { counted } from '../base/lib/counted.ts';
 import {
   openEntry,
   type Past,
@@ -10,7 +10,7 @@ import {
   type RevertOptions,
   type TableDifference,
   type UndoOptions,
-} from '../point-in-time/index.ts';
+} from '../recovery/point-in-time/index.ts';
 import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';

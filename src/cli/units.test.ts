@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { bytesText } from '../lib/bytes-text.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
 import { archiveOf } from './archive-options.ts';
 import { limitsOf } from './limit-options.ts';
 import { rolesOf } from './role-options.ts';

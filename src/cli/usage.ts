@@ -1,8 +1,8 @@
 /** Parses command lines. */
 
 import { parseArgs, type ParseArgsConfig } from 'node:util';
-import { parseTime } from '../host/index.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { parseTime } from '../base/host/index.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
 
 /** The command line is invalid. */
 export class UsageError extends Error {

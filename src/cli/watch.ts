@@ -2,7 +2,7 @@
 
 import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
 import { absentDatabase, AS_STORED } from '../client/internal.ts';
-import { feedOptionsDefect } from '../lib/feed-position.ts';
+import { feedOptionsDefect } from '../protocol/feed-position.ts';
 import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
 import { printed } from './printed.ts';
 import { namedWords, readArguments, UsageError } from './usage.ts';

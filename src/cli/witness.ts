@@ -2,11 +2,11 @@
 
 import type { Cluster } from '../client/index.ts';
 import type { ClientHost } from '../client/internal.ts';
-import { clusterStatus, type ClusterStatus } from '../cluster/index.ts';
-import { sleep } from '../host/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { toJson } from '../lib/json.ts';
-import { witnessLocationError } from '../lib/witness-location.ts';
+import { clusterStatus, type ClusterStatus } from '../client/cluster/index.ts';
+import { sleep } from '../base/host/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { toJson } from '../base/lib/json.ts';
+import { witnessLocationError } from '../base/lib/witness-location.ts';
 import { witnessText } from './status-text.ts';
 import { UsageError } from './usage.ts';
 

@@ -17,8 +17,8 @@ import {
   type OnceOptions,
   type KeyFor,
   type OnceResult,
-} from '../coordination/index.ts';
-import { DqliteError } from '../lib/errors.ts';
+} from './coordination/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import type { Collected } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
 import { Cluster } from './admin/cluster.ts';

@@ -1,8 +1,8 @@
 /** The parts of the host that the client uses. */
 
-import type { Host } from '../host/types.ts';
+import type { Host } from '../base/host/types.ts';
 
-export { sleep, within } from '../coordination/index.ts';
+export { sleep, within } from './coordination/index.ts';
 
 export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & {
   /** The address of the embedded node. Streams try it first. */

@@ -6,7 +6,7 @@
  *     const users = await db.sql<{ id: number; name: string }>`SELECT id, name FROM user WHERE id > ${10}`;
  */
 
-import { hostOfClient, nodeHost, type Dial, type Protection } from '../host/index.ts';
+import { hostOfClient, nodeHost, type Dial, type Protection } from '../base/host/index.ts';
 import { Client } from './client.ts';
 import { Cluster } from './admin/cluster.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
@@ -16,7 +16,7 @@ import { LeaderFinder } from './transport/leader.ts';
 import { checkServers, refuse } from './options.ts';
 import type { ConnectOptions } from './types.ts';
 
-export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../host/index.ts';
+export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../base/host/index.ts';
 export type {
   LockOptions,
   MigrateOptions,
@@ -25,8 +25,8 @@ export type {
   MigrationStatusOptions,
   OnceOptions,
   OnceResult,
-} from '../coordination/index.ts';
-export { DqliteError, type ErrorCode } from '../lib/errors.ts';
+} from './coordination/index.ts';
+export { DqliteError, type ErrorCode } from '../base/lib/errors.ts';
 export type {
   DatabaseStatistics,
   Explanation,
@@ -37,12 +37,11 @@ export type {
   StatisticsFilter,
   StatisticsOrder,
   StatisticsReport,
-} from '../lib/statement-statistics.ts';
+} from '../base/lib/statement-statistics.ts';
 export type { RowChange, ChangeEvent, ChangesOptions } from './changes/types.ts';
 export { Client } from './client.ts';
 export {
   Cluster,
-  type ArchiveProof,
   type DatabaseFile,
   type DatabaseSummary,
   type FoundOptions,
@@ -50,7 +49,7 @@ export {
   type ServerDescription,
   type StatisticsOptions,
 } from './admin/cluster.ts';
-export type { DatabaseChanges } from '../lib/feed-position.ts';
+export type { DatabaseChanges } from '../protocol/feed-position.ts';
 export type { DatabaseChangesOptions } from './databases/changes.ts';
 export { Databases, type ConnectManyOptions, type MigrateManyOptions } from './databases/databases.ts';
 export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';
@@ -82,8 +81,6 @@ export type {
   Row,
   Integers,
   RowOptions,
-  Server,
-  ServerRole,
   TransactionOptions,
   Value,
 } from './types.ts';
@@ -137,3 +134,4 @@ export function administer({
   const finder = new LeaderFinder(host, addresses, connectTimeoutMs, clientChannels());
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
+export type { ArchiveProof, Server, ServerRole } from '../protocol/report.ts';

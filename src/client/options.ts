@@ -1,8 +1,8 @@
 /** Validates the client's options. The error for an invalid name or value lists what is allowed. */
 
-import { parseAddress, serverAddresses, type Protection } from '../host/index.ts';
-import { parseEpoch } from '../lib/epoch.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
+import { parseAddress, serverAddresses, type Protection } from '../base/host/index.ts';
+import { parseEpoch } from '../base/lib/epoch.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ConnectOptions, QueryOptions } from './types.ts';
 
 type WithoutDefault = 'lockTimeoutMs' | 'epoch' | 'onFenced';

@@ -1,6 +1,6 @@
 /** The public types of the client: options, values, results. */
 
-import type { Dial, Protection } from '../host/types.ts';
+import type { Dial, Protection } from '../base/host/types.ts';
 import type { Real } from './values/real.ts';
 
 /**
@@ -207,12 +207,4 @@ export interface TransactionOptions extends CallOptions {
 export interface BatchStatement {
   readonly sql: string;
   readonly parameters?: readonly Parameter[] | NamedParameters | undefined;
-}
-
-export type ServerRole = 'voter' | 'standby' | 'spare';
-
-export interface Server {
-  readonly id: bigint;
-  readonly address: string;
-  readonly role: ServerRole;
 }

@@ -1,14 +1,14 @@
 /** How a node becomes a member: updates `dqlite-node-id`, and lets the replica answer other members. */
 
-import type { BootstrapArchive, JoiningNode } from '../cluster/index.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { findServer } from '../raft/index.ts';
+import type { BootstrapArchive, JoiningNode } from '../client/cluster/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { findServer } from '../core/raft/index.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
 import { stageRestore, type StagedRestore } from './bootstrap/auto-restore.ts';
 import { formerOf } from './directory/moved-directory.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { archiveOf } from './options.ts';
-import type { Replica } from '../replica/index.ts';
+import type { Replica } from '../core/replica/index.ts';
 
 export function joiningNode({ raft, idFile, engine }: Parts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };

@@ -1,10 +1,16 @@
 /** Connects the archive of a cluster with this node. */
 
-import { Archiver, openPlace, type ArchivedNode, type ArchiveOptions, type MemberAnswer } from '../archive/index.ts';
-import type { NodeReport } from '../cluster/index.ts';
-import type { Replica } from '../replica/index.ts';
+import {
+  Archiver,
+  openPlace,
+  type ArchivedNode,
+  type ArchiveOptions,
+  type MemberAnswer,
+} from '../recovery/archive/index.ts';
+import type { NodeReport } from '../client/cluster/index.ts';
+import type { Replica } from '../core/replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
-import { restoredFrom } from './directory/restored-identity.ts';
+import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 
 const DEFAULT_DAYS = 30;
 
@@ -88,7 +94,7 @@ function pin({ engine }: Parts, { appliedIndex }: Replica): ReturnType<ArchivedN
 }
 
 async function askMembers({ encryption }: Parts, own: NodeReport): Promise<MemberAnswer[]> {
-  const { survey } = await import('../cluster/index.ts');
+  const { survey } = await import('../client/cluster/index.ts');
   const answers = await survey(encryption.host, [], own);
   return own.members.map(({ id, address, role }) => {
     const report = answers.find(answer => answer.report?.id === id)?.report;

@@ -14,7 +14,7 @@ import {
   type ConnectionHandlers,
   type Host,
   type Logger,
-} from '../host/index.ts';
+} from '../base/host/index.ts';
 import { Encryption } from './encryption.ts';
 
 test('a node whose certificate expires soon warns once a day', () => {

@@ -19,12 +19,12 @@ import {
   type Protection,
   type SecretFile,
   type Timer,
-} from '../host/index.ts';
-import type { EncryptionReport } from '../cluster/index.ts';
-import { EVERYBODY, MEMBER } from '../engine/index.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import { Complaints } from '../peers/index.ts';
-import type { IdFile, Identity } from './directory/id-file.ts';
+} from '../base/host/index.ts';
+import type { EncryptionReport } from '../client/cluster/index.ts';
+import { EVERYBODY, MEMBER } from '../core/engine/index.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { Complaints } from '../core/peers/index.ts';
+import type { IdFile, Identity } from '../core/replica/id-file.ts';
 import type { NodeOptions } from './options.ts';
 import { PlainTextLimit } from './plain-text.ts';
 
@@ -202,7 +202,7 @@ export class Encryption {
     const exposed = bind ?? address;
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
     if (join.length > 0) {
-      const { haveLeader } = await import('../cluster/index.ts');
+      const { haveLeader } = await import('../client/cluster/index.ts');
       if (await haveLeader(this.host, join)) return;
     }
     const where = join.length > 0 ? `, and no unencrypted cluster with a leader was found at ${join.join(', ')}` : '';

@@ -1,7 +1,7 @@
 /** Exports many databases from an application. */
 
-import type { ExportedDatabase, ExportManyOptions } from '../admin/index.ts';
-import { hostOfClient, nodeHost, type Protection } from '../host/index.ts';
+import type { ExportedDatabase, ExportManyOptions } from '../recovery/index.ts';
+import { hostOfClient, nodeHost, type Protection } from '../base/host/index.ts';
 
 /**
  * Saves each matching database of a running cluster as an SQLite file, and resolves with the files by database. Each file
@@ -10,6 +10,6 @@ import { hostOfClient, nodeHost, type Protection } from '../host/index.ts';
  *     await exportDatabases({ servers: ['127.0.0.1:9001'], match: 'tenant-*', directory: 'tenants' });
  */
 export async function exportDatabases(options: ExportManyOptions & Protection): Promise<Map<string, ExportedDatabase>> {
-  const { exportMatching } = await import('../admin/index.ts');
+  const { exportMatching } = await import('../recovery/index.ts');
   return exportMatching(hostOfClient(nodeHost(), options), options);
 }

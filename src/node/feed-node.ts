@@ -1,9 +1,9 @@
 /** Implements what the change feed needs from the node (`FeedNode`). */
 
-import type { RetainNotices } from '../cluster/index.ts';
-import type { FeedNode } from '../feed/index.ts';
-import { messageOf } from '../lib/errors.ts';
-import type { Replica } from '../replica/index.ts';
+import type { RetainNotices } from '../client/cluster/index.ts';
+import type { FeedNode } from '../core/feed/index.ts';
+import { messageOf } from '../base/lib/errors.ts';
+import type { Replica } from '../core/replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { getsData } from './gateway-node.ts';
 import { archiveOf, timingOf } from './options.ts';
@@ -53,7 +53,7 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
         return new Promise(resolve =>
           engine.whenSendable(error => resolve(error === undefined ? commitIndex : undefined)),
         );
-      return leader && (await import('../cluster/index.ts')).commitIndexAt(host, leader);
+      return leader && (await import('../client/cluster/index.ts')).commitIndexAt(host, leader);
     },
     getsData: () => getsData(raft, raft.id),
     readerCame: () => replica.readerCame(),
@@ -63,7 +63,7 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
         .filter(({ id }) => isOther(id))
         .map(({ address }) => address);
       if (addresses.length > 0)
-        notices ??= import('../cluster/index.ts').then(cluster => new cluster.RetainNotices(host));
+        notices ??= import('../client/cluster/index.ts').then(cluster => new cluster.RetainNotices(host));
       await (await notices)?.send(addresses, keys);
     },
   };

@@ -1,18 +1,18 @@
 /** Implements what client connections need from the node (`GatewayNode`). */
 
-import type { Archiver } from '../archive/index.ts';
-import type { Joiner } from '../cluster/index.ts';
-import type { Connection } from '../host/index.ts';
-import { Writer } from '../lib/bytes.ts';
-import { messageOf, type DqliteError } from '../lib/errors.ts';
-import { toJson } from '../lib/json.ts';
-import { SQLITE_ERROR } from '../lib/sqlite-codes.ts';
-import { findServer, type Raft } from '../raft/index.ts';
-import type { GatewayNode } from '../server/index.ts';
-import { Complaints } from '../peers/index.ts';
+import type { Archiver } from '../recovery/archive/index.ts';
+import type { Joiner } from '../client/cluster/index.ts';
+import type { Connection } from '../base/host/index.ts';
+import { Writer } from '../base/lib/bytes.ts';
+import { messageOf, type DqliteError } from '../base/lib/errors.ts';
+import { toJson } from '../base/lib/json.ts';
+import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
+import { findServer, type Raft } from '../core/raft/index.ts';
+import type { GatewayNode } from '../core/server/index.ts';
+import { Complaints } from '../core/peers/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import type { HttpAccess } from './http-access.ts';
-import type { Replica } from '../replica/index.ts';
+import type { Replica } from '../core/replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
 
 /** Whether the cluster sends its data to a node. */

@@ -1,10 +1,10 @@
 /** HTTP for one node. Its code is loaded only with the option `http`, or when a member forwards a request. */
 
-import type { Connection } from '../host/index.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { HttpListener, HttpNode, HttpService } from '../http/index.ts';
-import type { HttpOptions } from '../http/options.ts';
-import type { Successor } from '../server/index.ts';
+import type { Connection } from '../base/host/index.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import type { HttpListener, HttpNode, HttpService } from './http/index.ts';
+import type { HttpOptions } from './http/options.ts';
+import type { Successor } from '../core/server/index.ts';
 
 export class HttpAccess {
   readonly #node: HttpNode;
@@ -21,7 +21,7 @@ export class HttpAccess {
   /** Listens for clients if the option `http` is set. Resolves with the bound address. Rejects with DqliteError. */
   async listen(isInsecure: boolean): Promise<string | undefined> {
     if (this.#options === undefined) return undefined;
-    const { HttpListener: Listener } = await import('../http/index.ts');
+    const { HttpListener: Listener } = await import('./http/index.ts');
     try {
       this.#listener = new Listener(await this.#load(), this.#options, isInsecure);
     } catch (error) {
@@ -84,7 +84,7 @@ export class HttpAccess {
 
   async #load(): Promise<HttpService> {
     if (this.#isClosed) throw new Error('the node is stopping');
-    this.#service ??= import('../http/index.ts').then(
+    this.#service ??= import('./http/index.ts').then(
       ({ HttpService: Service }) => new Service(this.#node, this.#options?.url),
     );
     return this.#service;
@@ -94,7 +94,7 @@ export class HttpAccess {
 /** Rejects with DqliteError if `HttpAccess.listen` would. */
 export async function tryHttp(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
   if (options === undefined) return;
-  const { HttpListener: Listener } = await import('../http/index.ts');
+  const { HttpListener: Listener } = await import('./http/index.ts');
   await Listener.check(options, isInsecure).catch((error: unknown) => {
     throw unusable(error);
   });

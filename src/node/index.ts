@@ -1,7 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 /** The embedding API: run a dqlite node inside a program. */
-export { DqliteError, type ErrorCode } from '../lib/errors.ts';
-export type { EngineOptions } from '../engine/index.ts';
+export { DqliteError, type ErrorCode } from '../base/lib/errors.ts';
+export type { EngineOptions } from '../core/engine/index.ts';
 export type {
   ByteStream,
   CertificateFiles,
@@ -12,8 +12,8 @@ export type {
   LogLevel,
   PeerKind,
   Protection,
-} from '../host/index.ts';
-export type { HttpOptions } from '../http/options.ts';
+} from '../base/host/index.ts';
+export type { HttpOptions } from './http/options.ts';
 export type {
   ClusterStatus,
   EncryptionReport,
@@ -26,12 +26,12 @@ export type {
   RoleOptions,
   ServerStatus,
   WitnessStatus,
-} from '../cluster/index.ts';
-export type { Finding } from '../lib/finding.ts';
-export type { ApplicationStatus, MachineSetup, MachineState, MachineStatus } from '../lease/index.ts';
-export type { ExportedDatabase, ExportManyOptions } from '../admin/index.ts';
+} from '../client/cluster/index.ts';
+export type { Finding } from '../base/lib/finding.ts';
+export type { ApplicationStatus, MachineSetup, MachineState, MachineStatus } from '../protocol/lease/index.ts';
+export type { ExportedDatabase, ExportManyOptions } from '../recovery/index.ts';
 export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions, OwnDatabasesOptions } from './own-clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';
-export { FOUNDER_IDS } from './directory/id-file.ts';
+export { FOUNDER_IDS } from '../core/replica/id-file.ts';

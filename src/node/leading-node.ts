@@ -1,8 +1,8 @@
-/** Connects the management of roles (`cluster/role-keeper.ts`) with this node. */
+/** Connects the management of roles (`client/cluster/role-keeper.ts`) with this node. */
 
-import type { LeadingNode, LedMember, RoleKeeper } from '../cluster/index.ts';
-import type { Change, Role, ServerId } from '../raft/index.ts';
-import type { Followers, Replica } from '../replica/index.ts';
+import type { LeadingNode, LedMember, RoleKeeper } from '../client/cluster/index.ts';
+import type { Change, Role, ServerId } from '../core/raft/index.ts';
+import type { Followers, Replica } from '../core/replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
 
@@ -14,7 +14,7 @@ export async function makeRoleKeeper(
 ): Promise<RoleKeeper | undefined> {
   const roles = rolesOf(options);
   if (roles === undefined) return undefined;
-  const cluster = await import('../cluster/index.ts');
+  const cluster = await import('../client/cluster/index.ts');
   return new cluster.RoleKeeper({ host, logger, node: leadingNode(replica, followers), roles });
 }
 

@@ -1,9 +1,9 @@
-/** Connects the leases of supervised applications (`server/leases.ts`) with this node. */
+/** Connects the leases of supervised applications (`core/server/leases.ts`) with this node. */
 
-import { leaseTimes } from '../lease/index.ts';
-import type { Server } from '../raft/index.ts';
-import type { Followers, Replica } from '../replica/index.ts';
-import { Leases } from '../server/index.ts';
+import { leaseTimes } from '../protocol/lease/index.ts';
+import type { Server } from '../core/raft/index.ts';
+import type { Followers, Replica } from '../core/replica/index.ts';
+import { Leases } from '../core/server/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { timingOf } from './options.ts';
 

@@ -12,19 +12,19 @@ import {
   type PeerKind,
   type Protection,
   type Timer,
-} from '../host/index.ts';
-import { bytesKey, nameDefect, SqliteError, type Engine } from '../engine/index.ts';
-import { mailTo, type MessagePort } from '../host/mailbox.ts';
-import type { AppliedIndex } from '../lib/applied-index.ts';
-import type { ReplicaPosition } from '../lib/read-token.ts';
-import { encodeUtf8 } from '../lib/bytes.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { ClusterStatus, Joiner, NodeMetrics, RoleKeeper } from '../cluster/index.ts';
-import { findServer, type Peer } from '../raft/index.ts';
+} from '../base/host/index.ts';
+import { bytesKey, nameDefect, SqliteError, type Engine } from '../core/engine/index.ts';
+import { mailTo, type MessagePort } from '../base/host/mailbox.ts';
+import type { AppliedIndex } from '../base/lib/applied-index.ts';
+import type { ReplicaPosition } from '../protocol/read-token.ts';
+import { encodeUtf8 } from '../base/lib/bytes.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import type { ClusterStatus, Joiner, NodeMetrics, RoleKeeper } from '../client/cluster/index.ts';
+import { findServer, type Peer } from '../core/raft/index.ts';
 import { Encryption } from './encryption.ts';
-import type { ReplicaEvent } from '../replica/index.ts';
+import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
-import type { HttpOptions } from '../http/options.ts';
+import type { HttpOptions } from './http/options.ts';
 import { finishGivingUp, giveUpData } from './directory/damaged-directory.ts';
 import { makeRoleKeeper } from './leading-node.ts';
 import { closeAfterError, LEASES, NO_LEASES, openDirectory, type Parts } from './directory/open-directory.ts';

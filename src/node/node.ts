@@ -1,7 +1,7 @@
 /** The API for applications that embed a node. The node runs in a worker thread or in the application's thread. */
 
 import type { Client, Databases } from '../client/index.ts';
-import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';
+import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
 import {
   absolutePath,
   checkRuntime,
@@ -10,14 +10,14 @@ import {
   type ByteStream,
   type PeerKind,
   type Protection,
-} from '../host/index.ts';
-import type { HttpOptions } from '../http/options.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { withTextIds } from '../lib/json.ts';
-import type { Configuration, Peer, Role, ServerId } from '../raft/index.ts';
+} from '../base/host/index.ts';
+import type { HttpOptions } from './http/options.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { withTextIds } from '../base/lib/json.ts';
+import type { Configuration, Peer, Role, ServerId } from '../core/raft/index.ts';
 import { checkedOptions, checkHttp, type NodeOptions } from './options.ts';
 import { OwnClients, type OwnClientOptions, type OwnDatabasesOptions } from './own-clients.ts';
-import type { ReplicaEvent } from '../replica/index.ts';
+import type { ReplicaEvent } from '../core/replica/index.ts';
 import type { RunningNode } from './running-node.ts';
 
 /** A change of the node's role, of the leader, or of the cluster's configuration. */

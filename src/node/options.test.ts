@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { defaultEngineOptions } from '../engine/index.ts';
-import { DqliteError } from '../lib/errors.ts';
+import { defaultEngineOptions } from '../core/engine/index.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import { checkedOptions, checkOptions, engineOptionsOf, type NodeOptions } from './options.ts';
 
 const RIGHT = { id: 1n, address: '127.0.0.1:9001', directory: 'data' };

@@ -1,8 +1,8 @@
 /** The options of `Node.start` and their checks. The error for a wrong name or value lists what is allowed. */
 
-import type { ArchiveOptions, PlaceOptions } from '../archive/index.ts';
-import type { RoleOptions } from '../cluster/index.ts';
-import { bufferBytesOf, defaultEngineOptions, type EngineOptions } from '../engine/options.ts';
+import type { ArchiveOptions, PlaceOptions } from '../recovery/archive/index.ts';
+import type { RoleOptions } from '../client/cluster/index.ts';
+import { bufferBytesOf, defaultEngineOptions, type EngineOptions } from '../core/engine/options.ts';
 import {
   absolutePath,
   LOG_LEVELS,
@@ -14,10 +14,10 @@ import {
   type Logger,
   type LogLevel,
   type Protection,
-} from '../host/index.ts';
-import type { HttpOptions } from '../http/options.ts';
-import { DqliteError } from '../lib/errors.ts';
-import { witnessLocationError } from '../lib/witness-location.ts';
+} from '../base/host/index.ts';
+import type { HttpOptions } from './http/options.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { witnessLocationError } from '../base/lib/witness-location.ts';
 
 /** Engine limits. Omitted limits keep their defaults (docs/operations/running-a-cluster.md). */
 export type PartialEngineOptions = Limits<Omit<EngineOptions, 'sqlite'>> & {

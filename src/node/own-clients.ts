@@ -4,10 +4,18 @@
  */
 
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
-import { hostOfClient, nodeHost, NodeThreads, withNet, type Host, type Net, type Protection } from '../host/index.ts';
-import type { LocalReader } from '../engine/local.ts';
-import { DqliteError } from '../lib/errors.ts';
-import type { LocalSqlite } from '../local/index.ts';
+import {
+  hostOfClient,
+  nodeHost,
+  NodeThreads,
+  withNet,
+  type Host,
+  type Net,
+  type Protection,
+} from '../base/host/index.ts';
+import type { LocalReader } from '../core/engine/local.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import type { LocalSqlite } from '../core/in-process/index.ts';
 import type { NodeOptions } from './options.ts';
 import type { RunningNode } from './running-node.ts';
 
@@ -136,8 +144,8 @@ export class OwnClients {
   async #localReader(database: string): Promise<LocalReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
     const [{ LocalSqlite }, { LocalReader }] = await Promise.all([
-      import('../local/index.ts'),
-      import('../engine/local.ts'),
+      import('../core/in-process/index.ts'),
+      import('../core/engine/local.ts'),
     ]);
     this.#sqlite ??= new LocalSqlite(this.#host);
     const copy = this.#sqlite.open(port => this.#node.share(database, port));

@@ -3,8 +3,8 @@
  * thread exits after a minute without queries, which frees its memory.
  */
 
-import type { PlaceOptions } from '../archive/index.ts';
-import type { ReplayBatch } from '../feed/index.ts';
+import type { PlaceOptions } from '../recovery/archive/index.ts';
+import type { ReplayBatch } from '../core/feed/index.ts';
 import {
   answerKeys,
   withoutKeySource,
@@ -13,16 +13,17 @@ import {
   type S3KeySource,
   type Thread,
   type Timer,
-} from '../host/index.ts';
-import type { PastReader } from '../http/index.ts';
-import { DqliteError, messageOf } from '../lib/errors.ts';
-import type { FeedTask, FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../lib/past-question.ts';
-import type { ClusterIdentity } from '../replica/index.ts';
+} from '../base/host/index.ts';
+import type { PastReader } from './http/index.ts';
+import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import type { FeedTask } from '../core/feed/index.ts';
+import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../recovery/point-in-time/past-question.ts';
+import type { ClusterIdentity } from '../core/replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 
 /** Referenced by URL instead of imported, because that module imports the node's code. */
 const PROGRAM = {
-  module: new URL('../point-in-time/past-program.js', import.meta.url).href,
+  module: new URL('../recovery/point-in-time/past-program.js', import.meta.url).href,
   isBackground: true,
   borrowsFolders: true,
 };

@@ -1,6 +1,6 @@
 /** Ends the connections in plain text when a node stops accepting plain text (option `plainTextUntil`). */
 
-import type { Clock, Connection, ConnectionHandlers, Listener, Logger, Net, Timer } from '../host/index.ts';
+import type { Clock, Connection, ConnectionHandlers, Listener, Logger, Net, Timer } from '../base/host/index.ts';
 
 /** Check this often, because the system's clock can be changed, and because Node's timers are limited to 24 days. */
 const CHECK_MS = 3_600_000;

@@ -1,13 +1,13 @@
 /** The node behind the API (`Node`). It runs in the same thread or in its own. */
 
-import type { ReplicaPosition } from '../lib/read-token.ts';
-import type { ClusterStatus, NodeMetrics } from '../cluster/index.ts';
-import type { ByteStream, Net, PeerKind, Protection } from '../host/index.ts';
-import type { MessagePort } from '../host/mailbox.ts';
-import type { HttpOptions } from '../http/options.ts';
-import type { HeldVersion } from '../local/index.ts';
-import type { Configuration, Peer, Role, ServerId } from '../raft/index.ts';
-import type { ReplicaEvent } from '../replica/index.ts';
+import type { ReplicaPosition } from '../protocol/read-token.ts';
+import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
+import type { ByteStream, Net, PeerKind, Protection } from '../base/host/index.ts';
+import type { MessagePort } from '../base/host/mailbox.ts';
+import type { HttpOptions } from './http/options.ts';
+import type { HeldVersion } from '../core/in-process/index.ts';
+import type { Configuration, Peer, Role, ServerId } from '../core/raft/index.ts';
+import type { ReplicaEvent } from '../core/replica/index.ts';
 
 /** What stays the same while a node runs. */
 export interface NodeSelf {

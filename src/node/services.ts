@@ -1,19 +1,19 @@
 /** Creates and connects the services that handle clients and other members. */
 
-import type { ReplicaState } from '../http/index.ts';
-import { findServer, type Raft } from '../raft/index.ts';
-import type { Joiner } from '../cluster/index.ts';
-import type { Archiver } from '../archive/index.ts';
-import { Feeds } from '../feed/index.ts';
-import { AppliedIndex } from '../lib/applied-index.ts';
-import { toJson } from '../lib/json.ts';
-import { Peers } from '../peers/index.ts';
-import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOptions } from '../replica/index.ts';
-import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../server/index.ts';
+import type { ReplicaState } from './http/index.ts';
+import { findServer, type Raft } from '../core/raft/index.ts';
+import type { Joiner } from '../client/cluster/index.ts';
+import type { Archiver } from '../recovery/archive/index.ts';
+import { Feeds } from '../core/feed/index.ts';
+import { AppliedIndex } from '../base/lib/applied-index.ts';
+import { toJson } from '../base/lib/json.ts';
+import { Peers } from '../core/peers/index.ts';
+import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOptions } from '../core/replica/index.ts';
+import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../core/server/index.ts';
 import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { Parts } from './directory/open-directory.ts';
-import { restoredFrom } from './directory/restored-identity.ts';
+import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, getsData } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
@@ -191,7 +191,7 @@ function makeReplica(parts: Parts, { identity, followers, silenceMs, onEvent, fa
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),
-      ask: async (address, json) => (await import('../cluster/index.ts')).askWitness(host, address, json),
+      ask: async (address, json) => (await import('../client/cluster/index.ts')).askWitness(host, address, json),
       option: initialWitness(options),
       promotes: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
@@ -199,7 +199,7 @@ function makeReplica(parts: Parts, { identity, followers, silenceMs, onEvent, fa
     followers,
     random: host.random,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
-    readMembers: async address => (await import('../cluster/index.ts')).membersAt(host, address),
+    readMembers: async address => (await import('../client/cluster/index.ts')).membersAt(host, address),
     dedicatedThread: options.dedicatedThread ?? false,
     isNew: parts.isNew,
     flush: () => host.net.flush(),
@@ -232,7 +232,7 @@ async function makeJoiner(parts: Parts, replica: Replica): Promise<Joiner | unde
   const { options, host, logger } = parts;
   const { join: servers } = options;
   if (servers === undefined) return undefined;
-  const cluster = await import('../cluster/index.ts');
+  const cluster = await import('../client/cluster/index.ts');
   const node = joiningNode(parts, replica);
   return new cluster.Joiner({ host, logger, servers, node, archive: bootstrapArchive(parts, replica) });
 }

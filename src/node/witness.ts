@@ -1,9 +1,9 @@
 /** Opens the witness of a cluster with this node's credentials. Members share the location, but never credentials. */
 
-import { openPlace } from '../archive/index.ts';
-import { absolutePath, parseS3Url, type Host, type Objects, type S3Options } from '../host/index.ts';
-import { describeWitness, detachWitness, retireWitness, witnessLocationOf } from '../replica/index.ts';
-import type { IdFile } from './directory/id-file.ts';
+import { openPlace } from '../recovery/archive/index.ts';
+import { absolutePath, parseS3Url, type Host, type Objects, type S3Options } from '../base/host/index.ts';
+import { describeWitness, detachWitness, retireWitness, witnessLocationOf } from '../core/replica/index.ts';
+import type { IdFile } from '../core/replica/id-file.ts';
 import { archiveOf, witnessOf, type NodeOptions } from './options.ts';
 
 type StoreOptions = Pick<NodeOptions, 'archive' | 'witness'>;

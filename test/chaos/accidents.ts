@@ -6,10 +6,10 @@
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ClusterStatus } from '../../src/cluster/index.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import type { ClusterStatus } from '../../src/client/cluster/index.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { Node } from '../../src/node/index.ts';
-import { openPast } from '../../src/point-in-time/index.ts';
+import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { ARCHIVE_NOTICE_MS, DAY_MS, FILE_NOTICE_MS } from '../simulation/health/accidents.ts';
 import { Violation } from '../simulation/history.ts';
 import type { SteadyWriter } from '../support/cluster/steady-writer.ts';

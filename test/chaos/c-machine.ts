@@ -5,7 +5,7 @@
 
 import { mkdirSync } from 'node:fs';
 import { administer, DqliteError, type Cluster } from '../../src/client/index.ts';
-import type { ClusterStatus } from '../../src/cluster/index.ts';
+import type { ClusterStatus } from '../../src/client/cluster/index.ts';
 import { Machine, type MachineOptions } from './machine.ts';
 
 const ID = 1001n;

@@ -11,11 +11,11 @@
 
 import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { clusterStatus, type ClusterStatus } from '../../src/cluster/index.ts';
-import { survey } from '../../src/cluster/survey.ts';
+import { clusterStatus, type ClusterStatus } from '../../src/client/cluster/index.ts';
+import { survey } from '../../src/client/cluster/survey.ts';
 import type { Client } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/host/node.ts';
-import { SeededRandom } from '../../src/lib/random.ts';
+import { nodeHost } from '../../src/base/host/node.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 import { checkReplica, History, SCHEMA, Violation } from '../simulation/history.ts';
 import { DELTA_MISMATCH } from '../simulation/page-deltas.ts';
 import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';

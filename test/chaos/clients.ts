@@ -2,8 +2,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DqliteError, type Cluster } from '../../src/client/index.ts';
-import { nodeHost } from '../../src/host/node.ts';
-import { SeededRandom } from '../../src/lib/random.ts';
+import { nodeHost } from '../../src/base/host/node.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 import { SUMMARY, type History } from '../simulation/history.ts';
 import { SharedSockets } from '../simulation/shared-sockets.ts';
 import { SimulatedClient } from '../simulation/simulated-client.ts';

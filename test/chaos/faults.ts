@@ -4,7 +4,7 @@
  */
 
 import { administer, DqliteError, type Cluster } from '../../src/client/index.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { ApplicationMachine } from './application-machine.ts';
 import { CMachine } from './c-machine.ts';
 import { CLIENTS, type Lan, type Link } from './lan.ts';

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout } from 'node:timers/promises';
 import { administer, connect, type Client } from '../../src/client/index.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { Child } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
 import { FEED_SCHEMA, FeedCopy, keepWriting } from '../support/client/feed-copy.ts';

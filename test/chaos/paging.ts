@@ -2,7 +2,7 @@
 
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
+import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import { Violation } from '../simulation/history.ts';
 import type { PageThresholds } from '../simulation/paging.ts';
 import { patchedBuild } from '../support/builds/patched-build.ts';

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ClusterStatus } from '../../src/cluster/index.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import type { ClusterStatus } from '../../src/client/cluster/index.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { dqliteNode } from '../support/cluster/serve.ts';
 import type { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import type { Scope } from '../support/temporary.ts';

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { appendFileSync } from 'node:fs';
 import path from 'node:path';
-import type { ClusterStatus } from '../../src/cluster/index.ts';
-import { SeededRandom } from '../../src/lib/random.ts';
+import type { ClusterStatus } from '../../src/client/cluster/index.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 import { History, SCHEMA } from '../simulation/history.ts';
 import { AnyCluster } from '../support/cluster/cluster.ts';
 import { SteadyWriter } from '../support/cluster/steady-writer.ts';

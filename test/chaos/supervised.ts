@@ -8,9 +8,9 @@ import { mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '../../src/client/index.ts';
-import { clusterStatus } from '../../src/cluster/index.ts';
-import { createSecret, hostOfClient, nodeHost } from '../../src/host/index.ts';
-import { SeededRandom } from '../../src/lib/random.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { createSecret, hostOfClient, nodeHost } from '../../src/base/host/index.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 import { Child } from '../support/child.ts';
 import { MAIN } from '../support/paths.ts';
 import type { Accounts } from '../support/supervision/accounts.ts';

@@ -7,7 +7,7 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { nodeHost, type Objects } from '../../src/host/index.ts';
+import { nodeHost, type Objects } from '../../src/base/host/index.ts';
 import { BUCKET, startSeaweedFs } from '../support/archive/s3-servers.ts';
 import type { Scope } from '../support/temporary.ts';
 import { CLIENTS, type Lan } from './lan.ts';

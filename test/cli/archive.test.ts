@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
-import { openPast } from '../../src/point-in-time/index.ts';
+import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { tryArchive } from '../support/archive/accident.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { freePort } from '../support/ports.ts';

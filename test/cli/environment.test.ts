@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { placeOf } from '../../src/cli/archive-options.ts';
-import { createSecret } from '../../src/host/index.ts';
+import { createSecret } from '../../src/base/host/index.ts';
 import { FakeS3 } from '../support/archive/fake-s3.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';

@@ -1,4 +1,4 @@
-/** The options of `dqlite-node migrate`. test/migrations has the rest. */
+/** The options of `dqlite-node migrate`. test/client/migrations has the rest. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -7,7 +7,7 @@ import { runCommand } from '../../src/cli/shell/commands.ts';
 import { Output } from '../../src/cli/shell/io.ts';
 import { Script } from '../../src/cli/shell/script.ts';
 import { Shell } from '../../src/cli/shell/shell.ts';
-import { nodeHost } from '../../src/host/index.ts';
+import { nodeHost } from '../../src/base/host/index.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';

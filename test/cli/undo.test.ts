@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { openPast } from '../../src/point-in-time/index.ts';
+import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';

@@ -9,7 +9,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { connect, connectMany, DatabasesError, type ConnectManyOptions } from '../../src/client/index.ts';
 import type { DatabaseChanges, Databases, DqliteError } from '../../src/client/index.ts';
-import { createSecret, ownClientFile, readSecret } from '../../src/host/index.ts';
+import { createSecret, ownClientFile, readSecret } from '../../src/base/host/index.ts';
 import { FakeServer } from '../support/client/fake-server.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { TestNode } from '../support/cluster/node.ts';

@@ -7,8 +7,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, type Client, type Transaction } from '../../src/client/index.ts';
-import { messageOf } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import { messageOf } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { Disorder } from '../support/client/disorder.ts';
 
 const CALLS = 40;

@@ -13,7 +13,7 @@ import {
 } from '../../src/client/index.ts';
 import { commitOwn } from '../../src/client/internal.ts';
 import { Node } from '../../src/node/index.ts';
-import { feature } from '../../src/protocol/client/index.ts';
+import { feature } from '../../src/protocol/wire/index.ts';
 import { rejects } from '../support/client/suite.ts';
 import { busy, FakeServer, leadershipLost, notLeader } from '../support/client/fake-server.ts';
 import { freePort } from '../support/ports.ts';

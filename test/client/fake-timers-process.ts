@@ -8,7 +8,7 @@ const [directory, when] = process.argv.slice(2) as [string, string];
 if (when === 'before') mock.timers.enable();
 const { Node } = await import('../../src/node/index.ts');
 const { connect } = await import('../../src/client/index.ts');
-const { DatabaseSync } = await import('../../src/sync/index.ts');
+const { DatabaseSync } = await import('../../src/drivers/sync/index.ts');
 if (when === 'after') mock.timers.enable();
 
 for (const thread of [true, false]) {

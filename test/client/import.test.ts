@@ -1,4 +1,4 @@
-/** Who imports the client gets the client: no WebAssembly, no raft. */
+/** Importing the client loads neither WebAssembly nor Raft. */
 
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
@@ -15,7 +15,7 @@ const { connect, sql } = await import('dqlite-node/client');
 if (typeof connect !== 'function' || typeof sql !== 'function') throw new Error('not the client');
 `;
 
-test('dqlite-node/client loads lib, host, multiplex, protocol, coordination and itself only', () => {
+test('dqlite-node/client loads only the layers base, protocol and client', () => {
   const { status, stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', PROGRAM], {
     encoding: 'utf8',
     timeout: 20_000,
@@ -24,5 +24,5 @@ test('dqlite-node/client loads lib, host, multiplex, protocol, coordination and 
   const loaded = stdout.split('\n').filter(url => url.startsWith('file:'));
   assert.ok(loaded.length > 20, stdout);
   const folders = new Set(loaded.map(url => /\/dist\/src\/(\w+)\//.exec(url)?.[1] ?? url));
-  assert.deepEqual([...folders].sort(), ['client', 'coordination', 'host', 'lib', 'multiplex', 'protocol']);
+  assert.deepEqual([...folders].sort(), ['base', 'client', 'protocol']);
 });

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { after, before, test } from 'node:test';
 import type { Client } from '../../src/client/index.ts';
-import type { DqliteError } from '../../src/lib/errors.ts';
+import type { DqliteError } from '../../src/base/lib/errors.ts';
 import { Node } from '../../src/node/index.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';

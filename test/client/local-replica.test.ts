@@ -4,8 +4,8 @@ import { LocalReplica, type EmbeddedNode } from '../../src/client/local/local-re
 import { settingsOf } from '../../src/client/options.ts';
 import { clientChannels } from '../../src/client/tracing/events.ts';
 import type { LeaderFinder } from '../../src/client/transport/leader.ts';
-import { formatToken } from '../../src/lib/read-token.ts';
-import { Scheduler, simulatedHost } from '../../src/simulation/index.ts';
+import { formatToken } from '../../src/protocol/read-token.ts';
+import { Scheduler, simulatedHost } from '../../src/base/simulation/index.ts';
 
 test("a read with a token goes to the leader if the node's thread is blocked", async () => {
   const scheduler = new Scheduler();

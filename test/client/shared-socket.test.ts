@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/index.ts';
-import { feature } from '../../src/protocol/client/index.ts';
+import { feature } from '../../src/protocol/wire/index.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const CALLERS = 8;

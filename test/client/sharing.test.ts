@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Connection } from '../../src/host/types.ts';
-import { feature, type Request } from '../../src/protocol/client/index.ts';
+import type { Connection } from '../../src/base/host/types.ts';
+import { feature, type Request } from '../../src/protocol/wire/index.ts';
 import { notLeader, type FakeServer, type Reaction } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 

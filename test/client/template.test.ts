@@ -6,7 +6,7 @@ import fc from 'fast-check';
 import { sql, type Fragment } from '../../src/client/index.ts';
 import { buildFragment, type TemplateValue } from '../../src/client/values/fragment.ts';
 import { Plans } from '../../src/client/query/plan.ts';
-import { scanSql } from '../../src/lib/sql/statements.ts';
+import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Parameter } from '../../src/client/types.ts';
 
 const value: fc.Arbitrary<Parameter> = fc.oneof(

@@ -1,7 +1,7 @@
 /** Holds back the commits of the next node that starts in this thread. */
 
 import { setImmediate } from 'node:timers/promises';
-import { Engine } from '../../src/engine/index.ts';
+import { Engine } from '../../src/core/engine/index.ts';
 
 /** An answer that takes longer is taken to wait for the commit. If it was only slow, it is checked less strictly. */
 const PATIENCE_MS = 20;

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
 import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal.ts';
-import { TRANSACTION_PATIENCE } from '../../src/engine/options.ts';
-import { nodeHost } from '../../src/host/index.ts';
+import { TRANSACTION_PATIENCE } from '../../src/core/engine/options.ts';
+import { nodeHost } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
-import Database from '../../src/sync/index.ts';
-import { Database as Libsql } from '../../src/sync/libsql/index.ts';
-import sqlite3 from '../../src/sync/sqlite3/index.ts';
+import { PAGE_SIZE } from '../../src/core/pages/index.ts';
+import Database from '../../src/drivers/sync/index.ts';
+import { Database as Libsql } from '../../src/drivers/sync/libsql/index.ts';
+import sqlite3 from '../../src/drivers/sync/sqlite3/index.ts';
 import type { Patch } from '../support/builds/patched-build.ts';
 import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
@@ -47,7 +47,7 @@ const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThresho
 
 /** Options take whole milliseconds. This makes a limit of 1 ms end at once, also where a transaction multiplies it. */
 const NO_TIME: Patch = {
-  file: 'sqlite/sqlite',
+  file: 'core/sqlite/sqlite',
   find: 'this.#grantedMs = ms;',
   replace: `if (ms === 1 || ms === ${TRANSACTION_PATIENCE}) ms = 1e-6; this.#grantedMs = ms;`,
 };
@@ -55,13 +55,13 @@ const NO_TIME: Patch = {
 /** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. */
 const MOVES: readonly Patch[] = [
   {
-    file: 'engine/session/recorded-step',
+    file: 'core/engine/session/recorded-step',
     find: 'return Math.min(TRANSACTION_PATIENCE',
     replace:
       'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_PATIENCE',
   },
   {
-    file: 'engine/runners/hosted-transaction',
+    file: 'core/engine/runners/hosted-transaction',
     find: 'if (reply.isRefused)',
     replace:
       'if (reply.isRefused ||= action.mayReturn && (HostedTransaction.calls = (HostedTransaction.calls ?? 0) + 1) % 8 === 0)',
@@ -205,7 +205,7 @@ function syncRoute(
 
 /** The node refuses every mirror, as one before 0.5.0 does for a large database, so the leader runs all statements of a secondary process. */
 const NO_MIRROR: Patch = {
-  file: 'sync/thread/mirror',
+  file: 'drivers/sync/thread/mirror',
   find: 'maxBytes: this.#source.maxBytes, acceptsPartial: true',
   replace: 'maxBytes: 0',
 };

@@ -2,7 +2,7 @@
 
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
-import Database from '../../src/sync/index.ts';
+import Database from '../../src/drivers/sync/index.ts';
 import type { Answer } from './reference.ts';
 import { syncSubject, type Subject } from './subjects.ts';
 import type { Step } from './workload.ts';

@@ -5,7 +5,7 @@
  * another reason than a constraint inside a transaction, and `PRAGMA foreign_keys` inside a transaction.
  */
 
-import { SeededRandom } from '../../src/lib/random.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 
 export type Value = null | bigint | number | string | Uint8Array;
 

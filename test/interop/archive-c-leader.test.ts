@@ -5,9 +5,9 @@ import { readdirSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { connect } from '../../src/client/index.ts';
-import { clusterStatus } from '../../src/cluster/index.ts';
-import { nodeHost } from '../../src/host/index.ts';
-import { openPast } from '../../src/point-in-time/index.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { nodeHost } from '../../src/base/host/index.ts';
+import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 

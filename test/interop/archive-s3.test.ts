@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test, type TestContext } from 'node:test';
-import { nodeHost, type Objects } from '../../src/host/index.ts';
-import { addressOf } from '../../src/host/s3-address.ts';
-import { signedRequest, type S3Request } from '../../src/host/s3-client.ts';
-import { send } from '../../src/host/s3-http.ts';
+import { nodeHost, type Objects } from '../../src/base/host/index.ts';
+import { addressOf } from '../../src/base/host/s3-address.ts';
+import { signedRequest, type S3Request } from '../../src/base/host/s3-client.ts';
+import { send } from '../../src/base/host/s3-http.ts';
 import { tryArchive } from '../support/archive/accident.ts';
 import { checkObjectStore } from '../support/archive/object-store.ts';
 import { freePort } from '../support/ports.ts';

@@ -1,9 +1,9 @@
 /** The console's panel for `dqlite-node run`, in Chromium. */
 
 import { test } from 'node:test';
-import { nodeHost, stderrLogger } from '../../src/host/index.ts';
-import { leaseTimes } from '../../src/lease/index.ts';
-import { Supervisor, type Exit, type Instance } from '../../src/supervisor/supervisor.ts';
+import { nodeHost, stderrLogger } from '../../src/base/host/index.ts';
+import { leaseTimes } from '../../src/protocol/lease/index.ts';
+import { Supervisor, type Exit, type Instance } from '../../src/cli/supervisor/supervisor.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 import { Page, withoutBrowser } from '../support/http/browser.ts';
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { streamOf } from '../../src/simulation/index.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { bulkWrite, FEED_SCHEMA, FeedCopy, randomWrite } from '../support/client/feed-copy.ts';
 import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { needPrograms } from '../support/cluster/peers.ts';

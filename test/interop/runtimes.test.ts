@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { createSecret } from '../../src/host/index.ts';
+import { createSecret } from '../../src/base/host/index.ts';
 import { Node } from '../../src/node/index.ts';
 import { createTestCluster } from '../../src/node/testing/index.ts';
 import { CLIENTS, projectWith } from '../support/builds/packages.ts';

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
 import { before, test, type TestContext } from 'node:test';
-import { parseFileName } from '../../src/protocol/disk/index.ts';
+import { parseFileName } from '../../src/core/disk-format/index.ts';
 import { Child } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
 import { compileCNode, needPrograms } from '../support/cluster/peers.ts';

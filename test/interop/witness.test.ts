@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost } from '../../src/host/index.ts';
+import { nodeHost } from '../../src/base/host/index.ts';
 import { FakeS3 } from '../support/archive/fake-s3.ts';
 import { checkCreate } from '../support/archive/object-store.ts';
 import { BUCKET, startGarage, startSeaweedFs, type S3Server } from '../support/archive/s3-servers.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { SqliteError } from '../../src/engine/index.ts';
+import { SqliteError } from '../../src/core/engine/index.ts';
 import { fails, type Connection } from '../support/client/connection.ts';
 import { smallLimits, TestNode } from '../support/cluster/node.ts';
 

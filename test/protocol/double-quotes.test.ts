@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { EXTENSION_ID, feature } from '../../src/protocol/client/index.ts';
+import { EXTENSION_ID, feature } from '../../src/protocol/wire/index.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
 import init from '@sqlite.org/sqlite-wasm';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import type { DumpedFile } from '../../src/protocol/client/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import type { DumpedFile } from '../../src/protocol/wire/index.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';
 import { begin } from '../support/http/http.ts';
 import { TestNode } from '../support/cluster/node.ts';

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
-import { UPLOAD_PIECE_BYTES } from '../../src/engine/index.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { EXTENSION_ID, feature, uploadOption } from '../../src/protocol/client/index.ts';
+import { UPLOAD_PIECE_BYTES } from '../../src/core/engine/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { EXTENSION_ID, feature, uploadOption } from '../../src/protocol/wire/index.ts';
 import { ask } from '../support/http/http.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { dumpNames, readDumps, type Dump } from '../../src/protocol/client/dumps.test.helpers.ts';
+import { dumpNames, readDumps, type Dump } from '../../src/protocol/wire/dumps.test.helpers.ts';
 import { encoded, requests, type Connection } from '../support/client/connection.ts';
 import { NODE_ADDRESS, NODE_ID, TestNode } from '../support/cluster/node.ts';
 

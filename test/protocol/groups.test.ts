@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import { FileError } from '../../src/host/types.ts';
+import { FileError } from '../../src/base/host/types.ts';
 import { Failure, fails, requests, type Connection, type Plain } from '../support/client/connection.ts';
 import { breakSqlite, smallLimits, TestNode } from '../support/cluster/node.ts';
 import { turns, until } from '../support/wait.ts';

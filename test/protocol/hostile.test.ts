@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import net from 'node:net';
 import { after, afterEach, before, test } from 'node:test';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { requestType, responseType, type Request } from '../../src/protocol/client/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { requestType, responseType, type Request } from '../../src/protocol/wire/index.ts';
 import {
   Connection,
   encoded,

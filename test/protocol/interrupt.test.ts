@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import { responseType } from '../../src/protocol/client/index.ts';
+import { responseType } from '../../src/protocol/wire/index.ts';
 import { requests, type Connection } from '../support/client/connection.ts';
 import { NODE_ID, TestNode } from '../support/cluster/node.ts';
 import { turns, until } from '../support/wait.ts';

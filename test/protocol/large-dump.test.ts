@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Dump } from '../../src/client/admin/dump.ts';
-import { Writer } from '../../src/lib/bytes.ts';
-import { DumpStream } from '../../src/server/dump.ts';
+import { Writer } from '../../src/base/lib/bytes.ts';
+import { DumpStream } from '../../src/core/server/dump.ts';
 
 test('a client accepts the size of a dump below, at and above 32 GiB', async () => {
   for (const size of [2 ** 35 - 4096, 2 ** 35, 2 ** 40]) {

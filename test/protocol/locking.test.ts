@@ -3,10 +3,10 @@
  * rules, "Aborted transactions" and "Explicit transactions").
  */
 
-import { SqliteError } from '../../src/sqlite/index.ts';
+import { SqliteError } from '../../src/core/sqlite/index.ts';
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import type { Session } from '../../src/engine/index.ts';
+import type { Session } from '../../src/core/engine/index.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { turns } from '../support/wait.ts';

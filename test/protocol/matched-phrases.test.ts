@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ORPHANS } from '../../src/coordination/migrations/records.ts';
-import { keysStayOn, nestedBegin, noDatabase, noStatement, statementTail } from '../../src/engine/failure.ts';
-import { lacksRight } from '../../src/engine/index.ts';
-import { defectText } from '../../src/host/tls/defects.ts';
-import { TOO_SLOW } from '../../src/lib/errors.ts';
-import { decodeRequest } from '../../src/protocol/client/requests.ts';
-import { membershipFailure } from '../../src/server/membership.ts';
+import { ORPHANS } from '../../src/client/migrations/records.ts';
+import { keysStayOn, nestedBegin, noDatabase, noStatement, statementTail } from '../../src/core/engine/failure.ts';
+import { lacksRight } from '../../src/core/engine/index.ts';
+import { defectText } from '../../src/base/host/tls/defects.ts';
+import { TOO_SLOW } from '../../src/base/lib/errors.ts';
+import { decodeRequest } from '../../src/protocol/wire/requests.ts';
+import { membershipFailure } from '../../src/core/server/membership.ts';
 
 const CERTIFICATE_ERRORS = ['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID', 'INVALID_PURPOSE', 'UNABLE_TO_GET_ISSUER_CERT'];
 const UNKNOWN_REQUEST_TYPE = 255;

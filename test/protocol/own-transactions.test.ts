@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { SqliteError, type Session } from '../../src/engine/index.ts';
-import { EXTENSION_ID, feature, type Request } from '../../src/protocol/client/index.ts';
+import { SqliteError, type Session } from '../../src/core/engine/index.ts';
+import { EXTENSION_ID, feature, type Request } from '../../src/protocol/wire/index.ts';
 import { ask } from '../support/http/http.ts';
 import { NODE_ID, TestNode } from '../support/cluster/node.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';

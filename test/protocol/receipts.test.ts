@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { EXTENSION_ID, feature, outcomeState, sessionOption } from '../../src/protocol/client/index.ts';
+import { EXTENSION_ID, feature, outcomeState, sessionOption } from '../../src/protocol/wire/index.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import type { Request } from '../../src/protocol/client/index.ts';
-import { EXTENSION_ID, feature, requestType } from '../../src/protocol/client/index.ts';
+import type { Request } from '../../src/protocol/wire/index.ts';
+import { EXTENSION_ID, feature, requestType } from '../../src/protocol/wire/index.ts';
 import { encoded, fails, message, requests, text, words } from '../support/client/connection.ts';
 import { NODE_ADDRESS, NODE_ID, TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { rowsMarker } from '../../src/protocol/client/index.ts';
+import { rowsMarker } from '../../src/protocol/wire/index.ts';
 import { fails, requests, type Connection, type Message } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 

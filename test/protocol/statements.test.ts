@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import type { Session } from '../../src/engine/index.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { RowsReader, requestType, responseType, type Request } from '../../src/protocol/client/index.ts';
+import type { Session } from '../../src/core/engine/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { RowsReader, requestType, responseType, type Request } from '../../src/protocol/wire/index.ts';
 import { fails, message, parameters, requests, text, words, type Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { requestType, responseType } from '../../src/protocol/client/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { requestType, responseType } from '../../src/protocol/wire/index.ts';
 import {
   encoded,
   Ended,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { defaultEngineOptions } from '../../src/engine/index.ts';
+import { defaultEngineOptions } from '../../src/core/engine/index.ts';
 import { fails } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 

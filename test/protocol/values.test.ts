@@ -9,7 +9,7 @@ import {
   responseType,
   STORED_ROWS_SCHEMA,
   valueType,
-} from '../../src/protocol/client/index.ts';
+} from '../../src/protocol/wire/index.ts';
 import {
   encoded,
   fails,

@@ -1,7 +1,7 @@
 /** The clients of a simulated cluster that run the product's own client code: synchronous applications, and `transaction()`. */
 
 import { Client } from '../../src/client/client.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { History } from './history.ts';
 import type { LeaderFaults } from './leader-faults.ts';

@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { readRecord, updateRecord } from '../../src/archive/cluster-record.ts';
-import { Archive } from '../../src/archive/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { readRecord, updateRecord } from '../../src/recovery/archive/cluster-record.ts';
+import { Archive } from '../../src/recovery/archive/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { Workload } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint, type ModelNode } from './archive-world.ts';
 

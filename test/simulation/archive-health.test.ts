@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HOUR_MS } from '../../src/archive/archived-node.ts';
-import { ARCHIVE_FORMAT } from '../../src/archive/index.ts';
+import { HOUR_MS } from '../../src/recovery/archive/archived-node.ts';
+import { ARCHIVE_FORMAT } from '../../src/recovery/archive/index.ts';
 import { ArchiveWorld, type ModelNode } from './archive-world.ts';
 
 /** The limit that the backup guide states for an idle cluster. */

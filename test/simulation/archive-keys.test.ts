@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { updateRecord } from '../../src/archive/cluster-record.ts';
-import { decryptionKeys, ensureKeys } from '../../src/archive/keys.ts';
-import { secretName } from '../../src/host/index.ts';
-import { encodeHex } from '../../src/lib/bytes.ts';
+import { HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { updateRecord } from '../../src/recovery/archive/cluster-record.ts';
+import { decryptionKeys, ensureKeys } from '../../src/recovery/archive/keys.ts';
+import { secretName } from '../../src/base/host/index.ts';
+import { encodeHex } from '../../src/base/lib/bytes.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)];

@@ -7,8 +7,8 @@ import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { parseChunk, parseMerged } from '../../src/archive/format/names.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { parseChunk, parseMerged } from '../../src/recovery/archive/format/names.ts';
 import { ArchiveWorld, type Checkpoint } from './archive-world.ts';
 
 export interface Months {

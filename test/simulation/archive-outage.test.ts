@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { openArchive, restore } from '../../src/admin/index.ts';
-import { simulatedHost, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
+import { openArchive, restore } from '../../src/recovery/index.ts';
+import { simulatedHost, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
 import { ClusterWorld, type ClusterWorldOptions } from './cluster-world.ts';
 
 const MIB = 1024 ** 2;

@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { Archive, ArchivePageCache, PageReader, type SpoolOptions } from '../../src/archive/index.ts';
-import { encodeChunk } from '../../src/archive/format/chunk.ts';
-import { MergedBuilder } from '../../src/archive/format/merged-builder.ts';
-import { DatabaseSlots } from '../../src/archive/read/snapshot-pages.ts';
-import { unpack } from '../../src/host/index.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
-import { encodeFork } from '../../src/protocol/disk/index.ts';
-import { simulatedTemporaryFile } from '../../src/simulation/temporary-file.ts';
+import { HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { Archive, ArchivePageCache, PageReader, type SpoolOptions } from '../../src/recovery/archive/index.ts';
+import { encodeChunk } from '../../src/recovery/archive/format/chunk.ts';
+import { MergedBuilder } from '../../src/recovery/archive/format/merged-builder.ts';
+import { DatabaseSlots } from '../../src/recovery/archive/read/snapshot-pages.ts';
+import { unpack } from '../../src/base/host/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { PAGE_SIZE } from '../../src/core/pages/index.ts';
+import { encodeFork } from '../../src/core/disk-format/index.ts';
+import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
 import { framesEntry, headerPage } from '../support/archive/model.ts';
 import { DATABASE, SYNTHETIC_CLUSTER, writeSyntheticArchive } from '../support/archive/synthetic-archive.ts';
 import { freshSeed } from '../support/fresh-seed.ts';

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { formatChunk } from '../../src/archive/format/names.ts';
-import { commitsBetween, listClusters, PageReader, type Commit } from '../../src/archive/index.ts';
-import { SortedFolder } from '../../src/archive/read/sorted-folder.ts';
-import { readTimelines } from '../../src/archive/read/timeline.ts';
-import { decodeUtf8 } from '../../src/lib/bytes.ts';
-import { decodeCommand } from '../../src/protocol/disk/index.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { formatChunk } from '../../src/recovery/archive/format/names.ts';
+import { commitsBetween, listClusters, PageReader, type Commit } from '../../src/recovery/archive/index.ts';
+import { SortedFolder } from '../../src/recovery/archive/read/sorted-folder.ts';
+import { readTimelines } from '../../src/recovery/archive/read/timeline.ts';
+import { decodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { decodeCommand } from '../../src/core/disk-format/index.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { DATABASES, framesEntry, headerPage, type Model, Workload, ZEROS } from '../support/archive/model.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ArchiveWorld, CLUSTER, SPOOL, type Checkpoint } from './archive-world.ts';

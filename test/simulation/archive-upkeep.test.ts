@@ -6,12 +6,12 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { parseChunk, parseMerged, parseSnapshot } from '../../src/archive/format/names.ts';
-import { advance, retentionRecords } from '../../src/archive/upkeep/retention-record.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
-import type { ObjectRequest } from '../../src/simulation/objects.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { parseChunk, parseMerged, parseSnapshot } from '../../src/recovery/archive/format/names.ts';
+import { advance, retentionRecords } from '../../src/recovery/archive/upkeep/retention-record.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import type { ObjectRequest } from '../../src/base/simulation/objects.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ArchiveWorld, CLUSTER, type Checkpoint } from './archive-world.ts';
 

@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../../src/archive/archived-node.ts';
-import { formatSnapshot } from '../../src/archive/format/names.ts';
-import { PART_SLOTS } from '../../src/archive/format/snapshot.ts';
-import { localRunner } from '../../src/archive/jobs.ts';
-import { readSnapshot } from '../../src/archive/read/base-snapshot.ts';
-import { ArchiveReader } from '../../src/archive/read/reader.ts';
-import { Timeline } from '../../src/archive/read/timeline.ts';
-import { SnapshotWriter } from '../../src/archive/upkeep/snapshot-writer.ts';
-import { silentLogger, type Objects } from '../../src/host/index.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
-import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/protocol/disk/index.ts';
+import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../../src/recovery/archive/archived-node.ts';
+import { formatSnapshot } from '../../src/recovery/archive/format/names.ts';
+import { PART_SLOTS } from '../../src/recovery/archive/format/snapshot.ts';
+import { localRunner } from '../../src/recovery/archive/jobs.ts';
+import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
+import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
+import { Timeline } from '../../src/recovery/archive/read/timeline.ts';
+import { SnapshotWriter } from '../../src/recovery/archive/upkeep/snapshot-writer.ts';
+import { silentLogger, type Objects } from '../../src/base/host/index.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
+import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/core/disk-format/index.ts';
 import { Model, ZEROS } from '../support/archive/model.ts';
 import { ArchiveWorld, CLUSTER } from './archive-world.ts';
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/archive/archived-node.ts';
-import { PART_SLOTS } from '../../src/archive/format/snapshot.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
+import { PART_SLOTS } from '../../src/recovery/archive/format/snapshot.ts';
 import { framesEntry, headerPage } from '../support/archive/model.ts';
 import { ArchiveWorld, type ModelNode } from './archive-world.ts';
 

@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { DAY_MS } from '../../src/archive/archived-node.ts';
+import { DAY_MS } from '../../src/recovery/archive/archived-node.ts';
 import {
   Archive,
   ARCHIVE_FORMAT,
@@ -15,17 +15,17 @@ import {
   type MemberAnswer,
   type Moment,
   type SpoolOptions,
-} from '../../src/archive/index.ts';
-import { silentLogger, type Clock, type Logger, type Objects, type Threads } from '../../src/host/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
-import type { Snapshot } from '../../src/log/index.ts';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
-import type { Entry, Index, Term } from '../../src/raft/index.ts';
-import { SimulatedClock } from '../../src/simulation/clock.ts';
-import { Scheduler, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
-import { simulatedTemporaryFile } from '../../src/simulation/temporary-file.ts';
-import { SimulatedThreads } from '../../src/simulation/threads.ts';
+} from '../../src/recovery/archive/index.ts';
+import { silentLogger, type Clock, type Logger, type Objects, type Threads } from '../../src/base/host/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import type { Snapshot } from '../../src/core/log/index.ts';
+import { PAGE_SIZE } from '../../src/core/pages/index.ts';
+import type { Entry, Index, Term } from '../../src/core/raft/index.ts';
+import { SimulatedClock } from '../../src/base/simulation/clock.ts';
+import { Scheduler, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
+import { SimulatedThreads } from '../../src/base/simulation/threads.ts';
 import { Model, Workload } from '../support/archive/model.ts';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';

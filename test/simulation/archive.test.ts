@@ -5,15 +5,15 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeChunk, encodeChunk } from '../../src/archive/format/chunk.ts';
-import { parseChunk } from '../../src/archive/format/names.ts';
+import { decodeChunk, encodeChunk } from '../../src/recovery/archive/format/chunk.ts';
+import { parseChunk } from '../../src/recovery/archive/format/names.ts';
 import { Client } from '../../src/client/client.ts';
 import type { ArchiveProof } from '../../src/client/index.ts';
-import { pack, unpack } from '../../src/host/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import { simulatedHost, SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
-import { openArchive, restore, RestoredSource } from '../../src/admin/index.ts';
-import type { PageReader } from '../../src/archive/index.ts';
+import { pack, unpack } from '../../src/base/host/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { simulatedHost, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
+import { openArchive, restore, RestoredSource } from '../../src/recovery/index.ts';
+import type { PageReader } from '../../src/recovery/archive/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import { ClusterWorld } from './cluster-world.ts';
 

@@ -1,11 +1,11 @@
 /** Damages the page file of a simulated node for good, and checks its newest snapshot. */
 
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { PAGES } from '../../src/log/index.ts';
-import { dataFileOf, inventoryOf } from '../../src/log/snapshot-inventory.ts';
-import { checksumOf, PAGE_SIZE } from '../../src/pages/index.ts';
-import { decodeRootFile, isRootFile } from '../../src/protocol/disk/index.ts';
-import type { SimulatedFiles } from '../../src/simulation/index.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { PAGES } from '../../src/core/log/index.ts';
+import { dataFileOf, inventoryOf } from '../../src/core/log/snapshot-inventory.ts';
+import { checksumOf, PAGE_SIZE } from '../../src/core/pages/index.ts';
+import { decodeRootFile, isRootFile } from '../../src/core/disk-format/index.ts';
+import type { SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { DIRECTORY } from './node-world.ts';
 
 function read({ disk }: SimulatedFiles, name: string, offset = 0, size?: number): Uint8Array {

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ReplicatedDatabase, type Obstacle } from '../../src/engine/index.ts';
-import type { OpenOptions } from '../../src/host/types.ts';
-import type { FramesCommand } from '../../src/protocol/disk/index.ts';
+import { ReplicatedDatabase, type Obstacle } from '../../src/core/engine/index.ts';
+import type { OpenOptions } from '../../src/base/host/types.ts';
+import type { FramesCommand } from '../../src/core/disk-format/index.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { COMMITTED, DEPOSED, REPLAYED } from './moved-transactions.ts';
 import { UNDONE_HOLDERS } from './lock-events.ts';

@@ -7,9 +7,9 @@
 
 import { createHash } from 'node:crypto';
 import { Client } from '../../src/client/client.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { Applications } from './applications.ts';
 import { intactSlots } from './bit-rot.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
@@ -66,7 +66,7 @@ const REMOVE_AFTER_MS = 5000;
 
 export async function simulateCluster(options: SimulationOptions): Promise<SimulationReport> {
   // Nodes load this module when they need it. Loading takes real time, in which simulated time would go on.
-  await Promise.all([import('../../src/cluster/index.ts'), import('../../src/client/index.ts')]);
+  await Promise.all([import('../../src/client/cluster/index.ts'), import('../../src/client/index.ts')]);
   const simulation = new ClusterSimulation(options);
   let failure: Error | undefined;
   try {

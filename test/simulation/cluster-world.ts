@@ -3,17 +3,17 @@
 import { Cluster } from '../../src/client/admin/cluster.ts';
 import { clientChannels } from '../../src/client/tracing/events.ts';
 import { LeaderFinder } from '../../src/client/transport/leader.ts';
-import { AssertionError } from '../../src/lib/assert.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { Logger } from '../../src/host/types.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import { AssertionError } from '../../src/base/lib/assert.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { Logger } from '../../src/base/host/types.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { Node, type NodeOptions, type RoleOptions } from '../../src/node/index.ts';
 import {
   simulatedHost,
   type SimulatedFiles,
   type SimulatedHost,
   type SimulatedObjects,
-} from '../../src/simulation/index.ts';
+} from '../../src/base/simulation/index.ts';
 import { checkReplica, Violation } from './history.ts';
 import { DIRECTORY } from './node-world.ts';
 import type { PageThresholds } from './paging.ts';
@@ -22,9 +22,9 @@ import { SHORT_TIMEOUTS, World } from './world.ts';
 
 // Nodes load these when they need them. That takes real time, in which the simulation would go on.
 await Promise.all([
-  import('../../src/cluster/index.ts'),
+  import('../../src/client/cluster/index.ts'),
   import('../../src/node/local-node.ts'),
-  import('../../src/admin/index.ts'),
+  import('../../src/recovery/index.ts'),
 ]);
 
 export interface ClusterWorldOptions {

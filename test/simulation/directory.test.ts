@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { messageOf } from '../../src/lib/errors.ts';
+import { messageOf } from '../../src/base/lib/errors.ts';
 import { DIRECTORY, NodeWorld } from './node-world.ts';
 
 /** What docs/reference/data-directory.md promises. */

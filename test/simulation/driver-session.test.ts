@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { failedOf } from '../../src/sync/thread/failures.ts';
-import { DriverSession } from '../../src/sync/thread/session.ts';
+import { failedOf } from '../../src/drivers/sync/thread/failures.ts';
+import { DriverSession } from '../../src/drivers/sync/thread/session.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 const TIMEOUT_MS = 5000;

@@ -5,8 +5,8 @@
 
 import assert from 'node:assert/strict';
 import { Client } from '../../src/client/client.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { FEED_SCHEMA, FeedCopy, keepWriting } from '../support/client/feed-copy.ts';
 import { ClusterWorld, type ClusterWorldOptions } from './cluster-world.ts';
 import { Paging } from './paging.ts';

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ChangeEvent, Client } from '../../src/client/index.ts';
-import { PAGES } from '../../src/log/index.ts';
+import { PAGES } from '../../src/core/log/index.ts';
 import { FeedCopy } from '../support/client/feed-copy.ts';
 import type { ClusterWorld, ClusterWorldOptions } from './cluster-world.ts';
 import { clientOf, feedWorld, fillSegment, simulateFeed } from './feed-simulation.ts';

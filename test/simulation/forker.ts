@@ -1,7 +1,7 @@
 /** Forks a database while clients write to it, and checks what each copy contains. */
 
-import { forkInstantly } from '../../src/admin/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
+import { forkInstantly } from '../../src/recovery/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { Violation } from './history.ts';
 import { SimulatedClient } from './simulated-client.ts';

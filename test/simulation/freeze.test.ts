@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError, type Client } from '../../src/client/index.ts';
-import { streamOf } from '../../src/simulation/index.ts';
+import { streamOf } from '../../src/base/simulation/index.ts';
 import { freshSeed } from '../support/fresh-seed.ts';
 import type { ClusterWorld } from './cluster-world.ts';
 import { clientOf, cutOff, feedWorld, killLeader } from './feed-simulation.ts';

@@ -13,11 +13,11 @@
  * What a lock holder reads counts as seen at once, so an early answer with a row that is later undone violates 2 or 3.
  */
 
-import type { Net } from '../../src/host/types.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import { SQLITE_CORRUPT } from '../../src/lib/sqlite-codes.ts';
-import { feature } from '../../src/protocol/client/index.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import type { Net } from '../../src/base/host/types.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import { SQLITE_CORRUPT } from '../../src/base/lib/sqlite-codes.ts';
+import { feature } from '../../src/protocol/wire/index.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { Bound } from '../support/client/connection.ts';
 import { SimulatedClient, type Value } from './simulated-client.ts';
 

@@ -1,8 +1,8 @@
 /** Sequences of faults around a change of the leader, which independent random faults would rarely produce. */
 
 import { ServerConnection } from '../../src/client/transport/connection.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 
 const TRANSFER_MS = 500;

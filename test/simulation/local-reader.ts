@@ -4,7 +4,7 @@
  */
 
 import type { Client } from '../../src/client/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import { SUMMARY, type History } from './history.ts';

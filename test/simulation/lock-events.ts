@@ -1,9 +1,9 @@
 /** Counts early answers and waits at the lock barrier, so that tests can require that they happen. */
 
-import { LockBarrier } from '../../src/engine/database/lock-barrier.ts';
-import { Engine, type ReplicatedDatabase } from '../../src/engine/index.ts';
-import { EarlyAnswers } from '../../src/engine/session/early-answers.ts';
-import { Response } from '../../src/engine/session/response.ts';
+import { LockBarrier } from '../../src/core/engine/database/lock-barrier.ts';
+import { Engine, type ReplicatedDatabase } from '../../src/core/engine/index.ts';
+import { EarlyAnswers } from '../../src/core/engine/session/early-answers.ts';
+import { Response } from '../../src/core/engine/session/response.ts';
 import { watch } from './page-events.ts';
 
 export const UNDONE_HOLDERS = 'leader changes with several uncommitted holders';

@@ -1,10 +1,10 @@
 /** Counts what happens to transactions on write runners, and makes them move at a random statement. */
 
-import { notLeader } from '../../src/engine/failure.ts';
-import { Engine } from '../../src/engine/index.ts';
-import { HostedTransaction } from '../../src/engine/runners/hosted-transaction.ts';
-import { LongTransaction } from '../../src/engine/session/long-transaction.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import { notLeader } from '../../src/core/engine/failure.ts';
+import { Engine } from '../../src/core/engine/index.ts';
+import { HostedTransaction } from '../../src/core/engine/runners/hosted-transaction.ts';
+import { LongTransaction } from '../../src/core/engine/session/long-transaction.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 
 export const REPLAYED = 'statements replayed on a runner';
 export const COMMITTED = 'moved transactions committed';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { recover } from '../../src/admin/index.ts';
+import { recover } from '../../src/recovery/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { DIRECTORY } from './node-world.ts';
 

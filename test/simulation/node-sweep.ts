@@ -4,18 +4,18 @@
  * everything that was acknowledged, nothing that was refused, and can be used.
  */
 
-import { DqliteError, messageOf } from '../../src/lib/errors.ts';
-import { SeededRandom } from '../../src/lib/random.ts';
+import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 import {
   SQLITE_ERROR,
   SQLITE_FULL,
   SQLITE_IOERR,
   SQLITE_IOERR_READ,
   SQLITE_IOERR_NOT_LEADER,
-} from '../../src/lib/sqlite-codes.ts';
-import { PAGES } from '../../src/log/index.ts';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
-import type { Fault, OperationKind, SimulatedFiles } from '../../src/simulation/index.ts';
+} from '../../src/base/lib/sqlite-codes.ts';
+import { PAGES } from '../../src/core/log/index.ts';
+import { PAGE_SIZE } from '../../src/core/pages/index.ts';
+import type { Fault, OperationKind, SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { History, INSERT, SCHEMA, SUMMARY, Violation } from './history.ts';
 import { NodeWorld } from './node-world.ts';
 import type { PageThresholds } from './paging.ts';

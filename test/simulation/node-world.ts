@@ -1,9 +1,9 @@
 /** One node on a simulated machine, with what its clients and its operator see of it: starts, ends, log records. */
 
 import { Node } from '../../src/node/index.ts';
-import { DqliteError, messageOf } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { simulatedHost, type SimulatedFiles, type SimulatedHost } from '../../src/simulation/index.ts';
+import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { simulatedHost, type SimulatedFiles, type SimulatedHost } from '../../src/base/simulation/index.ts';
 import { Violation } from './history.ts';
 import type { PageThresholds } from './paging.ts';
 import { SimulatedClient } from './simulated-client.ts';

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DqliteError } from '../../src/lib/errors.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { SimulatedClient } from './simulated-client.ts';
 

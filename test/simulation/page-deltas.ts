@@ -1,7 +1,7 @@
 /** Counts the page deltas of a simulated cluster, and damages their bases in some runs. */
 
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { Bases } from '../../src/protocol/peer/index.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { Bases } from '../../src/core/peers/protocol/index.ts';
 
 export const DELTA_MISMATCH = 'a page delta failed verification: this node requests full pages for 10 minutes';
 /** The probability that a base is damaged when it is used. */

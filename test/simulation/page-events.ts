@@ -1,13 +1,13 @@
 /** Counts what nodes do with their page files, so that tests can require that it happens. */
 
-import { Databases } from '../../src/engine/database/databases.ts';
-import { Flusher } from '../../src/engine/database/flusher.ts';
-import { PageStorage } from '../../src/log/page-storage.ts';
-import { ReceivedPages } from '../../src/log/received-pages.ts';
-import { SnapshotRoots } from '../../src/log/snapshot-roots.ts';
-import { Log } from '../../src/log/index.ts';
-import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/pages/index.ts';
-import { ReadAhead } from '../../src/pages/read-ahead.ts';
+import { Databases } from '../../src/core/engine/database/databases.ts';
+import { Flusher } from '../../src/core/engine/database/flusher.ts';
+import { PageStorage } from '../../src/core/log/page-storage.ts';
+import { ReceivedPages } from '../../src/core/log/received-pages.ts';
+import { SnapshotRoots } from '../../src/core/log/snapshot-roots.ts';
+import { Log } from '../../src/core/log/index.ts';
+import { Flush, PageStore, PinnedPages, SharedPages, WriteSet } from '../../src/core/pages/index.ts';
+import { ReadAhead } from '../../src/core/pages/read-ahead.ts';
 
 type Count = (what: string) => void;
 type Method = (...values: never[]) => unknown;

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SQLITE_IOERR_READ } from '../../src/lib/sqlite-codes.ts';
-import { Slots } from '../../src/pages/slots.ts';
+import { SQLITE_IOERR_READ } from '../../src/base/lib/sqlite-codes.ts';
+import { Slots } from '../../src/core/pages/slots.ts';
 import { simulateCluster } from './cluster-simulation.ts';
 import { simulateRecovery } from './recovery-simulation.ts';
 import { simulate, type SimulationOptions } from './simulation.ts';

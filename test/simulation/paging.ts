@@ -3,11 +3,11 @@
  * faults into that file. All choices come from a separate random stream, so they do not affect other runs.
  */
 
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { PAGES } from '../../src/log/index.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { PAGES } from '../../src/core/log/index.ts';
 import type { NodeOptions } from '../../src/node/index.ts';
-import { PAGE_SIZE } from '../../src/pages/index.ts';
-import { streamOf, type SimulatedFiles } from '../../src/simulation/index.ts';
+import { PAGE_SIZE } from '../../src/core/pages/index.ts';
+import { streamOf, type SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { rot } from './bit-rot.ts';
 import { Violation } from './history.ts';
 

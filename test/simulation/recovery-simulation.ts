@@ -8,12 +8,12 @@
  */
 
 import { createHash } from 'node:crypto';
-import { readRecord } from '../../src/archive/cluster-record.ts';
+import { readRecord } from '../../src/recovery/archive/cluster-record.ts';
 import { Client } from '../../src/client/client.ts';
 import { LeaderAccess } from '../../src/client/internal.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
 import { ClusterWorld, type Member } from './cluster-world.ts';
 import { Violation } from './history.ts';
 import { countPageEvents } from './page-events.ts';

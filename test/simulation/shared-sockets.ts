@@ -1,7 +1,7 @@
 /** One multiplexed socket per node, shared by simulated clients. */
 
 import { ServerConnection } from '../../src/client/transport/connection.ts';
-import type { Clock, Net } from '../../src/host/types.ts';
+import type { Clock, Net } from '../../src/base/host/types.ts';
 
 const ANSWER_MS = 5000;
 

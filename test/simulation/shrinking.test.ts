@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SimulatedObjects, streamOf } from '../../src/simulation/index.ts';
+import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 /** Each is an entry of its own. */

@@ -6,15 +6,15 @@
 
 import { Client } from '../../src/client/client.ts';
 import { CopyStream, sleep } from '../../src/client/internal.ts';
-import type { MessagePort } from '../../src/host/mailbox.ts';
-import { scanSql } from '../../src/lib/sql/statements.ts';
+import type { MessagePort } from '../../src/base/host/mailbox.ts';
+import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
-import type { SimulatedHost } from '../../src/simulation/index.ts';
-import type { Answer, Calls } from '../../src/sync/cluster/messages.ts';
-import { LocalConnection, INVALIDATED } from '../../src/sync/cluster/local-connection.ts';
-import type { NodeThread } from '../../src/sync/cluster/node-thread.ts';
-import { SqlFailure } from '../../src/sync/connection.ts';
-import { Databases } from '../../src/sync/thread/databases.ts';
+import type { SimulatedHost } from '../../src/base/simulation/index.ts';
+import type { Answer, Calls } from '../../src/drivers/sync/cluster/messages.ts';
+import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/cluster/local-connection.ts';
+import type { NodeThread } from '../../src/drivers/sync/cluster/node-thread.ts';
+import { SqlFailure } from '../../src/drivers/sync/connection.ts';
+import { Databases } from '../../src/drivers/sync/thread/databases.ts';
 import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { SyncApplication } from './sync-worker.ts';

@@ -2,15 +2,15 @@
 
 import { ServerConnection } from '../../src/client/transport/connection.ts';
 import { failureError } from '../../src/client/transport/failure.ts';
-import type { Net } from '../../src/host/types.ts';
-import { encodeUtf8 } from '../../src/lib/bytes.ts';
+import type { Net } from '../../src/base/host/types.ts';
+import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import {
   decodeResponse,
   encodeRequest,
   EXTENSION_ID,
   RowsReader,
   type WireValue,
-} from '../../src/protocol/client/index.ts';
+} from '../../src/protocol/wire/index.ts';
 import { parameters, type Bound } from '../support/client/connection.ts';
 
 const CONNECT_MS = 5000;

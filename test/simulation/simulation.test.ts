@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { OpenOptions } from '../../src/host/types.ts';
-import { type SimulatedFiles } from '../../src/simulation/index.ts';
+import type { OpenOptions } from '../../src/base/host/types.ts';
+import { type SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { History, Violation } from './history.ts';
 import { simulate } from './simulation.ts';
-import { SeededRandom } from '../../src/lib/random.ts';
+import { SeededRandom } from '../../src/base/lib/random.ts';
 
 const FIRST_SEED = 1;
 /** By then everything that can happen has happened. */

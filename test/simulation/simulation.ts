@@ -5,10 +5,10 @@
  */
 
 import { createHash } from 'node:crypto';
-import { DqliteError, messageOf } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_FULL, SQLITE_IOERR } from '../../src/lib/sqlite-codes.ts';
-import { streamOf, type OperationKind, type SimulatedFiles } from '../../src/simulation/index.ts';
+import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_FULL, SQLITE_IOERR } from '../../src/base/lib/sqlite-codes.ts';
+import { streamOf, type OperationKind, type SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { History, SUMMARY, Violation } from './history.ts';
 import { ADDRESS, NodeWorld } from './node-world.ts';
 import { countPageEvents } from './page-events.ts';

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
 import { CopyStream } from '../../src/client/internal.ts';
-import type { Answer, Request } from '../../src/sync/cluster/messages.ts';
-import { Databases } from '../../src/sync/thread/databases.ts';
+import type { Answer, Request } from '../../src/drivers/sync/cluster/messages.ts';
+import { Databases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
 const TIMEOUT_MS = 5000;

@@ -3,7 +3,7 @@
  * both use it.
  */
 
-import type { SeededRandom } from '../../src/lib/random.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
 import { SUMMARY, Violation, type History, type Transaction } from './history.ts';
 import type { Value } from './simulated-client.ts';

@@ -1,9 +1,9 @@
 /** Runs optimistic or lazy transactions through the product's client, checked against the history. */
 
 import type { Client } from '../../src/client/index.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
-import { SQLITE_CONSTRAINT, SQLITE_CORRUPT, SQLITE_ERROR } from '../../src/lib/sqlite-codes.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
+import { SQLITE_CONSTRAINT, SQLITE_CORRUPT, SQLITE_ERROR } from '../../src/base/lib/sqlite-codes.ts';
 import { INSERT, SUMMARY, Violation, type History, type Transaction } from './history.ts';
 import type { Value } from './simulated-client.ts';
 

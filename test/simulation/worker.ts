@@ -1,8 +1,8 @@
 /** A client that does random things until it is stopped, and tells the history what it was answered. */
 
-import type { Net } from '../../src/host/types.ts';
-import { DqliteError } from '../../src/lib/errors.ts';
-import type { SeededRandom } from '../../src/lib/random.ts';
+import type { Net } from '../../src/base/host/types.ts';
+import { DqliteError } from '../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../src/base/lib/random.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -14,7 +14,7 @@ import {
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_IOERR_READ,
   SQLITE_NOTFOUND,
-} from '../../src/lib/sqlite-codes.ts';
+} from '../../src/base/lib/sqlite-codes.ts';
 import { AT_PLACE, INSERT, INSERT_NEXT, SUMMARY, Violation, type History, type Transaction } from './history.ts';
 import type { SharedSockets } from './shared-sockets.ts';
 import { SimulatedClient } from './simulated-client.ts';

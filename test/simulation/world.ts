@@ -1,15 +1,15 @@
 /** What all simulated worlds have: time, a network, a machine with clients on it, and a limit for everything that is awaited. */
 
-import type { Logger } from '../../src/host/types.ts';
-import { DqliteError, messageOf } from '../../src/lib/errors.ts';
-import { SQLITE_FULL } from '../../src/lib/sqlite-codes.ts';
+import type { Logger } from '../../src/base/host/types.ts';
+import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
+import { SQLITE_FULL } from '../../src/base/lib/sqlite-codes.ts';
 import {
   Scheduler,
   simulatedHost,
   SimulatedNetwork,
   streamOf,
   type SimulatedHost,
-} from '../../src/simulation/index.ts';
+} from '../../src/base/simulation/index.ts';
 import { SCHEMA, Violation, type History } from './history.ts';
 import type { SimulatedClient } from './simulated-client.ts';
 

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { patchedBuild } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
-/** The bug, its file in `src/archive`, the compiled code to replace, and the test that must fail. */
+/** The bug, its file in `src/recovery/archive`, the compiled code to replace, and the test that must fail. */
 type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
 
 const TESTS = [
@@ -15,7 +15,7 @@ const TESTS = [
   'test/simulation/archive-clocks',
   'test/simulation/archive-reading',
   'test/simulation/archive-pages',
-  'src/archive/upkeep/merge-plan',
+  'src/recovery/archive/upkeep/merge-plan',
 ];
 const CHAOS = 'under all faults at once';
 const REPLAY = 'pages equal a full replay';
@@ -151,7 +151,7 @@ const MUTANTS: readonly Mutant[] = [
 
 for (const [what, file, find, replace, name] of MUTANTS) {
   test(what, async t => {
-    const folder = patchedBuild(t, [{ file: `archive/${file}`, find, replace }]);
+    const folder = patchedBuild(t, [{ file: `recovery/archive/${file}`, find, replace }]);
     const tests = TESTS.map(tested => path.join(folder, `dist/${tested}.test.js`)).filter(tested =>
       readFileSync(tested, 'utf8').includes(name),
     );

@@ -1,4 +1,4 @@
-/** The long version of test/durability/kill.test.ts. */
+/** The long version of test/core/durability/kill.test.ts. */
 
 import { test } from 'node:test';
 import { testKills } from '../support/faults/kill-report.ts';

@@ -7,8 +7,8 @@ import type { Patch } from '../support/builds/patched-build.ts';
 import { IGNORES_PAGES, IGNORES_ROWS, SKIPS_BARRIER } from './mutants-shipping.ts';
 
 const SEEDS = 200;
-const STATEMENTS = 'engine/session/optimistic-statements';
-const OPTIMISTIC = 'engine/session/concurrent-transaction';
+const STATEMENTS = 'core/engine/session/optimistic-statements';
+const OPTIMISTIC = 'core/engine/session/concurrent-transaction';
 
 /** Like a client of 0.6.0, which asks for the transaction status by sending BEGIN. */
 const PROBING_CLIENT: Patch = {
@@ -63,26 +63,26 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   },
   'a moved transaction loses its savepoints': {
     route: 'moved-transactions',
-    file: 'engine/session/transaction-record',
+    file: 'core/engine/session/transaction-record',
     find: 'return isSavepoint || ',
     replace: 'return ',
   },
   'a returned transaction loses what it wrote on the runner': {
     route: 'moved-transactions',
-    file: 'engine/session/moved-transaction',
+    file: 'core/engine/session/moved-transaction',
     find: 'isOpen && hasEffect(',
     replace: 'false && hasEffect(',
   },
   'a lazy transaction takes no lock for a read': {
     route: 'lazy',
-    file: 'server/dispatcher',
+    file: 'core/server/dispatcher',
     find: "encodeUtf8('BEGIN IMMEDIATE')",
     replace: "encodeUtf8('BEGIN')",
   },
   'a lock holder is answered from uncommitted pages': { route: 'early-answers', ...IGNORES_PAGES },
   'the row test ignores the number of changed rows': {
     route: 'early-answers',
-    file: 'engine/session/early-answers',
+    file: 'core/engine/session/early-answers',
     find: 'other.changes !== client.changes',
     replace: 'false',
   },
@@ -96,7 +96,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   },
   'a failed synchronous statement leaves its transaction open': {
     route: 'sync',
-    file: 'sync/cluster/local-transaction',
+    file: 'drivers/sync/cluster/local-transaction',
     find: 'return work();\n        }\n        finally {\n            this.#isAutocommit = false;',
     replace:
       "this.#local.runEnd('BEGIN'); const result = work(); this.#local.runEnd('COMMIT'); return result; } finally { this.#isAutocommit = false;",

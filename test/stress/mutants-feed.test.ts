@@ -9,23 +9,23 @@ import { run } from '../support/child.ts';
 const MUTANTS = [
   {
     what: 'the other members do not retain versions',
-    patch: { file: 'cluster/retain-notices', find: 'JSON.stringify(keys)', replace: "'[]'" },
+    patch: { file: 'client/cluster/retain-notices', find: 'JSON.stringify(keys)', replace: "'[]'" },
     foundBy: ['simulation/feed', 'leaves a node that is cut off'],
   },
   {
     what: 'a position that a snapshot has skipped counts as retained',
-    patch: { file: 'feed/history', find: ' && index < version.until', replace: '' },
+    patch: { file: 'core/feed/history', find: ' && index < version.until', replace: '' },
     foundBy: ['simulation/feed', 'installs a snapshot'],
   },
   {
     what: 'a key that moves to another part is deleted after its insertion',
-    patch: { file: 'feed/parts', find: 'movable.add(name);', replace: ';' },
-    foundBy: ['feed/events', 'in parts'],
+    patch: { file: 'core/feed/parts', find: 'movable.add(name);', replace: ';' },
+    foundBy: ['core/feed/events', 'in parts'],
   },
   {
     what: 'a subscriber to many databases resumes too late',
     patch: {
-      file: 'feed/database-watch',
+      file: 'core/feed/database-watch',
       find: 'changeIndex.since(after.index)',
       replace: 'changeIndex.since(after.index + 2)',
     },
@@ -33,7 +33,7 @@ const MUTANTS = [
   },
   {
     what: 'a waiting write creates a deleted database again',
-    patch: { file: 'engine/database/database', find: 'session.databaseDeleted();', replace: ';' },
+    patch: { file: 'core/engine/database/database', find: 'session.databaseDeleted();', replace: ';' },
     foundBy: ['client/databases', 'deleted while a write waits'],
   },
 ] as const;

@@ -9,18 +9,18 @@ import { run } from '../support/child.ts';
 const MUTANTS = [
   {
     what: 'a session keeps its write permission',
-    patch: { file: 'engine/rights', find: 'this.isFrozen(key) && client !== NODE', replace: 'false' },
+    patch: { file: 'core/engine/rights', find: 'this.isFrozen(key) && client !== NODE', replace: 'false' },
     file: 'simulation/freeze',
     failure: /the frozen database has changed/,
   },
   {
     what: 'a freeze does not wait for executed writes',
     patch: {
-      file: 'engine/freeze',
+      file: 'core/engine/freeze',
       find: 'function drain(engine, key, finished) {',
       replace: 'function drain(engine, key, finished) { return finished();',
     },
-    file: 'engine/freeze',
+    file: 'core/engine/freeze',
     failure: /one answer/,
   },
 ];

@@ -44,42 +44,50 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
   },
   'a former leader keeps the schema of a deleted database': {
     patches: [
-      { file: 'engine/database/changes', find: 'this.#store.beginSchemaGeneration();', replace: '' },
-      { file: 'engine/database/database', find: 'isDeletion || store.size === 1', replace: 'isDeletion' },
+      { file: 'core/engine/database/changes', find: 'this.#store.beginSchemaGeneration();', replace: '' },
+      { file: 'core/engine/database/database', find: 'isDeletion || store.size === 1', replace: 'isDeletion' },
     ],
     accident: 'the database is deleted and loaded again',
     violation: /healthy, but .* is missing the rows|no such table/,
     seed: 10,
   },
   'a removed page file goes unnoticed': {
-    patches: [{ file: 'log/page-storage', find: '!(await this.#file.isInPlace())', replace: 'false' }],
+    patches: [{ file: 'core/log/page-storage', find: '!(await this.#file.isInPlace())', replace: 'false' }],
     accident: 'files are removed',
     violation: LOST_DATA,
     seed: 113,
   },
   'a removed segment or snapshot goes unnoticed': {
-    patches: [{ file: 'log/watched-files', find: '!matches(expected, stamps.get(name));', replace: 'false;' }],
+    patches: [{ file: 'core/log/watched-files', find: '!matches(expected, stamps.get(name));', replace: 'false;' }],
     accident: 'files are removed',
     violation: LOST_DATA,
     seed: 1,
   },
   'a refused start erases the page file': {
-    patches: [{ file: 'log/load-directory', find: 'const checked = isEmptied ?', replace: 'const checked = false ?' }],
+    patches: [
+      { file: 'core/log/load-directory', find: 'const checked = isEmptied ?', replace: 'const checked = false ?' },
+    ],
     accident: 'a node is started without its snapshots',
     violation: /a refused start has changed|healthy, but/,
     seed: 2,
   },
   'an archive without a base snapshot, or with a gap, counts as restorable': {
-    patches: [{ file: 'archive/write/restore-check', find: 'if (gap === undefined) {', replace: 'if (true) {' }],
+    patches: [
+      { file: 'recovery/archive/write/restore-check', find: 'if (gap === undefined) {', replace: 'if (true) {' },
+    ],
     accident: 'archived objects are removed',
     violation: /healthy, but a restore/,
     seed: 32,
   },
   'a restart during an outage drops the waiting entries': {
     patches: [
-      { file: 'replica/snapshots', find: 'isStopped ? this.#loop.archiveNeeds()', replace: 'isStopped ? undefined' },
       {
-        file: 'replica/snapshots',
+        file: 'core/replica/snapshots',
+        find: 'isStopped ? this.#loop.archiveNeeds()',
+        replace: 'isStopped ? undefined',
+      },
+      {
+        file: 'core/replica/snapshots',
         find: 'if ((this.#loop.archiveNeeds() ?? Infinity) <=',
         replace: 'if (!this.#loop.isStopped && (this.#loop.archiveNeeds() ?? Infinity) <=',
       },
@@ -89,7 +97,9 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     seed: 5,
   },
   'a rotated secret does not reach the keys': {
-    patches: [{ file: 'archive/archiver', find: 'this.#keyCheck = new KeyCheck(', replace: 'void new KeyCheck(' }],
+    patches: [
+      { file: 'recovery/archive/archiver', find: 'this.#keyCheck = new KeyCheck(', replace: 'void new KeyCheck(' },
+    ],
     accident: 'the secret is rotated',
     violation: /healthy, but a restore/,
     seed: 2,
@@ -97,7 +107,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
   'retention believes the date': {
     patches: [
       {
-        file: 'archive/upkeep/retention-record',
+        file: 'recovery/archive/upkeep/retention-record',
         find: 'function elapsedMs(from, to) {',
         replace: 'function elapsedMs(from, to) { return Math.max(0, to.wallMs - from.wallMs);',
       },
@@ -107,13 +117,15 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     seed: 2,
   },
   "an old image's clock hides the real history": {
-    patches: [{ file: 'archive/read/timeline-at', find: 'if (endMs <= beganMs ||', replace: 'if (true ||' }],
+    patches: [{ file: 'recovery/archive/read/timeline-at', find: 'if (endMs <= beganMs ||', replace: 'if (true ||' }],
     accident: 'an old image is started',
     violation: LOST_HISTORY,
     seed: 2,
   },
   'one member shortens the retention period': {
-    patches: [{ file: 'archive/upkeep/retention-record', find: 'Math.max(...Object', replace: 'Math.min(...Object' }],
+    patches: [
+      { file: 'recovery/archive/upkeep/retention-record', find: 'Math.max(...Object', replace: 'Math.min(...Object' },
+    ],
     accident: 'a node runs with other flags',
     violation: LOST_HISTORY,
     seed: 9,

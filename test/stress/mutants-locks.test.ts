@@ -6,8 +6,8 @@ import { test } from 'node:test';
 import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
-const CONFIRMATION = 'engine/session/lock-confirmation';
-const CLIENT = 'engine/session/client-state';
+const CONFIRMATION = 'core/engine/session/lock-confirmation';
+const CLIENT = 'core/engine/session/client-state';
 
 /** `scenario` is part of the name of the test that must fail. */
 const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: string })[] = [

@@ -32,7 +32,7 @@ function fileWith(name: string): string {
 
 test('tests fail without each safeguard of the page file', async t => {
   // One copy serves all mutants, because copying takes longer than most of the tests.
-  const root = patchedBuild(t, [{ file: 'pages/slots', find: 'class Slots', replace: 'class Slots' }]);
+  const root = patchedBuild(t, [{ file: 'core/pages/slots', find: 'class Slots', replace: 'class Slots' }]);
   const { NODE_TEST_CONTEXT: _, ...env } = process.env;
   for (const [what, file, find, replace, name] of MUTANTS) {
     await t.test(what, async t => {

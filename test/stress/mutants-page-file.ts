@@ -4,10 +4,10 @@
 export type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
 
 const MODEL = 'agrees with its model';
-const SLOTS = 'pages/slots';
-const STORE = 'pages/page-store';
-const SNAPSHOTS = 'log/snapshot-store';
-const UPKEEP = 'replica/page-upkeep';
+const SLOTS = 'core/pages/slots';
+const STORE = 'core/pages/page-store';
+const SNAPSHOTS = 'core/log/snapshot-store';
+const UPKEEP = 'core/replica/page-upkeep';
 
 export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   // Slots
@@ -30,28 +30,28 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ['a reservation is never closed', SLOTS, 'this.#reservations.delete(reservation);', '', MODEL],
   [
     'a finished page is overwritten in place',
-    'pages/version-writer',
+    'core/pages/version-writer',
     'this.#exclusive = new PageSet();\n        return',
     'return',
     'stays intact',
   ],
-  ['a truncated page comes back', 'pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
+  ['a truncated page comes back', 'core/pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
   [
     'a runner keeps its claim',
-    'engine/session/lent-pages',
+    'core/engine/session/lent-pages',
     'this.#claim !== undefined',
     'false',
     'after a VACUUM on a runner',
   ],
-  ['a reused slot stays in the cache', 'pages/page-file', 'this.uncache(slot)', '', 'stale cache line'],
+  ['a reused slot stays in the cache', 'core/pages/page-file', 'this.uncache(slot)', '', 'stale cache line'],
   [
     'read-ahead serves another version',
-    'pages/read-ahead',
+    'core/pages/read-ahead',
     'version !== this.#version',
     'false',
     'old content of a reused slot',
   ],
-  ['read-ahead verifies no checksums', 'pages/read-ahead', 'checksumOf(content) === checksum', 'true', MODEL],
+  ['read-ahead verifies no checksums', 'core/pages/read-ahead', 'checksumOf(content) === checksum', 'true', MODEL],
   [
     'the file is closed under a write runner',
     'node/local-node',
@@ -63,7 +63,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ['a hold does not keep evicted images', STORE, 'marks[0].version >= version', 'false', MODEL],
   [
     'a hold does not keep the images of its own version',
-    'pages/image-chains',
+    'core/pages/image-chains',
     'nodes.version[head] = Math.min(nodes.version[head], justBefore(version));',
     '',
     MODEL,
@@ -71,11 +71,11 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ['a hold does not keep its base', STORE, '            retainBase();\n', '', MODEL],
   ['a pin does not keep its base', STORE, '|| images.hasMarkIn(from, end)', '|| end > this.committed', MODEL],
   ['old bases are never released', STORE, 'images.hasMarkIn(from, end)', 'true', MODEL],
-  ['an eviction is counted only once', 'pages/shared-table', 'Atomics.add(cells, NOTICES, 1);', '', MODEL],
-  ['a spilled commit keeps the shared table', 'pages/shared-table', '|| hasSpilled', '', MODEL],
+  ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES, 1);', '', MODEL],
+  ['a spilled commit keeps the shared table', 'core/pages/shared-table', '|| hasSpilled', '', MODEL],
   [
     'a dormant database is not retained',
-    'engine/database/databases',
+    'core/engine/database/databases',
     'this.#pool.file.slots.retain(stored);',
     '',
     MODEL,
@@ -107,7 +107,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   [
     'a failed sync is retried',
-    'log/page-storage',
+    'core/log/page-storage',
     'this.#synced.then(',
     'this.#synced.catch(() => {}).then(',
     'no sync succeeds',
@@ -117,7 +117,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   // Damage and limits
   [
     'a read does not verify the checksum',
-    'pages/page-file',
+    'core/pages/page-file',
     'checksumOf(target) !== checksum',
     'false',
     'fails only the statements that need it',
@@ -140,15 +140,15 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   [
     'a transaction that cannot spill stays in memory',
-    'sqlite/size-limits',
+    'core/sqlite/size-limits',
     'spillFailure !== undefined',
     'false',
     'of 400 pages on the main',
   ],
-  ['waits for the disk do not count', 'sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
+  ['waits for the disk do not count', 'core/sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
   [
     'the watchdog terminates a maintenance statement',
-    'engine/runners/runner-thread',
+    'core/engine/runners/runner-thread',
     '&& !isExempt',
     '',
     'unresponsive maintenance',
@@ -158,17 +158,23 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
 /** These need many seeds or a cluster, so they run only with `ALL_MUTANTS=1`. */
 export const SLOW_MUTANTS: readonly Mutant[] = [
   ['the file is truncated under a claim', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
-  ['a writer does not keep the pages that it links', 'pages/version-writer', '        this.#use(source);\n', '', MODEL],
+  [
+    'a writer does not keep the pages that it links',
+    'core/pages/version-writer',
+    '        this.#use(source);\n',
+    '',
+    MODEL,
+  ],
   [
     'a snapshot does not keep the base that it has flushed',
-    'engine/database/database-image',
+    'core/engine/database/database-image',
     'this.#hold.retainBase()',
     'store.baseAt(version)',
     MODEL,
   ],
   [
     'a snapshot is sent without verification',
-    'log/stored-content',
+    'core/log/stored-content',
     'checksumOf(content) !== locations[2 * i + 1]',
     'false',
     'is not sent',
@@ -176,14 +182,14 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
   ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'suspect pages'],
   [
     'an installed snapshot keeps dormant databases',
-    'engine/engine',
+    'core/engine/engine',
     'this.catalog.dropDormant(key)',
     '',
     'installed as a root file',
   ],
   [
     'an idle node takes no snapshots to shrink the file',
-    'replica/snapshots',
+    'core/replica/snapshots',
     'this.#replacements = KEPT_SNAPSHOTS;',
     '',
     'after a VACUUM on the main',

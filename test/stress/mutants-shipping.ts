@@ -19,13 +19,13 @@ export interface SimulatedMutant {
 }
 
 const TRUSTS_OWN_NODE = {
-  file: 'sync/thread/node-copy',
+  file: 'drivers/sync/thread/node-copy',
   find: 'const needed = index ??',
   replace: 'const needed = this.#node.isLeader ? 0 : index ??',
 };
 
 const ACCEPTS_ANY_BASE = {
-  file: 'engine/session/shipped-pages',
+  file: 'core/engine/session/shipped-pages',
   find: 'base >= database.changedIndex && ',
   replace: '',
 };
@@ -38,19 +38,19 @@ const NEVER_SHIPS_AGAIN = {
 };
 
 export const IGNORES_PAGES: Patch = {
-  file: 'sqlite/main-file',
+  file: 'core/sqlite/main-file',
   find: 'page === 1 || version <= this.newestSeen',
   replace: 'true',
 };
 
 export const IGNORES_ROWS: Patch = {
-  file: 'engine/database/shadow',
+  file: 'core/engine/database/shadow',
   find: 'ours !== undefined && sameRows(rows, ours)',
   replace: 'true',
 };
 
 export const SKIPS_BARRIER: Patch = {
-  file: 'engine/session/client-state',
+  file: 'core/engine/session/client-state',
   find: 'this.database.barrier.raise();',
   replace: '',
 };
@@ -96,7 +96,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     what: 'a moved transaction that loses leadership rolls back a connection that is gone',
     edits: [
       {
-        file: 'engine/session/moved-write',
+        file: 'core/engine/session/moved-write',
         find: 'client.refuseUntilRollback(error.message);',
         replace: 'if (!client.isClosed) client.rollBack(error.message);',
       },
@@ -108,7 +108,9 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   },
   {
     what: 'followers keep no receipts',
-    edits: [{ file: 'engine/engine', find: 'this.receipts.add(database.key, index, command.receipts);', replace: '' }],
+    edits: [
+      { file: 'core/engine/engine', find: 'this.receipts.add(database.key, index, command.receipts);', replace: '' },
+    ],
     seed: 13,
     failure: VIOLATION,
   },
@@ -116,7 +118,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     what: 'the leader reports an outcome before it has committed what it has executed',
     edits: [
       {
-        file: 'server/driver-requests',
+        file: 'core/server/driver-requests',
         find: 'database.whenSendable(database.store.newest, false, error => {',
         replace: '(answer => answer())(error => {',
       },
@@ -132,14 +134,14 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   },
   {
     what: 'a follower uses a wrong base of a page delta without verifying the result',
-    edits: [{ file: 'protocol/peer/deltas', find: 'crc32(data) !== checksum', replace: 'false' }],
+    edits: [{ file: 'core/peers/protocol/deltas', find: 'crc32(data) !== checksum', replace: 'false' }],
     seed: 2,
     isDefault: true,
     failure: VIOLATION,
   },
   {
     what: 'a leader keeps the bases of page deltas when it reconnects',
-    edits: [{ file: 'peers/peer-link', find: 'this.#bases = new Bases();', replace: '' }],
+    edits: [{ file: 'core/peers/peer-link', find: 'this.#bases = new Bases();', replace: '' }],
     seed: 3,
     failure: /Violation: .*a page delta failed verification/,
   },

@@ -21,12 +21,12 @@ const SEARCH = `
 
 const MUTANTS: Readonly<Record<string, Patch>> = {
   'the leader lets an old epoch open a database': {
-    file: 'engine/engine',
+    file: 'core/engine/engine',
     find: 'this.epochs.refusal(dialect.epoch)',
     replace: 'undefined',
   },
   'a new epoch leaves the sessions of the old one open': {
-    file: 'engine/epoch-change',
+    file: 'core/engine/epoch-change',
     find: 'session.epochChanged();',
     replace: ';',
   },

@@ -19,7 +19,7 @@ const search = (fault: string): string => `
     break;
   }`;
 
-const STORE = 'replica/witness/store';
+const STORE = 'core/replica/witness/store';
 const UNCHECKED_STORE: readonly Patch[] = [
   { file: STORE, find: '(await this.id()) !== binding.storeId', replace: 'false' },
   { file: STORE, find: 'if (id !== binding.storeId)', replace: 'if (false)' },
@@ -30,39 +30,39 @@ const UNCHECKED_STORE: readonly Patch[] = [
 const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
   'a leader changes the configuration without closing it': [
     'change during a claim',
-    { file: 'raft/leader', find: 'if (core.witness.mustClose) {', replace: 'if (false) {' },
+    { file: 'core/raft/leader', find: 'if (core.witness.mustClose) {', replace: 'if (false) {' },
   ],
   'a leader that has lost its binding changes the configuration': [
     'old copy that comes to lead',
-    { file: 'raft/witness', find: 'this.isUsed && this.peer !== undefined', replace: 'false' },
-    { file: 'replica/witness/arming', find: "typeof answer === 'object' &&", replace: 'false &&' },
+    { file: 'core/raft/witness', find: 'this.isUsed && this.peer !== undefined', replace: 'false' },
+    { file: 'core/replica/witness/arming', find: "typeof answer === 'object' &&", replace: 'false &&' },
   ],
   'the store overwrites decisions': [
     'false suspicion',
-    { file: 'simulation/objects', find: 'this.faults.overwrites !== true', replace: "!name.endsWith('decision')" },
+    { file: 'base/simulation/objects', find: 'this.faults.overwrites !== true', replace: "!name.endsWith('decision')" },
   ],
   'the winner does not wait for the end of a lease': [
     'false suspicion',
-    { file: 'raft/election', find: 'core.nowMs < leaseEndMs', replace: 'false' },
+    { file: 'core/raft/election', find: 'core.nowMs < leaseEndMs', replace: 'false' },
   ],
   'a voter claims before it has been in step with its peer': [
     'old copy',
-    { file: 'raft/witness', find: 'this.isArmed && this.isInStep', replace: 'this.isArmed' },
+    { file: 'core/raft/witness', find: 'this.isArmed && this.isInStep', replace: 'this.isArmed' },
   ],
   'an only voter leads without checking for an old copy': [
     'old copy',
-    { file: 'replica/replica', find: 'this.witness.mustHold', replace: 'false' },
+    { file: 'core/replica/replica', find: 'this.witness.mustHold', replace: 'false' },
   ],
   'an old copy uses the decision that names it': [
     'old copy',
     { file: STORE, find: 'newest > binding.index', replace: 'false' },
-    { file: 'replica/witness/key', find: 'reading.committed > node.raft.storedIndex', replace: 'false' },
+    { file: 'core/replica/witness/key', find: 'reading.committed > node.raft.storedIndex', replace: 'false' },
   ],
   'a decision counts in an emptied store': ['store emptied', ...UNCHECKED_STORE],
   'a decision counts on an unmounted share': ['partition', ...UNCHECKED_STORE],
   'recover leaves the old key open': [
     'recover',
-    { file: 'replica/witness/retire', find: 'if (location !== undefined) {', replace: 'if (false) {' },
+    { file: 'core/replica/witness/retire', find: 'if (location !== undefined) {', replace: 'if (false) {' },
   ],
 };
 

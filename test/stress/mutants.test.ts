@@ -11,7 +11,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 import { MUTANTS, type Mutant } from './mutants.ts';
 
 const SEEDS = 400;
-const COPIED = ['src/lib', 'src/raft', 'src/simulation/event-queue.js', 'test/raft'];
+const COPIED = ['src/base/lib', 'src/core/raft', 'src/base/simulation/event-queue.js', 'test/core/raft'];
 const UNIT_TESTS = ['lease', 'leadership', 'raft-paper'];
 
 /** Whether a program ends well. */
@@ -36,12 +36,12 @@ for (const mutant of [HARMLESS, ...MUTANTS]) {
     const folder = temporaryDirectory(t);
     for (const name of COPIED) cpSync(path.join(ROOT, 'dist', name), path.join(folder, name), { recursive: true });
     writeFileSync(path.join(folder, 'package.json'), '{ "type": "module" }');
-    const file = `raft/${mutant.file}`;
+    const file = `core/raft/${mutant.file}`;
     writeFileSync(path.join(folder, `src/${file}.js`), patched({ ...mutant, file }));
-    const isMissed = await succeeds(['--test', ...UNIT_TESTS.map(name => `src/raft/${name}.test.js`)], folder);
+    const isMissed = await succeeds(['--test', ...UNIT_TESTS.map(name => `src/core/raft/${name}.test.js`)], folder);
     const isMissedByChaos =
       (isMissed || process.env['ALL_MUTANTS'] !== undefined) &&
-      (await succeeds(['test/raft/run-seeds.js', '1', String(SEEDS), '1'], folder));
+      (await succeeds(['test/core/raft/run-seeds.js', '1', String(SEEDS), '1'], folder));
     t.diagnostic(`${isMissed ? 'not ' : ''}found by tests, ${isMissedByChaos ? 'not ' : 'perhaps '}by simulation`);
     assert.equal(isMissed && isMissedByChaos, mutant === HARMLESS);
   });

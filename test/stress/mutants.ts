@@ -1,6 +1,6 @@
 /**
  * Bugs put into the compiled core, one at a time, to see that tests notice: `find` occurs once in the file of
- * `dist/src/raft`, and `replace` takes its place.
+ * `dist/src/core/raft`, and `replace` takes its place.
  */
 
 export interface Mutant {

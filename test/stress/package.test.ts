@@ -127,7 +127,11 @@ async function loadedBy(t: TestContext, project: string, specifier: string): Pro
   const parts = stdout
     .split('\n')
     .filter(line => line.startsWith('file:'))
-    .map(line => /\/dqlite-node\/dist\/src\/(\w+)\//.exec(line)?.[1] ?? /\/node_modules\/(@?[^/]+)/.exec(line)?.[1]);
+    .map(
+      line =>
+        /\/dqlite-node\/dist\/src\/((?:base|core)\/[\w-]+|\w+)\//.exec(line)?.[1] ??
+        /\/node_modules\/(@?[^/]+)/.exec(line)?.[1],
+    );
   return [...new Set(parts.map(String))].sort();
 }
 
@@ -153,7 +157,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'README.md',
       'CHANGELOG.md',
       'docs/reference/api.md',
-      'dist/src/http/console/files.js',
+      'dist/src/node/console/files.js',
     ])
       assert.ok(files.includes(file), file);
     assert.deepEqual(
@@ -161,7 +165,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       [],
     );
     const sources = readdirSync(path.join(ROOT, 'src'), { recursive: true, encoding: 'utf8' })
-      .filter(file => /(?<!\.d)\.ts$/.test(file) && !file.includes('.test.') && !file.startsWith('simulation'))
+      .filter(file => /(?<!\.d)\.ts$/.test(file) && !file.includes('.test.') && !file.startsWith('base/simulation'))
       .map(file => path.join('dist/src', file.slice(0, -'.ts'.length)));
     assert.ok(sources.length > 100, `${sources.length} sources were found`);
     for (const source of sources) {
@@ -227,17 +231,16 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
 
   test('loads neither WebAssembly nor raft for the client, and for a node only in its thread', async t => {
     assert.deepEqual(await loadedBy(t, project, 'dqlite-node/client'), [
+      'base/host',
+      'base/lib',
+      'base/sql',
       'client',
-      'coordination',
-      'host',
-      'lib',
-      'multiplex',
       'protocol',
     ]);
     // That this can fail:
     const inThread = await loadedBy(t, project, './node_modules/dqlite-node/dist/src/node/thread/node-thread.js');
     const here = await loadedBy(t, project, 'dqlite-node');
-    for (const part of ['raft', 'sqlite']) {
+    for (const part of ['core/raft', 'core/sqlite']) {
       assert.deepEqual([inThread.includes(part), here.includes(part)], [true, false], part);
     }
   });
@@ -249,7 +252,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       program,
       `import { administer } from 'dqlite-node/client'; const before = ${isLoaded};
       const servers = ['127.0.0.1:1'];
-      const { createSecret } = await import('./node_modules/dqlite-node/dist/src/host/tls/secret.js');
+      const { createSecret } = await import('./node_modules/dqlite-node/dist/src/base/host/tls/secret.js');
       await administer({ servers, secret: createSecret(), acquireTimeoutMs: 1 }).servers().catch(() => {});
       console.log(before, ${isLoaded});`,
     );

@@ -35,6 +35,7 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
   '0.5.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '0.6.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
   '0.7.0': { documents: ['README.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
+  '0.8.0': { documents: ['README.md', 'docs/quick-start.md', 'docs/guides/client.md'], server: '127.0.0.1:9010' },
 };
 
 for (const release of RELEASES) {
@@ -50,7 +51,7 @@ for (const release of RELEASES) {
 for (const release of RELEASES.slice(1)) {
   test(`programs of version ${release.version} with embedded nodes and HTTPS servers`, async t => {
     const env = { ...process.env, GUIDES: releaseFolder(release) };
-    const file = path.join(ROOT, 'dist/test/programs.test.js');
+    const file = path.join(ROOT, 'dist/test/docs/programs.test.js');
     // As a child of a test, Node would report to the parent's runner.
     const { code, stdout } = await run(t, process.execPath, [file], {
       env: { ...env, NODE_TEST_CONTEXT: undefined },

@@ -1,8 +1,8 @@
 /** Thousands of seeds of the simulated cluster. SEED sets the first, to continue where another run has stopped. */
 
 import { test } from 'node:test';
-import { chaos } from '../raft/chaos.ts';
-import { losingDisks } from '../raft/lost-disks.ts';
+import { chaos } from '../core/raft/chaos.ts';
+import { losingDisks } from '../core/raft/lost-disks.ts';
 
 const FIRST = Number(process.env['SEED'] ?? 1000);
 const COUNT = 20_000;

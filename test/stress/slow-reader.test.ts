@@ -1,4 +1,4 @@
-/** The long version of test/durability/slow-reader.test.ts. */
+/** The long version of test/core/durability/slow-reader.test.ts. */
 
 import { test } from 'node:test';
 import { watchSlowReaders } from '../support/faults/slow-readers.ts';

@@ -1,6 +1,6 @@
 /** sqlite3 commands that can appear in scripts, but are ignored or unsupported here. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 
 /** These only affect sqlite3's timeouts and diagnostic output. */
 const WITHOUT_EFFECT: ReadonlySet<string> = new Set(

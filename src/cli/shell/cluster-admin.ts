@@ -4,9 +4,9 @@
  */
 
 import type { Cluster, Server, ServerRole } from '../../client/index.ts';
-import { serverAddresses } from '../../host/index.ts';
-import { knownSpelling } from '../../lib/address-text.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { serverAddresses } from '../../base/host/index.ts';
+import { knownSpelling } from '../../base/lib/address-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { SqlValue } from './session.ts';
 
 export interface Table {

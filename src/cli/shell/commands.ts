@@ -3,8 +3,8 @@
 import { existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
-import { systemText } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { systemText } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { isWithoutEffect } from './absent-commands.ts';
 import {
   ANSWER_MS,

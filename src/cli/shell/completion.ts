@@ -1,8 +1,8 @@
 /** Tab completion for commands, tables, columns and SQL keywords. */
 
-import { isPlainName, KEYWORDS } from '../../lib/sql/keywords.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
-import { quoteName } from '../../lib/sql/quote.ts';
+import { isPlainName, KEYWORDS } from '../../base/sql/keywords.ts';
+import { tokensOf } from '../../base/sql/tokens.ts';
+import { quoteName } from '../../base/sql/quote.ts';
 import { COMMAND_NAMES } from './commands.ts';
 import { MODES } from './modes.ts';
 import type { SqlSession } from './session.ts';

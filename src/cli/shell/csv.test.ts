@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import type { DqliteError } from '../../lib/errors.ts';
+import type { DqliteError } from '../../base/lib/errors.ts';
 import { csvRecords, type CsvOptions } from './csv.ts';
 import { formatter } from './modes.ts';
 

@@ -1,6 +1,6 @@
 /** Reads CSV (RFC 4180) with a configurable separator. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 
 export interface CsvOptions {
   /** Default: the separator from an Excel-style `sep=;` first line, or else a comma. */

@@ -5,15 +5,15 @@
 
 import { isUtf8 } from 'node:buffer';
 import type { Query, SqlValue } from './session.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { isPlainName } from '../../lib/sql/keywords.ts';
-import { fold, quoteName, quoteText } from '../../lib/sql/quote.ts';
-import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, shadowTables } from '../../lib/sql/virtual-table.ts';
-import { wordsOf } from '../../lib/sql/words.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { isPlainName } from '../../base/sql/keywords.ts';
+import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, shadowTables } from '../../base/sql/virtual-table.ts';
+import { wordsOf } from '../../base/sql/words.ts';
 import { StatementSplitter } from './splitter.ts';
 
 /** Loaded on demand, because most runs of the shell do not need it and it would slow down their start. */
-const admin = () => import('../../admin/index.ts');
+const admin = () => import('../../recovery/index.ts');
 
 interface DumpTarget {
   readonly query: Query;

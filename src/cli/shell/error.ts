@@ -1,7 +1,7 @@
 /** Locates an error in a statement and underlines it. */
 
-import { tokensOf } from '../../lib/sql/tokens.ts';
-import { fold, unquoted } from '../../lib/sql/quote.ts';
+import { tokensOf } from '../../base/sql/tokens.ts';
+import { fold, unquoted } from '../../base/sql/quote.ts';
 import { displayWidth, onOneLine } from './width.ts';
 
 export interface Place {

@@ -1,8 +1,8 @@
 /** Maps the fields of CSV records to the columns of a table. */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { counted } from '../../lib/counted.ts';
-import { fold } from '../../lib/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { counted } from '../../base/lib/counted.ts';
+import { fold } from '../../base/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
 import { isForeignNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
 

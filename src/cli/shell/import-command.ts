@@ -1,8 +1,8 @@
 /** The arguments and output of `.import`. */
 
 import { stat } from 'node:fs/promises';
-import { DqliteError } from '../../lib/errors.ts';
-import { counted } from '../../lib/counted.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { counted } from '../../base/lib/counted.ts';
 import { importRecords, type ImportOptions } from './import.ts';
 import type { DecimalSign } from './import-numbers.ts';
 import { fileText } from './io.ts';

@@ -1,6 +1,6 @@
 /** Converts numbers in spreadsheet formats, such as 1.250,75 or 1,250.75, to the form that SQLite accepts: 1250.75. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 
 export type DecimalSign = ',' | '.';
 

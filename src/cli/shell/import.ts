@@ -1,9 +1,9 @@
 /** `.import`: inserts CSV records into a table, atomically by default. */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../lib/sqlite-codes.ts';
-import { counted } from '../../lib/counted.ts';
-import { quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_CONSTRAINT, SQLITE_FULL, SQLITE_MISMATCH } from '../../base/lib/sqlite-codes.ts';
+import { counted } from '../../base/lib/counted.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { texts } from './dump.ts';

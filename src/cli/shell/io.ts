@@ -3,9 +3,9 @@
 import { createReadStream } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { Writable } from 'node:stream';
-import { systemText } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { TextStream } from '../../lib/user-text.ts';
+import { systemText } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { TextStream } from '../../base/lib/user-text.ts';
 import { withoutControls } from './width.ts';
 
 /** Thrown when the process that reads the output has exited. */

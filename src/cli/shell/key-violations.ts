@@ -1,8 +1,8 @@
 /** Queries about the foreign keys of a database. */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../lib/sqlite-codes.ts';
-import { quoteName, quoteText } from '../../lib/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../base/lib/sqlite-codes.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { texts } from './dump.ts';
 import type { Query } from './session.ts';
 

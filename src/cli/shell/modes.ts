@@ -7,8 +7,8 @@
 import type { SqlValue } from './session.ts';
 import { displayWidth, onOneLine, padEnd, padStart, wrapped } from './width.ts';
 import { valueJson, valueSql, valueText } from './values.ts';
-import { isPlainName } from '../../lib/sql/keywords.ts';
-import { quoteName } from '../../lib/sql/quote.ts';
+import { isPlainName } from '../../base/sql/keywords.ts';
+import { quoteName } from '../../base/sql/quote.ts';
 
 export const MODES = [
   'box',

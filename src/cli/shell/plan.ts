@@ -1,6 +1,6 @@
 /** Draws a query plan as a tree, as sqlite3 does. */
 
-import type { PlanStep } from '../../lib/statement-statistics.ts';
+import type { PlanStep } from '../../base/lib/statement-statistics.ts';
 import { onOneLine } from './width.ts';
 
 export function planLines(steps: readonly PlanStep[], parent = 0, indent = ''): string[] {

@@ -4,12 +4,12 @@
  */
 
 import { Plan } from '../../client/internal.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { texts } from './dump.ts';
 import { EarlierFailure } from './error.ts';
 import { newViolations, violationsIn, type Violations } from './key-violations.ts';
 import type { Query } from './session.ts';
-import { SavepointStack } from '../../lib/sql/savepoints.ts';
+import { SavepointStack } from '../../base/sql/savepoints.ts';
 
 /** The parts of the shell that run SQL. */
 export interface SqlRunner {

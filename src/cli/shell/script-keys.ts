@@ -9,11 +9,11 @@
  * A script that sets `PRAGMA foreign_keys` gets that setting, with warnings about orphans and lost rows.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { isTransactionControl, scanSql } from '../../lib/sql/statements.ts';
-import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
-import { quoteName } from '../../lib/sql/quote.ts';
-import { foreignKeysSetting } from '../../lib/sql/pragma.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { isTransactionControl, scanSql } from '../../base/sql/statements.ts';
+import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { quoteName } from '../../base/sql/quote.ts';
+import { foreignKeysSetting } from '../../base/sql/pragma.ts';
 import { childAtRisk, isAboutKeys, isSet, newViolations, violationsIn, type Violations } from './key-violations.ts';
 import { lastRowid, PostponedCheck, settingRowid, type SqlRunner } from './postponed-check.ts';
 import { tableDefinition, type TableDefinition } from './statement.ts';

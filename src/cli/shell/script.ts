@@ -1,8 +1,8 @@
 /** Runs input line by line: interactive input, a command-line argument or a file. */
 
-import { scanSql } from '../../lib/sql/statements.ts';
-import { pragmaOf } from '../../lib/sql/pragma.ts';
-import { calledCounter, firstWords } from '../../lib/sql/words.ts';
+import { scanSql } from '../../base/sql/statements.ts';
+import { pragmaOf } from '../../base/sql/pragma.ts';
+import { calledCounter, firstWords } from '../../base/sql/words.ts';
 import { linesOf } from './io.ts';
 import { StatementSplitter, type Statement } from './splitter.ts';
 import type { Shell } from './shell.ts';

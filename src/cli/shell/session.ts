@@ -12,10 +12,10 @@ import {
   type LeaderAccess,
   type LeaderSession,
 } from '../../client/internal.ts';
-import type { Clock } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
-import { isTransactionControl } from '../../lib/sql/statements.ts';
+import type { Clock } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
+import { isTransactionControl } from '../../base/sql/statements.ts';
 
 /** INTEGERs are bigints and REALs are numbers. BOOLEANs are returned as the stored integers. */
 export type SqlValue = Exclude<Value, boolean | Date>;

@@ -5,11 +5,16 @@
 
 import type { Cluster } from '../../client/index.ts';
 import { absentDatabase, LeaderAccess } from '../../client/internal.ts';
-import type { Host } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_INTERRUPT } from '../../lib/sqlite-codes.ts';
-import { firstWords } from '../../lib/sql/words.ts';
-import { counted } from '../../lib/counted.ts';
+import type { Host } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import {
+  SQLITE_ABORT_ROLLBACK,
+  SQLITE_BUSY,
+  SQLITE_BUSY_SNAPSHOT,
+  SQLITE_INTERRUPT,
+} from '../../base/lib/sqlite-codes.ts';
+import { firstWords } from '../../base/sql/words.ts';
+import { counted } from '../../base/lib/counted.ts';
 import { EarlierFailure, hintFor, marked, placeOf } from './error.ts';
 import { Output, OutputClosed } from './io.ts';
 import { formatter, type FormatSettings, type Mode } from './modes.ts';

@@ -3,8 +3,8 @@ import { before, test } from 'node:test';
 import fc from 'fast-check';
 import sqlite3InitModule from '@sqlite.org/sqlite-wasm';
 import { StatementSplitter } from './splitter.ts';
-import { scanSql } from '../../lib/sql/statements.ts';
-import { tokensOf } from '../../lib/sql/tokens.ts';
+import { scanSql } from '../../base/sql/statements.ts';
+import { tokensOf } from '../../base/sql/tokens.ts';
 
 /** SQLite's own judgement: whether a text ends with the semicolon that ends a statement. */
 let isComplete: (text: string) => boolean;

@@ -3,8 +3,8 @@
  * once, even in very long statements.
  */
 
-import { stageAfter, type Stage } from '../../lib/sql/statements.ts';
-import { endOfQuoted, tokenAt } from '../../lib/sql/tokens.ts';
+import { stageAfter, type Stage } from '../../base/sql/statements.ts';
+import { endOfQuoted, tokenAt } from '../../base/sql/tokens.ts';
 
 export interface Statement {
   /** The text from the first token to the semicolon. The last statement may omit the semicolon. */

@@ -1,7 +1,7 @@
 /** Extracts the information that the shell needs from SQL statements. */
 
-import { foldUpper, unquoted } from '../../lib/sql/quote.ts';
-import { firstWords } from '../../lib/sql/words.ts';
+import { foldUpper, unquoted } from '../../base/sql/quote.ts';
+import { firstWords } from '../../base/sql/words.ts';
 
 export interface TableDefinition {
   readonly verb: 'CREATE' | 'DROP' | 'RENAME';

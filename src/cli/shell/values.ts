@@ -1,6 +1,6 @@
 /** Converts values to text. */
 
-import { quoteText } from '../../lib/sql/quote.ts';
+import { quoteText } from '../../base/sql/quote.ts';
 import type { SqlValue } from './session.ts';
 
 function hex(bytes: Uint8Array): string {

@@ -1,11 +1,11 @@
 /** Inspects and changes cluster membership (wire spec sections 3.1, 3.9 to 3.16). Each call opens a new connection. */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { withTextIds } from '../../lib/json.ts';
-import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
-import { filterError, type StatisticsFilter, type StatisticsReport } from '../../lib/statement-statistics.ts';
-import { witnessLocationError } from '../../lib/witness-location.ts';
-import { clientRole, type Request } from '../../protocol/client/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { withTextIds } from '../../base/lib/json.ts';
+import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { filterError, type StatisticsFilter, type StatisticsReport } from '../../base/lib/statement-statistics.ts';
+import { witnessLocationError } from '../../base/lib/witness-location.ts';
+import { clientRole, type Request } from '../../protocol/wire/index.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
 import { Dump } from './dump.ts';
@@ -13,17 +13,8 @@ import { allServersAt, sleep, type ClientHost } from '../host.ts';
 import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
 import { answersReport, askReport } from './report.ts';
 import { readFrozen, readRights, type ClusterRights, type Grant } from './rights.ts';
-import type { CallOptions, Server, ServerRole } from '../types.ts';
-
-/** The result of verifying the archive against a server's databases. */
-export interface ArchiveProof {
-  /** The log index at which the states were compared. */
-  readonly entry: number;
-  /** The time of the verification, in ISO 8601 format. */
-  readonly at: string;
-  /** The mismatch or read error. Undefined if the archive matches the databases. */
-  readonly defect?: string | undefined;
-}
+import type { ArchiveProof, Server, ServerRole } from '../../protocol/report.ts';
+import type { CallOptions } from '../types.ts';
 
 export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Writer } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { encodeResponse, writeFailure, type DumpedFile } from '../../protocol/client/index.ts';
+import { Writer } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { encodeResponse, writeFailure, type DumpedFile } from '../../protocol/wire/index.ts';
 import { Dump, type DumpingServer } from './dump.ts';
 
 /** A server that answers DUMP with some bytes, `step` at a time, and then closes the connection. */

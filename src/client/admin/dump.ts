@@ -3,10 +3,10 @@
  * database, so it may not fit in memory.
  */
 
-import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../lib/bytes.ts';
-import { ByteQueue } from '../../lib/byte-queue.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { decodeFailure, MAX_BODY_WORDS, responseType } from '../../protocol/client/index.ts';
+import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
+import { ByteQueue } from '../../base/lib/byte-queue.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { decodeFailure, MAX_BODY_WORDS, responseType } from '../../protocol/wire/index.ts';
 import type { RawReceiver, ServerConnection } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 

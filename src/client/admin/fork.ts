@@ -1,7 +1,7 @@
 /** Asks the leader to copy a database with a single log entry (wire spec, "FORK"). */
 
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 
 /** Resolves with the index of the entry, or with undefined if nothing was changed and the pages must be copied. */

@@ -1,6 +1,6 @@
 /** Requests the status report of a dqlite-node server (wire spec section 3.18). */
 
-import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
+import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 
 /**

@@ -1,6 +1,6 @@
 /** Client permissions, as `Cluster` reports and changes them. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 
 /**
  * A permission level. `read` allows reading a database. `write` also allows changing rows. `owner` also allows changing

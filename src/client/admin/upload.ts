@@ -1,7 +1,7 @@
 /** Uploads SQLite files to dqlite-node servers, which store them unchanged (wire spec section 3.23). */
 
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { EXTENSION_ID, feature, uploadOption } from '../../protocol/client/index.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { EXTENSION_ID, feature, uploadOption } from '../../protocol/wire/index.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 
 /** Returns whether the server accepts files. C dqlite and versions up to 0.2.0 do not. */

@@ -1,8 +1,8 @@
 /** Decodes an EVENT response (wire spec section 3.30). */
 
-import { uint32At, WORD_SIZE } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { responseType, STORED_ROWS_SCHEMA, type EventHeader } from '../../protocol/client/index.ts';
+import { uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { responseType, STORED_ROWS_SCHEMA, type EventHeader } from '../../protocol/wire/index.ts';
 import type { AnswerOf } from '../transport/connection.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import type { RowChange, ChangeEvent } from './types.ts';

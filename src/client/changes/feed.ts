@@ -1,10 +1,10 @@
 /** The iterator of `db.changes`. It remembers the position, so that the feed continues there after a reconnect. */
 
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { feedOptionsDefect } from '../../lib/feed-position.ts';
-import { parseToken } from '../../lib/read-token.ts';
-import { feature, type Request } from '../../protocol/client/index.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { feedOptionsDefect } from '../../protocol/feed-position.ts';
+import { parseToken } from '../../protocol/read-token.ts';
+import { feature, type Request } from '../../protocol/wire/index.ts';
 import { ofKind } from '../transport/connection.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { decodeEvent } from './decode.ts';

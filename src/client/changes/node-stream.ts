@@ -3,12 +3,12 @@
  * leader, the stream sends the request to the next one.
  */
 
-import type { Timer } from '../../host/types.ts';
-import { delayOf } from '../../lib/backoff.ts';
-import { abortError, DqliteError } from '../../lib/errors.ts';
-import { Queue } from '../../lib/queue.ts';
-import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../lib/sqlite-codes.ts';
-import { decodeResponse, encodeRequest, type Frame, type Request } from '../../protocol/client/index.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { abortError, DqliteError } from '../../base/lib/errors.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
+import { decodeResponse, encodeRequest, type Frame, type Request } from '../../protocol/wire/index.ts';
 import { allServersAt, type ClientHost } from '../host.ts';
 import { grants, ServerConnection, type Answer } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';

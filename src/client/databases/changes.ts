@@ -1,8 +1,8 @@
 /** The iterator of `Databases.changes`. It remembers the position, so that it continues there after a reconnect. */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { databaseWatchDefect, type DatabaseChanges } from '../../lib/feed-position.ts';
-import { feature, type Request } from '../../protocol/client/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { databaseWatchDefect, type DatabaseChanges } from '../../protocol/feed-position.ts';
+import { feature, type Request } from '../../protocol/wire/index.ts';
 import { endable } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { ofKind } from '../transport/connection.ts';

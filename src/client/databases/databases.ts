@@ -1,8 +1,8 @@
 /** The public API of a client for many databases. */
 
-import { readMigrations, type MigrateOptions } from '../../coordination/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import type { DatabaseChanges } from '../../lib/feed-position.ts';
+import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { DatabaseChanges } from '../../protocol/feed-position.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
 import type { StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedParts } from '../client.ts';

@@ -1,9 +1,9 @@
 /** Runs one operation on many databases, a few at a time, and collects the failures. */
 
-import { counted } from '../../lib/counted.ts';
-import { DqliteError, messageOf, type ErrorCode } from '../../lib/errors.ts';
-import { missingText, nameMatcher, patternDefect } from '../../lib/name-pattern.ts';
-import { SQLITE_CANTOPEN } from '../../lib/sqlite-codes.ts';
+import { counted } from '../../base/lib/counted.ts';
+import { DqliteError, messageOf, type ErrorCode } from '../../base/lib/errors.ts';
+import { missingText, nameMatcher, patternDefect } from '../../base/lib/name-pattern.ts';
+import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import type { Cluster, DatabaseSummary } from '../admin/cluster.ts';
 import { refuse } from '../options.ts';
 import type { CallOptions } from '../types.ts';

@@ -3,11 +3,11 @@
  * does, so results never queue up. After a reconnect it names the newest log entry that the client has seen.
  */
 
-import { encodeUtf8, Reader, Writer } from '../../lib/bytes.ts';
-import { abortError, DqliteError } from '../../lib/errors.ts';
-import { isForeign, parseToken } from '../../lib/read-token.ts';
-import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/client/index.ts';
-import { STORED_ROWS_SCHEMA, type Request } from '../../protocol/client/index.ts';
+import { encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
+import { abortError, DqliteError } from '../../base/lib/errors.ts';
+import { isForeign, parseToken } from '../../protocol/read-token.ts';
+import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/wire/index.ts';
+import { STORED_ROWS_SCHEMA, type Request } from '../../protocol/wire/index.ts';
 import { endable, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
 import type { Bound } from '../query/plan.ts';

@@ -3,9 +3,9 @@
  * shortcut. Whenever it cannot prove that it is complete, subscriptions read the table (design rules, "Notifications").
  */
 
-import { isTransient } from '../../coordination/index.ts';
-import { MESSAGE_TABLE } from '../../lib/helper-tables.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { isTransient } from '../coordination/index.ts';
+import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { ChangeEvent } from '../changes/types.ts';
 import type { Parameter } from '../types.ts';
 

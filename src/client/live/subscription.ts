@@ -1,8 +1,8 @@
 /** One listener's position in the message table. */
 
-import { checkChannel } from '../../coordination/index.ts';
-import { abortError, DqliteError } from '../../lib/errors.ts';
-import { Queue } from '../../lib/queue.ts';
+import { checkChannel } from '../coordination/index.ts';
+import { abortError, DqliteError } from '../../base/lib/errors.ts';
+import { Queue } from '../../base/lib/queue.ts';
 import type { MessageFeed, MessageMark, StoredMessage } from './message-feed.ts';
 
 export interface ListenOptions {

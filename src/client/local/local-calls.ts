@@ -3,16 +3,16 @@
  * dominates the cost of a short read (design rules, "Reads in the application's thread").
  */
 
-import type { Clock } from '../../host/types.ts';
-import { Reader, Writer } from '../../lib/bytes.ts';
-import { FrameParser, ParameterTuple } from '../../protocol/client/index.ts';
+import type { Clock } from '../../base/host/types.ts';
+import { Reader, Writer } from '../../base/lib/bytes.ts';
+import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
 import { Collected } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
 import type { Bound } from '../query/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { Settings } from '../options.ts';
 
-/** Runs SQLite on the node's pages (`engine/runners/local-reader.ts`). */
+/** Runs SQLite on the node's pages (`core/engine/runners/local-reader.ts`). */
 export interface LocalReader {
   /**
    * Runs a statement. Returns the messages that the node would send, which are valid until the next call; undefined if the

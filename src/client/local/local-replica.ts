@@ -7,11 +7,11 @@
  * the request was sent (design rules, "Local reads").
  */
 
-import type { Timer } from '../../host/types.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../lib/read-token.ts';
-import { SQLITE_CANTOPEN, SQLITE_READONLY } from '../../lib/sqlite-codes.ts';
-import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../protocol/read-token.ts';
+import { SQLITE_CANTOPEN, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
+import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';

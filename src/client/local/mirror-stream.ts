@@ -1,7 +1,7 @@
 /** Streams a database and every change to it from a node on this machine (wire spec section 3.26). */
 
-import type { Net } from '../../host/types.ts';
-import { encodeUtf8, uint32At } from '../../lib/bytes.ts';
+import type { Net } from '../../base/host/types.ts';
+import { encodeUtf8, uint32At } from '../../base/lib/bytes.ts';
 import {
   copyOption,
   decodeResponse,
@@ -9,7 +9,7 @@ import {
   FETCH_FLAG,
   FOLLOW_PARTIAL,
   type Response,
-} from '../../protocol/client/index.ts';
+} from '../../protocol/wire/index.ts';
 import { ServerConnection } from '../transport/connection.ts';
 
 const CONNECT_MS = 2000;

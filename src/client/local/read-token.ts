@@ -1,7 +1,7 @@
-/** Requests read tokens (`lib/read-token.ts`). */
+/** Requests read tokens (`protocol/read-token.ts`). */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { formatToken } from '../../lib/read-token.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { formatToken } from '../../protocol/read-token.ts';
 import { ofKind } from '../transport/connection.ts';
 import type { LeaderSession } from '../transport/session.ts';
 

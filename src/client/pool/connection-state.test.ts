@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { scanSql } from '../../lib/sql/statements.ts';
+import { scanSql } from '../../base/sql/statements.ts';
 import { connectionUse } from './connection-state.ts';
 
 const isRefused = (sql: string): boolean => connectionUse(sql, scanSql(sql).statements).defect !== undefined;

@@ -3,10 +3,10 @@
  * client's calls share a pool, so the next call may see another caller's state.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { appliedPragma, isOn } from '../../lib/sql/pragma.ts';
-import { isTransactionControl, type StatementText } from '../../lib/sql/statements.ts';
-import { calledCounter, splitStatements } from '../../lib/sql/words.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { appliedPragma, isOn } from '../../base/sql/pragma.ts';
+import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
+import { calledCounter, splitStatements } from '../../base/sql/words.ts';
 import { objectUses, type SchemaObject } from './object-use.ts';
 
 /** Why a SQL string would produce wrong results on a pooled connection. */

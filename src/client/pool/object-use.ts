@@ -3,7 +3,7 @@
  * object matter.
  */
 
-import { splitStatements, statementWords, type Word } from '../../lib/sql/words.ts';
+import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
 
 /** All names in this file are folded. */
 export interface SchemaObject {

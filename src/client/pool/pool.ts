@@ -3,11 +3,11 @@
  * closes those whose server is no longer the leader.
  */
 
-import type { Timer } from '../../host/types.ts';
-import { delayOf } from '../../lib/backoff.ts';
-import { assert } from '../../lib/assert.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { Queue } from '../../lib/queue.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Queue } from '../../base/lib/queue.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import type { Channels } from '../tracing/events.ts';

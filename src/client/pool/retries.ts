@@ -2,9 +2,9 @@
  * Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked.
  */
 
-import type { Clock } from '../../host/types.ts';
-import { delayOf } from '../../lib/backoff.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import type { Clock } from '../../base/host/types.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { Channels } from '../tracing/events.ts';
 import { isBusy, mayRunElsewhere, notRun, RetryElsewhere } from '../transport/failure.ts';

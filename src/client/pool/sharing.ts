@@ -3,7 +3,7 @@
  * calls behind it. Those are retried on another connection.
  */
 
-import type { Clock } from '../../host/types.ts';
+import type { Clock } from '../../base/host/types.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
 /** The maximum number of calls on a shared connection. */

@@ -4,8 +4,8 @@
  * it would see the state of another connection or of a concurrent caller.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { fold } from '../../lib/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { fold } from '../../base/sql/quote.ts';
 import { rejection } from './connection-state.ts';
 import type { Connection, TemporaryObjects } from './temporary-objects.ts';
 import type { Plan } from '../query/plan.ts';

@@ -5,8 +5,8 @@
  * tracked.
  */
 
-import { quoteName } from '../../lib/sql/quote.ts';
-import type { StatementText } from '../../lib/sql/statements.ts';
+import { quoteName } from '../../base/sql/quote.ts';
+import type { StatementText } from '../../base/sql/statements.ts';
 import { Plan } from '../query/plan.ts';
 import { rejection, TEMPORARY_HINT } from './connection-state.ts';
 import { objectUses, type ObjectUse, type SchemaObject } from './object-use.ts';

@@ -1,6 +1,6 @@
 /** Detects misspelled database names. A server opens any name, and creates the database on the first write. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cluster } from '../admin/cluster.ts';
 
 const PATIENCE_MS = 2000;

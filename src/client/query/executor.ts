@@ -1,7 +1,7 @@
 /** The query methods shared by the client and transactions. */
 
-import { notify } from '../../coordination/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { notify } from '../coordination/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
 import { checkCallOptions, type Settings } from '../options.ts';

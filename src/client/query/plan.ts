@@ -1,11 +1,11 @@
 /** Cached information about a SQL string: its encoding, its statements, and the columns of its last result. */
 
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
 import { connectionUse, type ConnectionUse } from '../pool/connection-state.ts';
 import type { RowShape } from '../values/row-decoder.ts';
-import { isTransactionControl, scanSql, type StatementKind, type StatementText } from '../../lib/sql/statements.ts';
+import { isTransactionControl, scanSql, type StatementKind, type StatementText } from '../../base/sql/statements.ts';
 import { orderedByName } from '../values/parameters.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';

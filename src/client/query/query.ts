@@ -2,7 +2,7 @@
  * A query is sent when it is awaited or iterated. `await` returns all rows, `for await` returns rows as they arrive.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
 import { Plan, type Bound } from './plan.ts';

@@ -1,7 +1,7 @@
 /** Streams rows in batches with their column names, for printing. */
 
-import { DecodeError } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { Bound } from './plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';

@@ -1,6 +1,6 @@
 /** `for await` over a stream of rows. It holds a connection from the first row to the last. */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Column } from '../types.ts';
 import type { RowStream } from './row-stream.ts';
 

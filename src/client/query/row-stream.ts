@@ -4,9 +4,9 @@
  * messages.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { Queue } from '../../lib/queue.ts';
-import type { Frame } from '../../protocol/client/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import type { Frame } from '../../protocol/wire/index.ts';
 import { Call, type CallEnd } from '../transport/call.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import type { Plan } from './plan.ts';

@@ -1,7 +1,7 @@
 /** Runs statements outside transactions on pooled connections, and retries those that had no effect. */
 
-import type { Clock } from '../../host/types.ts';
-import type { DqliteError } from '../../lib/errors.ts';
+import type { Clock } from '../../base/host/types.ts';
+import type { DqliteError } from '../../base/lib/errors.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
 import { leftOpen } from '../pool/connection-state.ts';

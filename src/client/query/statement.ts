@@ -3,7 +3,7 @@
 import { checkParameters } from '../values/parameters.ts';
 import { Plan, type Bound } from './plan.ts';
 import { Query, refusedQuery, type Runner } from './query.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type {
   CallOptions,
   DateParameters,

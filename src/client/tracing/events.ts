@@ -3,7 +3,7 @@
  * `diagnostics_channel.subscribe('dqlite-node:client:query', listener)`. Without a listener they cost nothing.
  */
 
-import { diagnosticsChannel, type DiagnosticsChannel } from '../../host/index.ts';
+import { diagnosticsChannel, type DiagnosticsChannel } from '../../base/host/index.ts';
 
 /** `dqlite-node:client:connect`: a connection attempt succeeded or failed. */
 export interface ConnectEvent {

@@ -1,9 +1,9 @@
 /** The information about one call that is published on the tracing channels. */
 
-import { parseAddress } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { isTransactionControl, type StatementText } from '../../lib/sql/statements.ts';
-import { summaryOf, withoutLiterals } from '../../lib/sql/summary.ts';
+import { parseAddress } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
+import { summaryOf, withoutLiterals } from '../../base/sql/summary.ts';
 
 /**
  * The message published on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and

@@ -3,7 +3,7 @@
  * `dqlite-node:transaction` and `dqlite-node:connect`.
  */
 
-import { tracingChannel, type TracingChannel } from '../../host/index.ts';
+import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
 import type { Bound } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import { CallTrace, type Traced } from './trace.ts';

@@ -1,6 +1,6 @@
 /** Wraps `Client.lock` for callers that release the lock explicitly instead of returning from a callback. */
 
-import { followLease } from '../../coordination/index.ts';
+import { followLease } from '../coordination/index.ts';
 import type { Client } from '../client.ts';
 
 export interface HeldLock {

@@ -3,7 +3,7 @@
  * the callback has learned nothing from the database, so the statement is retried like a BEGIN.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Patience, Retries } from '../pool/retries.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { mayRunElsewhere } from '../transport/failure.ts';

@@ -3,8 +3,8 @@
  * other writers are waiting for the lock.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { ofKind } from '../transport/connection.ts';
 import { withEffect } from '../transport/failure.ts';
 import type { Reserved } from '../pool/reserved.ts';

@@ -1,7 +1,7 @@
 /** Runs the callback of `db.transaction()`: begins, commits or rolls back, and retries attempts that had no effect. */
 
-import { DqliteError, isError } from '../../lib/errors.ts';
-import { SQLITE_BUSY_SNAPSHOT } from '../../lib/sqlite-codes.ts';
+import { DqliteError, isError } from '../../base/lib/errors.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
 import type { Retries } from '../pool/retries.ts';

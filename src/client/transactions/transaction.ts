@@ -3,7 +3,7 @@
  * even through an automatic rollback by SQLite, it rejects further statements, which would otherwise autocommit.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { Executor, type Defaults } from '../query/executor.ts';
@@ -14,10 +14,10 @@ import type { Bound, Plan, Plans } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import type { RowStream } from '../query/row-stream.ts';
 import type { LeaderSession } from '../transport/session.ts';
-import { isTransactionControl } from '../../lib/sql/statements.ts';
-import { SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import { isTransactionControl } from '../../base/sql/statements.ts';
+import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { resultOf } from '../values/result.ts';
-import type { TransactionStatus } from '../../protocol/client/index.ts';
+import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';

@@ -4,9 +4,9 @@
  * response comes first (wire spec section 5.9).
  */
 
-import { DecodeError } from '../../lib/bytes.ts';
-import type { DqliteError } from '../../lib/errors.ts';
-import { decodeFailure, encodeRequest, responseType, type Failure, type Frame } from '../../protocol/client/index.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
+import type { DqliteError } from '../../base/lib/errors.ts';
+import { decodeFailure, encodeRequest, responseType, type Failure, type Frame } from '../../protocol/wire/index.ts';
 import type { Receiver, ServerConnection } from './connection.ts';
 import type { Plan } from '../query/plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';

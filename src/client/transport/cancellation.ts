@@ -1,7 +1,7 @@
 /** A call's AbortSignal and deadline. Whichever component is currently serving the call sets the handler. */
 
-import type { Clock, Timer } from '../../host/types.ts';
-import { abortError, DqliteError } from '../../lib/errors.ts';
+import type { Clock, Timer } from '../../base/host/types.ts';
+import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { withEffect } from './failure.ts';
 
 export class Cancellation {

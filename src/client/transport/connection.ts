@@ -1,11 +1,11 @@
 /** A connection to one server. Requests may be pipelined, and each has a receiver for its response. */
 
-import type { Clock, Connection, ConnectionHandlers, Net, Timer } from '../../host/types.ts';
-import { assert } from '../../lib/assert.ts';
-import { DecodeError, Writer } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { Queue } from '../../lib/queue.ts';
-import { Multiplexer } from '../../multiplex/index.ts';
+import type { Clock, Connection, ConnectionHandlers, Net, Timer } from '../../base/host/types.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { Multiplexer } from '../../protocol/multiplex/index.ts';
 import {
   decodeResponse,
   encodeRequest,
@@ -18,7 +18,7 @@ import {
   type Request,
   type Response,
   type TransactionStatus,
-} from '../../protocol/client/index.ts';
+} from '../../protocol/wire/index.ts';
 import { failureError } from './failure.ts';
 
 export type Answer = Exclude<Response, { kind: 'failure' }>;

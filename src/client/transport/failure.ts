@@ -1,7 +1,13 @@
 /** Converts a FAILURE (wire spec section 4.6) into an error that reports whether anything was written. */
 
-import { DqliteError, TOO_SLOW, TOO_SLOW_HINT, type DqliteErrorOptions, type ErrorCode } from '../../lib/errors.ts';
-import { scanSql } from '../../lib/sql/statements.ts';
+import {
+  DqliteError,
+  TOO_SLOW,
+  TOO_SLOW_HINT,
+  type DqliteErrorOptions,
+  type ErrorCode,
+} from '../../base/lib/errors.ts';
+import { scanSql } from '../../base/sql/statements.ts';
 import {
   LEGACY_IOERR_LEADERSHIP_LOST,
   LEGACY_IOERR_NOT_LEADER,
@@ -18,8 +24,8 @@ import {
   SQLITE_NOTFOUND,
   SQLITE_PERM,
   SQLITE_READONLY_FROZEN,
-} from '../../lib/sqlite-codes.ts';
-import type { Failure } from '../../protocol/client/index.ts';
+} from '../../base/lib/sqlite-codes.ts';
+import type { Failure } from '../../protocol/wire/index.ts';
 
 /** The statement that failed. */
 export interface Sent {

@@ -1,10 +1,10 @@
 /** Ties connections to the epoch of a supervised application (design rules, "Fencing"). */
 
-import { terminate } from '../../host/index.ts';
-import { optional, type Environment } from '../../lib/environment.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_PERM_FENCED } from '../../lib/sqlite-codes.ts';
-import { EXTENSION_ID, feature } from '../../protocol/client/index.ts';
+import { terminate } from '../../base/host/index.ts';
+import { optional, type Environment } from '../../base/lib/environment.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
+import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { ConnectOptions } from '../types.ts';
 import type { ServerConnection } from './connection.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Clock } from '../../host/types.ts';
+import type { Clock } from '../../base/host/types.ts';
 import type { ServerConnection } from './connection.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 

@@ -1,8 +1,8 @@
 /** Searches for the leader among servers that may be down, hung, or in the middle of an election. */
 
-import type { Clock } from '../../host/types.ts';
-import { delayOf } from '../../lib/backoff.ts';
-import { DqliteError, messageOf } from '../../lib/errors.ts';
+import type { Clock } from '../../base/host/types.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import type { ServerConnection } from './connection.ts';
 import { sleep, type ClientHost } from '../host.ts';
 

@@ -4,16 +4,16 @@
  * port or a tunnel, clients dial a different address from the one in the cluster configuration.
  */
 
-import { delayOf } from '../../lib/backoff.ts';
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { isSameAddress } from '../../lib/address-text.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { SQLITE_NOTFOUND } from '../../lib/sqlite-codes.ts';
-import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/client/index.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
+import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
 import { sleep, within, type ClientHost } from '../host.ts';
 import { ServerConnection } from './connection.ts';
 import type { Channels } from '../tracing/events.ts';
-import type { Server, ServerRole } from '../types.ts';
+import type { Server, ServerRole } from '../../protocol/report.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */

@@ -3,8 +3,8 @@
  * 3.29; design rules, "Receipts").
  */
 
-import { decodeUtf8 } from '../../lib/bytes.ts';
-import { FrameParser, outcomeState, sessionOption } from '../../protocol/client/index.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { FrameParser, outcomeState, sessionOption } from '../../protocol/wire/index.ts';
 import { Collected } from './call.ts';
 import { ofKind } from './connection.ts';
 import { Plan } from '../query/plan.ts';

@@ -3,11 +3,11 @@
  * response is complete, so that the next caller can use the session immediately.
  */
 
-import type { Timer } from '../../host/types.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { Queue } from '../../lib/queue.ts';
-import { encodeUtf8 } from '../../lib/bytes.ts';
-import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../lib/sqlite-codes.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import {
   beginMessage,
   endMessage,
@@ -18,7 +18,7 @@ import {
   setTransactionStatus,
   valueType,
   type TransactionStatus,
-} from '../../protocol/client/index.ts';
+} from '../../protocol/wire/index.ts';
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { ofKind, type ServerConnection } from './connection.ts';

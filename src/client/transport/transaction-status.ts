@@ -1,7 +1,7 @@
 /** What a statement's outcome proves about the transaction, without a report from the server. */
 
-import type { StatementKind } from '../../lib/sql/statements.ts';
-import type { TransactionStatus } from '../../protocol/client/index.ts';
+import type { StatementKind } from '../../base/sql/statements.ts';
+import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { Plan } from '../query/plan.ts';
 
 /** RELEASE is absent, because it ends the transaction only if it names the savepoint that began it. */

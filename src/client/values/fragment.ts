@@ -3,7 +3,7 @@
  * become SQL text: another template, a quoted identifier, or `raw`.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import type { Parameter } from '../types.ts';
 import { shareAcrossCopies } from './brand.ts';
 

@@ -1,9 +1,9 @@
 /** Validates and encodes parameters (wire spec sections 2.3, 2.6). */
 
-import { encodeUtf8, type Writer } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { valueType, writeBlob } from '../../protocol/client/index.ts';
-import type { StatementText } from '../../lib/sql/statements.ts';
+import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { valueType, writeBlob } from '../../protocol/wire/index.ts';
+import type { StatementText } from '../../base/sql/statements.ts';
 import { isDate, sqliteText } from './dates.ts';
 import { Real } from './real.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';

@@ -6,7 +6,7 @@
  * after the COMMIT.
  */
 
-import { DqliteError } from '../../lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 
 export class ProvisionalIds {
   /** The rowid of each RESULT in the transaction. */

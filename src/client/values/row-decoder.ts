@@ -3,7 +3,7 @@
  * time here, so it allocates only the rows and their values.
  */
 
-import { DecodeError, WORD_SIZE, pad8 } from '../../lib/bytes.ts';
+import { DecodeError, WORD_SIZE, pad8 } from '../../base/lib/bytes.ts';
 import {
   declaredKind,
   declaredKindOf,
@@ -13,7 +13,7 @@ import {
   valueType,
   type DeclaredKind,
   type Frame,
-} from '../../protocol/client/index.ts';
+} from '../../protocol/wire/index.ts';
 import { isDateType, parseDate, timeOfNumber } from './dates.ts';
 import type { Blobs, Column, Integers, Value } from '../types.ts';
 

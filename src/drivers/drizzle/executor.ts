@@ -2,7 +2,7 @@
 
 import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
 import type { Client, Parameter, Query, Transaction, TransactionOptions } from '../../client/index.ts';
-import { isError } from '../../lib/errors.ts';
+import { isError } from '../../base/lib/errors.ts';
 
 export interface Executor {
   readonly query: Client['query'];

@@ -19,7 +19,7 @@ import {
 } from 'kysely';
 import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
 import { Plans, type HeldLock, type Plan } from '../../client/internal.ts';
-import { isTransactionControl } from '../../lib/sql/statements.ts';
+import { isTransactionControl } from '../../base/sql/statements.ts';
 import { Scopes } from '../scopes.ts';
 import { transactionModeOf, type TransactionMode } from '../transaction-mode.ts';
 import { DqliteAdapter, type MigratingConnection } from './adapter.ts';

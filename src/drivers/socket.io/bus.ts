@@ -6,8 +6,8 @@
 
 import { randomUUID } from 'node:crypto';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
-import { isTransient } from '../../coordination/index.ts';
-import { realClock, sleep } from '../../host/index.ts';
+import { isTransient } from '../../client/coordination/index.ts';
+import { realClock, sleep } from '../../base/host/index.ts';
 import { decode, encode } from './encoding.ts';
 
 /** A batch takes no more packets once it has this many characters. */

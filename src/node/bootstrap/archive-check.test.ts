@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { ArchivedCluster } from '../../archive/index.ts';
+import type { ArchivedCluster } from '../../recovery/archive/index.ts';
 import { chooseCluster } from './archive-check.ts';
 
 function archived(

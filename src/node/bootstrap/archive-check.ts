@@ -3,9 +3,15 @@
  * "Bootstrap").
  */
 
-import { clustersIn, listClusters, openPlace, type ArchivedCluster, type ArchiveOptions } from '../../archive/index.ts';
-import { within, type Host, type Logger, type Objects } from '../../host/index.ts';
-import { DqliteError, messageOf } from '../../lib/errors.ts';
+import {
+  clustersIn,
+  listClusters,
+  openPlace,
+  type ArchivedCluster,
+  type ArchiveOptions,
+} from '../../recovery/archive/index.ts';
+import { within, type Host, type Logger, type Objects } from '../../base/host/index.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 
 /** An archive location is considered unreachable if the first list request takes longer than this. */
 export const REACH_MS = 10_000;

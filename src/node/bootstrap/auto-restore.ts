@@ -1,12 +1,12 @@
 /** Restores an archived cluster into the empty directory of this node (design rules, "Bootstrap"). */
 
-import { openPlace, updateRecord, type ArchivedCluster } from '../../archive/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import type { Log, ReceivedSnapshot } from '../../log/index.ts';
-import { newClusterId } from '../../replica/index.ts';
-import type { IdFile, Identity } from '../directory/id-file.ts';
-import { RESTORING } from '../directory/id-file.ts';
-import { restoredNotes } from '../directory/restored-identity.ts';
+import { openPlace, updateRecord, type ArchivedCluster } from '../../recovery/archive/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
+import { newClusterId } from '../../core/replica/index.ts';
+import type { IdFile, Identity } from '../../core/replica/id-file.ts';
+import { RESTORING } from '../../core/replica/id-file.ts';
+import { restoredNotes } from '../../recovery/directory/restored-identity.ts';
 import { checkArchive, type CheckContext } from './archive-check.ts';
 
 export interface RestoreContext extends CheckContext {
@@ -36,7 +36,7 @@ export async function stageRestore(
 ): Promise<StagedRestore> {
   const { host, logger, archive, log, directory, idFile, self } = context;
   const { clock } = host;
-  const tools = await import('../../admin/index.ts');
+  const tools = await import('../../recovery/index.ts');
   logger.warn(
     { cluster: source.cluster, bytes: source.approximateBytes },
     'all nodes are empty: restoring the cluster from the archive',

@@ -3,10 +3,10 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost } from '../../host/index.ts';
-import type { Files } from '../../host/types.ts';
+import { nodeHost } from '../../base/host/index.ts';
+import type { Files } from '../../base/host/types.ts';
 import { finishGivingUp } from './damaged-directory.ts';
-import { IdFile } from './id-file.ts';
+import { IdFile } from '../../core/replica/id-file.ts';
 
 const FOLDER = 'damaged-7';
 const DATA = ['info.yaml', 'metadata1', 'metadata2', 'open-3', 'snapshot-1-8-9', 'snapshot-1-8-9.meta'];

@@ -3,10 +3,10 @@
  * other members remove the node. The node moves its files aside, and joins again like a node with an empty directory.
  */
 
-import { FileError, type Files, type Host, type Logger } from '../../host/types.ts';
-import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { isDirectoryFile } from '../../log/index.ts';
-import { IdFile } from './id-file.ts';
+import { FileError, type Files, type Host, type Logger } from '../../base/host/types.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { isDirectoryFile } from '../../core/log/index.ts';
+import { IdFile } from '../../core/replica/id-file.ts';
 import { randomId } from './identity.ts';
 import { readInfo } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
@@ -36,7 +36,7 @@ export async function giveUpData(
     const idFile = await IdFile.open(files, directory);
     const id = options.id ?? idFile.self?.id ?? (await readInfo(files, options))?.id;
     try {
-      const cluster = await import('../../cluster/index.ts');
+      const cluster = await import('../../client/cluster/index.ts');
       await cluster.removeMember(host, servers, {
         id,
         address,

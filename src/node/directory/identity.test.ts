@@ -5,9 +5,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost, silentLogger } from '../../host/index.ts';
-import type { DqliteError } from '../../lib/errors.ts';
-import { IdFile } from './id-file.ts';
+import { nodeHost, silentLogger } from '../../base/host/index.ts';
+import type { DqliteError } from '../../base/lib/errors.ts';
+import { IdFile } from '../../core/replica/id-file.ts';
 import { beginningOf, knownSelf, warnOfSecondCluster, type Beginning } from './identity.ts';
 import type { NodeOptions } from '../options.ts';
 

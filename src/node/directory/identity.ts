@@ -7,13 +7,13 @@
  * not vote.
  */
 
-import type { Logger, Random } from '../../host/types.ts';
-import { knownSpelling } from '../../lib/address-text.ts';
-import { uint32At } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import type { Configuration, ServerId } from '../../raft/index.ts';
-import { witnessLocationOf } from '../../replica/index.ts';
-import { FOUNDER_IDS, RESTORING, type IdFile, type Identity } from './id-file.ts';
+import type { Logger, Random } from '../../base/host/types.ts';
+import { knownSpelling } from '../../base/lib/address-text.ts';
+import { uint32At } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Configuration, ServerId } from '../../core/raft/index.ts';
+import { witnessLocationOf } from '../../core/replica/index.ts';
+import { FOUNDER_IDS, RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
 import type { Info } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test } from 'node:test';
-import { nodeHost } from '../../host/index.ts';
+import { nodeHost } from '../../base/host/index.ts';
 import { readInfo } from './info-file.ts';
 
 const { files } = nodeHost();

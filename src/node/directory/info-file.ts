@@ -3,10 +3,10 @@
  * writes one field per line, so no YAML library (1.4 MB) is needed.
  */
 
-import { readSmallFile, type Files } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { decodeAscii } from '../../lib/user-text.ts';
-import type { ServerId } from '../../raft/index.ts';
+import { readSmallFile, type Files } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { decodeAscii } from '../../base/lib/user-text.ts';
+import type { ServerId } from '../../core/raft/index.ts';
 import type { NodeOptions } from '../options.ts';
 
 const NAME = 'info.yaml';

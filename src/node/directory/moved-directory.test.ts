@@ -1,15 +1,15 @@
-/** Which directories may continue at another address. test/cluster/join.test.ts moves a real node. */
+/** Which directories may continue at another address. test/node/cluster/join.test.ts moves a real node. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { silentLogger } from '../../host/types.ts';
-import type { Server } from '../../raft/index.ts';
-import { simulatedHost } from '../../simulation/index.ts';
-import { IdFile } from './id-file.ts';
+import { silentLogger } from '../../base/host/types.ts';
+import type { Server } from '../../core/raft/index.ts';
+import { simulatedHost } from '../../base/simulation/index.ts';
+import { IdFile } from '../../core/replica/id-file.ts';
 import { formerOf, moveIfNeeded } from './moved-directory.ts';
 
 // Loading takes real time, in which the simulation would continue.
-await import('../../cluster/index.ts');
+await import('../../client/cluster/index.ts');
 
 const SELF = { id: 3n, address: 'n3:1' };
 const voter = (id: bigint, address = `n${id}:1`): Server => ({ id, address, role: 'voter' });

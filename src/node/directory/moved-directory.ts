@@ -5,11 +5,11 @@
  * Its directory may be a copy whose original still runs. Then the copy does not start.
  */
 
-import type { Host, Logger } from '../../host/index.ts';
-import { knownSpelling } from '../../lib/address-text.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { findServer, type Configuration } from '../../raft/index.ts';
-import type { IdFile, Identity } from './id-file.ts';
+import type { Host, Logger } from '../../base/host/index.ts';
+import { knownSpelling } from '../../base/lib/address-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { findServer, type Configuration } from '../../core/raft/index.ts';
+import type { IdFile, Identity } from '../../core/replica/id-file.ts';
 import { randomId } from './identity.ts';
 import type { NodeOptions } from '../options.ts';
 
@@ -46,7 +46,7 @@ export async function moveIfNeeded(
   // A spare has no log, and the log of a new member may end before the entry that adds it.
   const listed = findServer(configuration, former.id)?.address ?? former.address;
   if (listed !== former.address || !canSpare(configuration, former)) return;
-  const { runsAt } = await import('../../cluster/index.ts');
+  const { runsAt } = await import('../../client/cluster/index.ts');
   if (await runsAt(host, former.address, former.id)) {
     throw new DqliteError(
       'CONFIGURATION',

@@ -3,18 +3,18 @@
  * consensus core from it.
  */
 
-import { openPlace } from '../../archive/index.ts';
-import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../host/index.ts';
-import { uint32At } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../engine/index.ts';
-import { type FoundLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../log/index.ts';
-import { Raft, type Configuration, type LoadedState } from '../../raft/index.ts';
-import { bindingOf, newClusterId } from '../../replica/index.ts';
+import { openPlace } from '../../recovery/archive/index.ts';
+import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../base/host/index.ts';
+import { uint32At } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../core/engine/index.ts';
+import { type FoundLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../core/log/index.ts';
+import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
+import { bindingOf, newClusterId } from '../../core/replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { tryHttp } from '../http-access.ts';
-import { FOUNDER_IDS, ID_FILE, IdFile, RESTORING } from './id-file.ts';
+import { FOUNDER_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
 import { beginningOf, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';

@@ -1,8 +1,8 @@
 /** The metrics of a node in Prometheus' text format 0.0.4, with base units and names by its conventions. */
 
-import type { MemberReport, NodeReport } from '../../cluster/index.ts';
-import type { ProcessFigures } from '../../http/index.ts';
-import { BOUNDS_MS, type Histogram } from '../../lib/histogram.ts';
+import type { MemberReport, NodeReport } from '../../client/cluster/index.ts';
+import type { ProcessFigures } from '../http/index.ts';
+import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { Observations } from './observations.ts';
 
 type Labels = Readonly<Record<string, string>>;

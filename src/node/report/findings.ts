@@ -1,9 +1,9 @@
 /** Collects what the parts of a node have found to be wrong. */
 
-import type { Archiver } from '../../archive/index.ts';
-import { bytesText } from '../../lib/bytes-text.ts';
-import type { Finding } from '../../lib/finding.ts';
-import type { Replica } from '../../replica/index.ts';
+import type { Archiver } from '../../recovery/archive/index.ts';
+import { bytesText } from '../../base/lib/bytes-text.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import type { Replica } from '../../core/replica/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import { initialWitness } from '../witness.ts';
 
@@ -24,7 +24,7 @@ export function findingsOf(node: Inspected): Finding[] {
   return findings;
 }
 
-/** `cluster/witness-status.ts` decides whether a pair is protected, because that takes the reports of both voters. */
+/** `client/cluster/witness-status.ts` decides whether a pair is protected, because that takes the reports of both voters. */
 function witnessFindings(
   { state, setupProblem, isTurnedOff }: Replica['witness'],
   option: string | undefined,

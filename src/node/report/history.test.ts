@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { silentLogger } from '../../host/types.ts';
-import { Histogram } from '../../lib/histogram.ts';
+import { silentLogger } from '../../base/host/types.ts';
+import { Histogram } from '../../base/lib/histogram.ts';
 import { quantile } from './history.ts';
 import { Journal } from './journal.ts';
 

@@ -1,7 +1,7 @@
 /** A node's metrics for the last hour: one row every 10 s, 42 KiB in total. */
 
-import type { Timer } from '../../host/types.ts';
-import { BOUNDS_MS, type Histogram } from '../../lib/histogram.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import type { Observations } from './observations.ts';
 import type { StorageMeter } from './storage.ts';

@@ -1,8 +1,8 @@
 /** Keeps the latest log messages of a node for the console, in at most 300 KiB. */
 
-import type { Clock, Logger } from '../../host/types.ts';
-import { messageOf } from '../../lib/errors.ts';
-import { toJson } from '../../lib/json.ts';
+import type { Clock, Logger } from '../../base/host/types.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { toJson } from '../../base/lib/json.ts';
 
 const MAX_EVENTS = 200;
 /** The fields of a message that has more are left out. */

@@ -1,9 +1,9 @@
 /** Records durations: as histograms for Prometheus, and slow statements in the log. */
 
-import type { Logger } from '../../host/types.ts';
-import { decodeUtf8 } from '../../lib/bytes.ts';
-import { Histogram } from '../../lib/histogram.ts';
-import type { Observer } from '../../lib/observer.ts';
+import type { Logger } from '../../base/host/types.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { Histogram } from '../../base/lib/histogram.ts';
+import type { Observer } from '../../base/lib/observer.ts';
 import type { Journal } from './journal.ts';
 
 /** Limit of a logged statement's text, in bytes. */

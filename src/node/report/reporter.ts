@@ -1,11 +1,11 @@
 /** Collects the state of a node, and what it knows of its cluster, for its status and its metrics. */
 
-import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../cluster/index.ts';
-import { ARCHIVE_FORMAT, type Archiver } from '../../archive/index.ts';
-import { VERSION } from '../../lib/version.ts';
-import type { Server } from '../../raft/index.ts';
-import type { Followers, Replica, ReplicaEvent } from '../../replica/index.ts';
-import type { Leases } from '../../server/index.ts';
+import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
+import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
+import { VERSION } from '../../base/lib/version.ts';
+import type { Server } from '../../core/raft/index.ts';
+import type { Followers, Replica, ReplicaEvent } from '../../core/replica/index.ts';
+import type { Leases } from '../../core/server/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
 import { findingsOf } from './findings.ts';
@@ -65,7 +65,7 @@ export class Reporter {
 
   /** Asks all members for their state. */
   async status(): Promise<ClusterStatus> {
-    const { clusterStatus } = await import('../../cluster/index.ts');
+    const { clusterStatus } = await import('../../client/cluster/index.ts');
     return clusterStatus(this.#of.host, this.#of.options.join ?? [], this.report());
   }
 

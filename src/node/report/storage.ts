@@ -1,7 +1,7 @@
 /** The metrics of a node's disk and page cache. */
 
-import type { StorageMetrics } from '../../cluster/index.ts';
-import type { Timer } from '../../host/types.ts';
+import type { StorageMetrics } from '../../client/cluster/index.ts';
+import type { Timer } from '../../base/host/types.ts';
 import type { Parts } from '../directory/open-directory.ts';
 
 /** Also short enough that the 32-bit counters of the page file do not wrap. */

@@ -1,7 +1,14 @@
 /** How clients reach test nodes: this package's test clients directly, and all others through a loopback port. */
 
 import type { ClientHost } from '../../client/internal.ts';
-import { every, nodeHost, realClock, type Connection, type ConnectionHandlers, type Timer } from '../../host/index.ts';
+import {
+  every,
+  nodeHost,
+  realClock,
+  type Connection,
+  type ConnectionHandlers,
+  type Timer,
+} from '../../base/host/index.ts';
 import { Connections, Machine } from './machine.ts';
 
 /** How often to check whether a client still waits. */

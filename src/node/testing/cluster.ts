@@ -2,8 +2,8 @@
 
 import { Client } from '../../client/index.ts';
 import { LeaderAccess } from '../../client/internal.ts';
-import { checkRuntime, every, nextTurn, realClock, sleep } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { checkRuntime, every, nextTurn, realClock, sleep } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { clientHost, openPort, type Port } from './clients.ts';
 import { checkClientOptions, type TestClientOptions } from './database.ts';
 import { argumentsOf, CLOSE_MS, closeWith, type TestContext } from './lifetime.ts';

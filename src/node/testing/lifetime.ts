@@ -1,7 +1,7 @@
 /** When test databases and clusters are closed, and when they keep the process alive. */
 
-import { every, realClock } from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
+import { every, realClock } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 
 /** The context that node:test or Vitest passes to a test or a `beforeEach` hook. */
 export type TestContext =

@@ -3,8 +3,8 @@
  * that crashes leaves nothing behind.
  */
 
-import { AnonymousFiles } from '../../host/anonymous-files.ts';
-import { PairedConnection } from '../../host/connection-pair.ts';
+import { AnonymousFiles } from '../../base/host/anonymous-files.ts';
+import { PairedConnection } from '../../base/host/connection-pair.ts';
 import {
   nodeHost,
   stderrLogger,
@@ -14,8 +14,8 @@ import {
   type Host,
   type Net,
   type Thread,
-} from '../../host/index.ts';
-import { DqliteError } from '../../lib/errors.ts';
+} from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeOptions } from '../options.ts';
 

@@ -3,9 +3,9 @@
  * error or nothing, as JSON in shared memory.
  */
 
-import { decodeUtf8, encodeUtf8 } from '../../lib/bytes.ts';
-import { DqliteError } from '../../lib/errors.ts';
-import { packError, unpackError, type PackedError } from '../../lib/packed-error.ts';
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { packError, unpackError, type PackedError } from '../../base/lib/packed-error.ts';
 
 const CAPACITY = 64 * 1024;
 /** Positions in the header: whether there is an answer, and the size of its JSON. */

@@ -1,13 +1,13 @@
 /** The messages between an application and the thread of its node. */
 
-import type { ClusterStatus, NodeMetrics } from '../../cluster/index.ts';
-import type { KeysMessage, Logger, PeerKind, Protection, StreamMessage } from '../../host/index.ts';
-import type { MessagePort } from '../../host/mailbox.ts';
-import type { HttpOptions } from '../../http/options.ts';
-import type { ReplicaPosition } from '../../lib/read-token.ts';
-import type { PackedError } from '../../lib/packed-error.ts';
+import type { ClusterStatus, NodeMetrics } from '../../client/cluster/index.ts';
+import type { KeysMessage, Logger, PeerKind, Protection, StreamMessage } from '../../base/host/index.ts';
+import type { MessagePort } from '../../base/host/mailbox.ts';
+import type { HttpOptions } from '../http/options.ts';
+import type { ReplicaPosition } from '../../protocol/read-token.ts';
+import type { PackedError } from '../../base/lib/packed-error.ts';
 import type { NodeOptions } from '../options.ts';
-import type { ReplicaEvent } from '../../replica/index.ts';
+import type { ReplicaEvent } from '../../core/replica/index.ts';
 import type { NodeSelf, NodeState } from '../running-node.ts';
 
 /** Options that are functions. They cannot be sent to another thread. */

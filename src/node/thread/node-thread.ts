@@ -12,8 +12,8 @@ import {
   type Logger,
   type ThreadHost,
   type ThreadPort,
-} from '../../host/index.ts';
-import { packError, unpackError } from '../../lib/packed-error.ts';
+} from '../../base/host/index.ts';
+import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeState } from '../running-node.ts';
 import { answer } from './answer.ts';

@@ -19,15 +19,15 @@ import {
   type Protection,
   type S3KeySource,
   type Thread,
-} from '../../host/index.ts';
-import type { MessagePort } from '../../host/mailbox.ts';
-import type { ClusterStatus, NodeMetrics } from '../../cluster/index.ts';
-import type { HttpOptions } from '../../http/options.ts';
-import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { packError, unpackError } from '../../lib/packed-error.ts';
+} from '../../base/host/index.ts';
+import type { MessagePort } from '../../base/host/mailbox.ts';
+import type { ClusterStatus, NodeMetrics } from '../../client/cluster/index.ts';
+import type { HttpOptions } from '../http/options.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { EventStream } from '../report/event-stream.ts';
 import type { NodeOptions } from '../options.ts';
-import type { ReplicaEvent } from '../../replica/index.ts';
+import type { ReplicaEvent } from '../../core/replica/index.ts';
 import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
 import { ask } from './answer.ts';
 import {

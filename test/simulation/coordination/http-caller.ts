@@ -2,9 +2,9 @@
 
 import http from 'node:http';
 import { text } from 'node:stream/consumers';
-import { HttpService } from '../../../src/http/index.ts';
-import { MemberAgent } from '../../../src/http/forwarding/member-agent.ts';
-import { PlainSql } from '../../../src/http/plain/requests.ts';
+import { HttpService } from '../../../src/node/http/index.ts';
+import { MemberAgent } from '../../../src/node/http/forwarding/member-agent.ts';
+import { PlainSql } from '../../../src/node/http/plain/requests.ts';
 import { DATABASE, type Instance, type Stage } from './instance.ts';
 import { ADD_EFFECT, type OnceHistory, type Outcome } from './once-history.ts';
 

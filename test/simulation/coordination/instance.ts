@@ -1,9 +1,9 @@
 /** An instance of an application on a simulated machine: a process with a client, which can be killed and paused. */
 
 import { Client } from '../../../src/client/client.ts';
-import type { Connection, Net } from '../../../src/host/types.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { simulatedHost, type SimulatedHost } from '../../../src/simulation/index.ts';
+import type { Connection, Net } from '../../../src/base/host/types.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { simulatedHost, type SimulatedHost } from '../../../src/base/simulation/index.ts';
 import type { ClusterWorld } from '../cluster-world.ts';
 
 export const DATABASE = 'app';

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import type { Client, Transaction } from '../../../src/client/index.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { Instance, Stage } from './instance.ts';
 
 export const EVENTS = 'CREATE TABLE event (id INTEGER PRIMARY KEY, channel TEXT, name TEXT, padding)';

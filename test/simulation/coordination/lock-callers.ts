@@ -6,7 +6,7 @@
  */
 
 import type { Client } from '../../../src/client/index.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { Violation } from '../history.ts';
 import type { Instance, Stage } from './instance.ts';
 

@@ -1,7 +1,7 @@
 /** Calls `once` with new and reused keys. Its function sometimes takes long or throws. */
 
 import type { Transaction } from '../../../src/client/index.ts';
-import { DqliteError, messageOf } from '../../../src/lib/errors.ts';
+import { DqliteError, messageOf } from '../../../src/base/lib/errors.ts';
 import type { Instance, Stage } from './instance.ts';
 import { ADD_EFFECT, type OnceHistory } from './once-history.ts';
 

@@ -7,7 +7,7 @@
  * 4. A request is rejected as different only if a different request has taken effect under its key.
  */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { Violation } from '../history.ts';
 
 export const EFFECTS =

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Transaction } from '../../../src/client/index.ts';
-import { streamOf } from '../../../src/simulation/index.ts';
+import { streamOf } from '../../../src/base/simulation/index.ts';
 import { ClusterWorld } from '../cluster-world.ts';
 import { Instance } from './instance.ts';
 import { beforeCommit } from './once-caller.ts';

@@ -4,9 +4,9 @@
  */
 
 import { createHash } from 'node:crypto';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { streamOf } from '../../../src/simulation/index.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { streamOf } from '../../../src/base/simulation/index.ts';
 import { ClusterWorld, type Member } from '../cluster-world.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { acceptHttpCallers, callHttp } from './http-caller.ts';

@@ -2,11 +2,11 @@
 
 import { createHash } from 'node:crypto';
 import type { Client } from '../../../src/client/client.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { resolvePath } from '../../../src/simulation/disk.ts';
-import type { Folder } from '../../../src/simulation/folder.ts';
-import type { Disk } from '../../../src/simulation/index.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { resolvePath } from '../../../src/base/simulation/disk.ts';
+import type { Folder } from '../../../src/base/simulation/folder.ts';
+import type { Disk } from '../../../src/base/simulation/index.ts';
 import { Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
 import { rowsIn } from './checks.ts';

@@ -3,12 +3,12 @@
  * left out, and the archive is restored. No check reads the state of a running node to reach its verdict.
  */
 
-import { openArchive, restore, RestoredSource, type Moment } from '../../../src/admin/index.ts';
+import { openArchive, restore, RestoredSource, type Moment } from '../../../src/recovery/index.ts';
 import type { Client } from '../../../src/client/client.ts';
-import type { ClusterStatus } from '../../../src/cluster/index.ts';
-import { archiveSecrets } from '../../../src/host/index.ts';
-import { DqliteError, messageOf } from '../../../src/lib/errors.ts';
-import { simulatedHost } from '../../../src/simulation/index.ts';
+import type { ClusterStatus } from '../../../src/client/cluster/index.ts';
+import { archiveSecrets } from '../../../src/base/host/index.ts';
+import { DqliteError, messageOf } from '../../../src/base/lib/errors.ts';
+import { simulatedHost } from '../../../src/base/simulation/index.ts';
 import { Violation } from '../history.ts';
 import { DATABASE, type Site } from './site.ts';
 

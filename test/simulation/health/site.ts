@@ -2,10 +2,10 @@
 
 import { Client } from '../../../src/client/client.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
-import { clusterStatus, type ClusterStatus } from '../../../src/cluster/index.ts';
-import { hostOfClient, type Host } from '../../../src/host/index.ts';
-import type { Clock, Objects } from '../../../src/host/types.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
+import { clusterStatus, type ClusterStatus } from '../../../src/client/cluster/index.ts';
+import { hostOfClient, type Host } from '../../../src/base/host/index.ts';
+import type { Clock, Objects } from '../../../src/base/host/types.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import {
   simulatedHost,
@@ -14,12 +14,12 @@ import {
   streamOf,
   type Disk,
   type SimulatedHost,
-} from '../../../src/simulation/index.ts';
+} from '../../../src/base/simulation/index.ts';
 import { DIRECTORY } from '../node-world.ts';
 import type { World } from '../world.ts';
 
 // Nodes load these when they need them. That takes real time, in which the simulation would continue.
-await Promise.all([import('../../../src/node/local-node.ts'), import('../../../src/admin/index.ts')]);
+await Promise.all([import('../../../src/node/local-node.ts'), import('../../../src/recovery/index.ts')]);
 
 export const DATABASE = 'x.db';
 export const TABLE = 'CREATE TABLE t (n INTEGER PRIMARY KEY, filling)';

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LeaseLink } from '../../../src/supervisor/lease-link.ts';
-import type { SupervisorOptions } from '../../../src/supervisor/supervisor.ts';
+import { LeaseLink } from '../../../src/cli/supervisor/lease-link.ts';
+import type { SupervisorOptions } from '../../../src/cli/supervisor/supervisor.ts';
 import type { Member } from '../cluster-world.ts';
 import { IdleInstance, SupervisedWorld } from './world.ts';
 

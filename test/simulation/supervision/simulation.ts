@@ -5,10 +5,10 @@
 
 import { createHash } from 'node:crypto';
 import { Client } from '../../../src/client/client.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { streamOf } from '../../../src/simulation/index.ts';
-import { LeaseLink } from '../../../src/supervisor/lease-link.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { streamOf } from '../../../src/base/simulation/index.ts';
+import { LeaseLink } from '../../../src/cli/supervisor/lease-link.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';

@@ -1,8 +1,13 @@
 /** Three simulated machines, each with a node and the real supervisor. The test provides the application. */
 
-import { leaseTimes, parseEpoch } from '../../../src/lease/index.ts';
+import { leaseTimes, parseEpoch } from '../../../src/protocol/lease/index.ts';
 import { timingOf } from '../../../src/node/options.ts';
-import { Supervisor, type Exit, type Instance, type SupervisorOptions } from '../../../src/supervisor/supervisor.ts';
+import {
+  Supervisor,
+  type Exit,
+  type Instance,
+  type SupervisorOptions,
+} from '../../../src/cli/supervisor/supervisor.ts';
 import { ClusterWorld, type ClusterWorldOptions, type Member } from '../cluster-world.ts';
 
 export const KILLED: Exit = { code: 137, text: 'was ended by SIGKILL' };

@@ -4,9 +4,9 @@
  */
 
 import { Client } from '../../../src/client/client.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { simulatedHost, type SimulatedHost } from '../../../src/simulation/index.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { simulatedHost, type SimulatedHost } from '../../../src/base/simulation/index.ts';
 import type { ClusterWorld, Member } from '../cluster-world.ts';
 import { IdleInstance, KILLED } from './world.ts';
 

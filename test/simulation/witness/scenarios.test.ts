@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { closeOrigin } from '../../../src/replica/witness/retire.ts';
-import { WitnessStore } from '../../../src/replica/witness/store.ts';
+import { closeOrigin } from '../../../src/core/replica/witness/retire.ts';
+import { WitnessStore } from '../../../src/core/replica/witness/store.ts';
 import { LOCATION, WitnessWorld, type Machine } from './world.ts';
 
 const MINUTE_MS = 60_000;

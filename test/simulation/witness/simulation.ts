@@ -5,9 +5,9 @@
  */
 
 import { createHash } from 'node:crypto';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import type { Disk } from '../../../src/simulation/index.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import type { Disk } from '../../../src/base/simulation/index.ts';
 import { Violation } from '../history.ts';
 import type { SimulationOptions, SimulationReport } from '../simulation.ts';
 import { STORE_FAULTS } from './store.ts';

@@ -1,9 +1,9 @@
 /** The witness's store as each machine sees it, with the faults of a bucket and of a share. */
 
-import type { Clock, Objects } from '../../../src/host/types.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { SimulatedObjects } from '../../../src/simulation/index.ts';
+import type { Clock, Objects } from '../../../src/base/host/types.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { SimulatedObjects } from '../../../src/base/simulation/index.ts';
 
 /**
  * - `down`: requests fail or are never answered.

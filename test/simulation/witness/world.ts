@@ -1,16 +1,16 @@
 /** Two or three machines with a witness, and clients that write to and read from every machine that claims to lead. */
 
-import { recover } from '../../../src/admin/index.ts';
+import { recover } from '../../../src/recovery/index.ts';
 import { LeaderAccess } from '../../../src/client/internal.ts';
-import { isOutOfResources, type Clock } from '../../../src/host/types.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { ID_FILE, IdFile } from '../../../src/node/directory/id-file.ts';
+import { isOutOfResources, type Clock } from '../../../src/base/host/types.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { ID_FILE, IdFile } from '../../../src/core/replica/id-file.ts';
 import { Node } from '../../../src/node/index.ts';
-import { voters } from '../../../src/raft/index.ts';
-import { Replica, retireWitness, type WitnessState } from '../../../src/replica/index.ts';
-import { BINDING, SETTING } from '../../../src/replica/witness/notes.ts';
-import { simulatedHost, streamOf, type Disk, type SimulatedHost } from '../../../src/simulation/index.ts';
+import { voters } from '../../../src/core/raft/index.ts';
+import { Replica, retireWitness, type WitnessState } from '../../../src/core/replica/index.ts';
+import { BINDING, SETTING } from '../../../src/core/replica/witness/notes.ts';
+import { simulatedHost, streamOf, type Disk, type SimulatedHost } from '../../../src/base/simulation/index.ts';
 import { History, INSERT, SUMMARY, Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
 import { SimulatedClient } from '../simulated-client.ts';
@@ -18,7 +18,7 @@ import { verifyHistory, World } from '../world.ts';
 import { FaultyStore } from './store.ts';
 
 // Nodes load these when they need them. That takes real time, in which the simulation would go on.
-await Promise.all([import('../../../src/cluster/index.ts'), import('../../../src/node/local-node.ts')]);
+await Promise.all([import('../../../src/client/cluster/index.ts'), import('../../../src/node/local-node.ts')]);
 
 export const LOCATION = '/witness';
 const DATABASE = 'pair.db';

@@ -2,7 +2,7 @@
 
 import { createServer, type IncomingHttpHeaders, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { nodeHost, type Clock } from '../../../src/host/index.ts';
+import { nodeHost, type Clock } from '../../../src/base/host/index.ts';
 import type { Scope } from '../temporary.ts';
 
 export interface SeenRequest {

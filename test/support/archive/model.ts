@@ -1,10 +1,10 @@
 /** Random log entries, and a plain model of the databases that they produce, to compare restores with. */
 
 import { createHash } from 'node:crypto';
-import { decodeUtf8, encodeUtf8 } from '../../../src/lib/bytes.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { PAGE_SIZE } from '../../../src/pages/index.ts';
-import { encodeCheckpoint } from '../../../src/protocol/disk/commands.ts';
+import { decodeUtf8, encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
+import { encodeCheckpoint } from '../../../src/core/disk-format/commands.ts';
 import {
   decodeCommand,
   encodeDatabaseHeader,
@@ -14,8 +14,8 @@ import {
   writeFrames,
   type Part,
   type SnapshotSink,
-} from '../../../src/protocol/disk/index.ts';
-import type { Entry, Term } from '../../../src/raft/index.ts';
+} from '../../../src/core/disk-format/index.ts';
+import type { Entry, Term } from '../../../src/core/raft/index.ts';
 
 export const ZEROS: Uint8Array = new Uint8Array(PAGE_SIZE);
 const SIZE_OFFSET = 28;

@@ -1,7 +1,7 @@
 /** The contract of `Objects`, as checks that every implementation must pass. */
 
 import assert from 'node:assert/strict';
-import type { ListOptions, Objects } from '../../../src/host/index.ts';
+import type { ListOptions, Objects } from '../../../src/base/host/index.ts';
 
 /** More than one page of an S3 listing, and more than one bulk delete. */
 const MANY = 1010;

@@ -1,6 +1,6 @@
 /** Random schemas with everything that can belong to a table, and random accidents for them. */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
 const KEYS = {
   rowid: 'id INTEGER PRIMARY KEY',

@@ -1,8 +1,8 @@
 /** Random databases with the features that are hard to copy, and what queries return from them. */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { quoteName, quoteText } from '../../../src/lib/sql/quote.ts';
-import Database from '../../../src/sync/index.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { quoteName, quoteText } from '../../../src/base/sql/quote.ts';
+import Database from '../../../src/drivers/sync/index.ts';
 
 export interface Part {
   readonly sql: string;

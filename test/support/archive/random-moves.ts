@@ -1,6 +1,6 @@
 /** Random writes that move rows to other keys and tables. Each row has a tag that no write changes. */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
 const ROWS = 5;
 

@@ -1,6 +1,6 @@
 /** Random tables of owners and their descendants, in which new rows reuse keys and look exactly like deleted rows. */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
 const KEYS = ['INTEGER PRIMARY KEY', 'INTEGER PRIMARY KEY AUTOINCREMENT', 'INT PRIMARY KEY'];
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import type { S3Keys } from '../../../src/host/index.ts';
+import type { S3Keys } from '../../../src/base/host/index.ts';
 import { Child, run } from '../child.ts';
 import { freePort } from '../ports.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';

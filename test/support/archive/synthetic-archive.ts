@@ -4,15 +4,15 @@
  */
 
 import { randomFillSync } from 'node:crypto';
-import { DAY_MS } from '../../../src/archive/archived-node.ts';
-import { writeFormatMarker } from '../../../src/archive/format/format-marker.ts';
-import { MergedBuilder } from '../../../src/archive/format/merged-builder.ts';
-import { formatMerged, formatPart, formatSnapshot } from '../../../src/archive/format/names.ts';
-import { encodeSnapshotIndex, packPart, PART_SLOTS } from '../../../src/archive/format/snapshot.ts';
-import { pack, type Objects } from '../../../src/host/index.ts';
-import { encodeUtf8 } from '../../../src/lib/bytes.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, restate, writeTemplate, writeUint32 } from '../../../src/pages/index.ts';
+import { DAY_MS } from '../../../src/recovery/archive/archived-node.ts';
+import { writeFormatMarker } from '../../../src/recovery/archive/format/format-marker.ts';
+import { MergedBuilder } from '../../../src/recovery/archive/format/merged-builder.ts';
+import { formatMerged, formatPart, formatSnapshot } from '../../../src/recovery/archive/format/names.ts';
+import { encodeSnapshotIndex, packPart, PART_SLOTS } from '../../../src/recovery/archive/format/snapshot.ts';
+import { pack, type Objects } from '../../../src/base/host/index.ts';
+import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, restate, writeTemplate, writeUint32 } from '../../../src/core/pages/index.ts';
 import { framesEntry } from './model.ts';
 
 export const SYNTHETIC_CLUSTER: string = 'a'.repeat(32);

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/host/index.ts';
-import type { VersionPages, VersionStep } from '../../../src/archive/index.ts';
-import { clusterStatus } from '../../../src/cluster/index.ts';
-import { PAGE_SIZE } from '../../../src/pages/index.ts';
+import { nodeHost } from '../../../src/base/host/index.ts';
+import type { VersionPages, VersionStep } from '../../../src/recovery/archive/index.ts';
+import { clusterStatus } from '../../../src/client/cluster/index.ts';
+import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import {
   previewRevert,
   previewUndo,
@@ -16,8 +16,8 @@ import {
   type UndoOptions,
   type UndoPreview,
   type UndoTarget,
-} from '../../../src/admin/index.ts';
-import { inMemory } from '../../../src/admin/transfer/wal-overlay.ts';
+} from '../../../src/recovery/index.ts';
+import { inMemory } from '../../../src/recovery/transfer/wal-overlay.ts';
 import type { AnyCluster } from '../cluster/cluster.ts';
 
 type Cluster = Pick<AnyCluster, 'servers' | 'admin' | 'client'>;

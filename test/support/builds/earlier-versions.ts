@@ -14,6 +14,7 @@ export const RELEASES = [
   { version: '0.5.0', commit: 'f79e0fcb' },
   { version: '0.6.0', commit: '3ede93de' },
   { version: '0.7.0', commit: 'f01433e9' },
+  { version: '0.8.0', commit: 'bca6b291' },
 ] as const;
 
 export type Release = (typeof RELEASES)[number];

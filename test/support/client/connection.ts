@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict';
 import net from 'node:net';
-import { encodeUtf8, Writer } from '../../../src/lib/bytes.ts';
+import { encodeUtf8, Writer } from '../../../src/base/lib/bytes.ts';
 import {
   decodeResponse,
   encodeRequest,
@@ -19,7 +19,7 @@ import {
   type Response,
   type ResponseVariant,
   type WireValue,
-} from '../../../src/protocol/client/index.ts';
+} from '../../../src/protocol/wire/index.ts';
 import { DEADLINE_MS, until, within } from '../wait.ts';
 
 /** One message from the server. */

@@ -1,8 +1,8 @@
 /** Three simulated servers that go wrong at random, and know what was committed. */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import type { Request, Response } from '../../../src/protocol/client/index.ts';
-import { streamOf } from '../../../src/simulation/index.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import type { Request, Response } from '../../../src/protocol/wire/index.ts';
+import { streamOf } from '../../../src/base/simulation/index.ts';
 import { busy, leadershipLost, notLeader, type FakeServer, type Reaction } from './fake-server.ts';
 import { SimulatedServers } from './simulated-servers.ts';
 

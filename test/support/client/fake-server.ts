@@ -4,10 +4,10 @@
  */
 
 import assert from 'node:assert/strict';
-import { nodeHost } from '../../../src/host/node.ts';
-import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../../src/host/types.ts';
-import { encodeUtf8, Writer } from '../../../src/lib/bytes.ts';
-import { Multiplexer } from '../../../src/multiplex/index.ts';
+import { nodeHost } from '../../../src/base/host/node.ts';
+import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../../src/base/host/types.ts';
+import { encodeUtf8, Writer } from '../../../src/base/lib/bytes.ts';
+import { Multiplexer } from '../../../src/protocol/multiplex/index.ts';
 import {
   decodeRequest,
   encodeResponse,
@@ -22,7 +22,7 @@ import {
   responseType,
   type Request,
   type Response,
-} from '../../../src/protocol/client/index.ts';
+} from '../../../src/protocol/wire/index.ts';
 
 /** What to do with a request: answer, say nothing, or close the connection. */
 /** `endless`: rows as fast as the client takes them. `first rows`: some of them, and then nothing. */

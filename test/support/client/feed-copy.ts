@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { DqliteError, type ChangeEvent, type Client } from '../../../src/client/index.ts';
-import { parseToken } from '../../../src/lib/read-token.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import { parseToken } from '../../../src/protocol/read-token.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
 const spelled = (value: unknown): string =>
   JSON.stringify(value, (_name, one: unknown) => (one instanceof Uint8Array ? Buffer.from(one).toString('hex') : one));

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
-import { DqliteError } from '../../../src/lib/errors.ts';
+import { DqliteError } from '../../../src/base/lib/errors.ts';
 import { until } from '../wait.ts';
 
 const CALLERS = 6;

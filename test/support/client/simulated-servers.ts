@@ -7,7 +7,7 @@ import {
   SimulatedNetwork,
   streamOf,
   type SimulatedHost,
-} from '../../../src/simulation/index.ts';
+} from '../../../src/base/simulation/index.ts';
 import { FakeServer } from './fake-server.ts';
 
 export class SimulatedServers {

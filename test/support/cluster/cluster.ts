@@ -11,8 +11,8 @@ import {
   type ConnectOptions,
   type ServerRole,
 } from '../../../src/client/index.ts';
-import { nodeHost } from '../../../src/host/node.ts';
-import type { Connection as Socket, Host, Logger, Net } from '../../../src/host/types.ts';
+import { nodeHost } from '../../../src/base/host/node.ts';
+import type { Connection as Socket, Host, Logger, Net } from '../../../src/base/host/types.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { freePort } from '../ports.ts';
 import { isFirstStart, serve, type ServedNode } from './serve.ts';

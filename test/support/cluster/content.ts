@@ -1,10 +1,10 @@
 /** Databases as their users see them: filling them in stages, and reading all of it, from any dqlite node. */
 
 import assert from 'node:assert/strict';
-import { forkInstantly } from '../../../src/admin/index.ts';
-import { nodeHost } from '../../../src/host/index.ts';
-import { SeededRandom } from '../../../src/lib/random.ts';
-import type { WireValue } from '../../../src/protocol/client/index.ts';
+import { forkInstantly } from '../../../src/recovery/index.ts';
+import { nodeHost } from '../../../src/base/host/index.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import type { WireValue } from '../../../src/protocol/wire/index.ts';
 import { Connection, type Bound } from '../client/connection.ts';
 
 /** Everything in one database. */

@@ -12,10 +12,10 @@ import {
   Engine,
   type ReplicatedDatabase,
   type EngineOptions,
-} from '../../../src/engine/index.ts';
-import type { Logger } from '../../../src/host/types.ts';
+} from '../../../src/core/engine/index.ts';
+import type { Logger } from '../../../src/base/host/types.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
-import { PAGE_SIZE } from '../../../src/pages/index.ts';
+import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { Connection, type ConnectOptions } from '../client/connection.ts';
 import { TestHost } from '../faults/host.ts';
 import { until, within } from '../wait.ts';

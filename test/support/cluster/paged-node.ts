@@ -4,7 +4,7 @@
  */
 
 import { parseArgs } from 'node:util';
-import { silentLogger } from '../../../src/host/index.ts';
+import { silentLogger } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 
 const text = { type: 'string' } as const;

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { keyBytes, NODE } from '../../../src/engine/index.ts';
-import { nodeHost, silentLogger } from '../../../src/host/index.ts';
-import { Log } from '../../../src/log/index.ts';
-import { replay as replayLog } from '../../../src/admin/index.ts';
+import { keyBytes, NODE } from '../../../src/core/engine/index.ts';
+import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
+import { Log } from '../../../src/core/log/index.ts';
+import { replay as replayLog } from '../../../src/recovery/index.ts';
 
 /** Writes each database of a directory into `target`, under its name. Gives the names. The directory is opened as a start does. */
 export async function replay(directory: string, target: string): Promise<string[]> {

@@ -2,8 +2,8 @@
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { PAGE_SIZE, TABLE_PAGES } from '../../../src/pages/index.ts';
-import { decodeRootFile, isRootFile, parseFileName } from '../../../src/protocol/disk/index.ts';
+import { PAGE_SIZE, TABLE_PAGES } from '../../../src/core/pages/index.ts';
+import { decodeRootFile, isRootFile, parseFileName } from '../../../src/core/disk-format/index.ts';
 import { Child } from '../child.ts';
 import { ROOT } from '../paths.ts';
 import type { Scope } from '../temporary.ts';

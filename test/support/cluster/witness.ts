@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { clusterStatus, type ClusterStatus, type WitnessStatus } from '../../../src/cluster/index.ts';
-import { nodeHost } from '../../../src/host/index.ts';
+import { clusterStatus, type ClusterStatus, type WitnessStatus } from '../../../src/client/cluster/index.ts';
+import { nodeHost } from '../../../src/base/host/index.ts';
 import { DEADLINE_MS } from '../wait.ts';
 
 const POLL_MS = 100;

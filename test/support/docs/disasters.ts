@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { cpSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import type { TestContext } from 'node:test';
-import { listClusters } from '../../../src/point-in-time/index.ts';
+import { listClusters } from '../../../src/recovery/point-in-time/index.ts';
 import { CommandLine } from '../cli/command-line.ts';
 import { until } from '../wait.ts';
 import { Runbook } from './runbook.ts';

@@ -7,9 +7,9 @@
  */
 
 import assert from 'node:assert/strict';
-import { SeededRandom } from '../../../src/lib/random.ts';
-import type { ClientCounters, Connection } from '../../../src/sqlite/index.ts';
-import { attempt, run, World } from '../../../src/sqlite/sqlite.test.helpers.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import type { ClientCounters, Connection } from '../../../src/core/sqlite/index.ts';
+import { attempt, run, World } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import { EngineWorld, type EngineClient, type Outcome } from './engine-world.ts';
 
 const NAME = 'history';

@@ -6,8 +6,8 @@
 
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { encodeUtf8 } from '../../../src/lib/bytes.ts';
-import type { WireValue } from '../../../src/protocol/client/index.ts';
+import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import type { WireValue } from '../../../src/protocol/wire/index.ts';
 import { run } from '../child.ts';
 import { SqlGenerator, type Statement } from './sql-generator.ts';
 import { dumpOf, runSqlite3, type Outcome } from './sqlite3.ts';

@@ -16,12 +16,12 @@ import {
   type Replicator,
   bytesKey,
   MEMBER,
-} from '../../../src/engine/index.ts';
-import { Gateway, type GatewayNode } from '../../../src/server/index.ts';
-import { sameBytes, type Clock, type Logger, type Timer } from '../../../src/host/index.ts';
-import { Writer } from '../../../src/lib/bytes.ts';
-import { SeededRandom } from '../../../src/lib/random.ts';
-import { decodeCommand, SnapshotContentReader, type SnapshotSink } from '../../../src/protocol/disk/index.ts';
+} from '../../../src/core/engine/index.ts';
+import { Gateway, type GatewayNode } from '../../../src/core/server/index.ts';
+import { sameBytes, type Clock, type Logger, type Timer } from '../../../src/base/host/index.ts';
+import { Writer } from '../../../src/base/lib/bytes.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { decodeCommand, SnapshotContentReader, type SnapshotSink } from '../../../src/core/disk-format/index.ts';
 import {
   decodeResponse,
   FrameParser,
@@ -30,8 +30,8 @@ import {
   type FrameHeader,
   type Request,
   type WireValue,
-} from '../../../src/protocol/client/index.ts';
-import { SimulatedThreads } from '../../../src/simulation/index.ts';
+} from '../../../src/protocol/wire/index.ts';
+import { SimulatedThreads } from '../../../src/base/simulation/index.ts';
 import { encoded, plain, requests, type Bound, type Plain } from '../client/connection.ts';
 
 /** Leadership was lost with what was proposed on its way. */

@@ -1,9 +1,9 @@
 /** What `interleaving.ts` knows of a client and of its request, and how answers are compared. */
 
 import assert from 'node:assert/strict';
-import type { Session } from '../../../src/engine/index.ts';
-import type { ClientCounters, Connection, Statement } from '../../../src/sqlite/index.ts';
-import { utf8, type Row } from '../../../src/sqlite/sqlite.test.helpers.ts';
+import type { Session } from '../../../src/core/engine/index.ts';
+import type { ClientCounters, Connection, Statement } from '../../../src/core/sqlite/index.ts';
+import { utf8, type Row } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import type { Plain } from '../client/connection.ts';
 import type { EngineClient, Outcome } from './engine-world.ts';
 

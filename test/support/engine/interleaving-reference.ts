@@ -3,8 +3,14 @@
  * but for those who wait for the write lock. Every transaction is a version that can be looked at later.
  */
 
-import { FACT_STICKY, LOCK_SHARED, SqliteError, type Connection, type Statement } from '../../../src/sqlite/index.ts';
-import { attempt, run, stepAll, World } from '../../../src/sqlite/sqlite.test.helpers.ts';
+import {
+  FACT_STICKY,
+  LOCK_SHARED,
+  SqliteError,
+  type Connection,
+  type Statement,
+} from '../../../src/core/sqlite/index.ts';
+import { attempt, run, stepAll, World } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import type { Outcome } from './engine-world.ts';
 import { compile, countersOf, isFree, toPlain, type Client, type Operation } from './interleaving-client.ts';
 

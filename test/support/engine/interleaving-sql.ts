@@ -3,7 +3,7 @@
  * everything whose effect depends on the connection, on a transaction or on the statement before.
  */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
 export const SCHEMA = `
   CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE, b INT CHECK (b < 50), c DEFAULT 'x' NOT NULL);

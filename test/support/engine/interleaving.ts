@@ -14,10 +14,10 @@
 
 import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
-import { DatabaseImage, LongWrite, type Session } from '../../../src/engine/index.ts';
-import { SeededRandom } from '../../../src/lib/random.ts';
-import { SqliteError } from '../../../src/sqlite/index.ts';
-import { run, stepAll } from '../../../src/sqlite/sqlite.test.helpers.ts';
+import { DatabaseImage, LongWrite, type Session } from '../../../src/core/engine/index.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { SqliteError } from '../../../src/core/sqlite/index.ts';
+import { run, stepAll } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import { requests } from '../client/connection.ts';
 import { EngineWorld, type Outcome } from './engine-world.ts';
 import {

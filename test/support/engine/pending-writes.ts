@@ -1,9 +1,9 @@
 /** Writes that have begun on each write path, for tests that fence or freeze them. */
 
 import assert from 'node:assert/strict';
-import { advanceEpoch, type SqliteError } from '../../../src/engine/index.ts';
-import { encodeUtf8 } from '../../../src/lib/bytes.ts';
-import { uploadOption } from '../../../src/protocol/client/index.ts';
+import { advanceEpoch, type SqliteError } from '../../../src/core/engine/index.ts';
+import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import { uploadOption } from '../../../src/protocol/wire/index.ts';
 import { requests } from '../client/connection.ts';
 import { until } from '../wait.ts';
 import type { EngineClient, EngineWorld, Outcome } from './engine-world.ts';

@@ -11,8 +11,8 @@
  * - blobs that are not ASCII where they could become text: the wire carries no NUL in a text
  */
 
-import { SeededRandom } from '../../../src/lib/random.ts';
-import { valueType } from '../../../src/protocol/client/index.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { valueType } from '../../../src/protocol/wire/index.ts';
 import type { Bound } from '../client/connection.ts';
 
 export interface Statement {

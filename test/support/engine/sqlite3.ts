@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { run } from '../child.ts';
 import type { Scope } from '../temporary.ts';
-import type { WireValue } from '../../../src/protocol/client/index.ts';
+import type { WireValue } from '../../../src/protocol/wire/index.ts';
 
 type Value = WireValue['value'];
 

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { SeededRandom } from '../../../src/lib/random.ts';
-import { SQLITE_INTERRUPT } from '../../../src/lib/sqlite-codes.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { SQLITE_INTERRUPT } from '../../../src/base/lib/sqlite-codes.ts';
 import { Failure, requests, type Connection } from '../client/connection.ts';
 import { attack } from './fuzzer.ts';
 import { NODE_ID, smallLimits, TestNode } from '../cluster/node.ts';

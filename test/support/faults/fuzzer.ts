@@ -5,18 +5,18 @@
  */
 
 import net from 'node:net';
-import { encodeUtf8 } from '../../../src/lib/bytes.ts';
-import type { SeededRandom } from '../../../src/lib/random.ts';
-import { encodeSnapshotHeader, framesSize, writeFrames } from '../../../src/protocol/disk/index.ts';
-import { encodeInstallSnapshot, encodeMessage } from '../../../src/protocol/peer/index.ts';
-import { encodeConfiguration, type Entry, type Server } from '../../../src/raft/index.ts';
+import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
+import { encodeSnapshotHeader, framesSize, writeFrames } from '../../../src/core/disk-format/index.ts';
+import { encodeInstallSnapshot, encodeMessage } from '../../../src/core/peers/protocol/index.ts';
+import { encodeConfiguration, type Entry, type Server } from '../../../src/core/raft/index.ts';
 import {
   decodeResponse,
   FrameParser,
   protocolVersion,
   responseType,
   RowsReader,
-} from '../../../src/protocol/client/index.ts';
+} from '../../../src/protocol/wire/index.ts';
 import { encoded, message, parameters, requests, words, type Bound } from '../client/connection.ts';
 import { turns } from '../wait.ts';
 

@@ -3,7 +3,7 @@
  * is not touched works as always.
  */
 
-import { nodeHost, sameBytes } from '../../../src/host/node.ts';
+import { nodeHost, sameBytes } from '../../../src/base/host/node.ts';
 import type {
   Clock,
   Connection,
@@ -17,7 +17,7 @@ import type {
   Net,
   OpenOptions,
   Timer,
-} from '../../../src/host/types.ts';
+} from '../../../src/base/host/types.ts';
 import { until } from '../wait.ts';
 
 interface PendingTimer {

@@ -1,7 +1,7 @@
 /** Killing a node with kill -9 in the middle of a write load, over and over on one directory. */
 
 import { readdirSync, watch } from 'node:fs';
-import { SeededRandom } from '../../../src/lib/random.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { within } from '../wait.ts';
 import { Ledger } from './ledger.ts';
 import { serve } from '../cluster/serve.ts';

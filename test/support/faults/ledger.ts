@@ -11,8 +11,8 @@
  */
 
 import assert from 'node:assert/strict';
-import { SeededRandom } from '../../../src/lib/random.ts';
-import { SQLITE_BUSY_SNAPSHOT, SQLITE_IOERR_LEADERSHIP_LOST } from '../../../src/lib/sqlite-codes.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { SQLITE_BUSY_SNAPSHOT, SQLITE_IOERR_LEADERSHIP_LOST } from '../../../src/base/lib/sqlite-codes.ts';
 import { within } from '../wait.ts';
 import { Ended, Failure, Connection, type Bound } from '../client/connection.ts';
 

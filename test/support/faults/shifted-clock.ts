@@ -1,6 +1,6 @@
 /** A real host whose clocks a test can move forwards, to reach what a node does only every few minutes or days. */
 
-import { nodeHost, type Host } from '../../../src/host/index.ts';
+import { nodeHost, type Host } from '../../../src/base/host/index.ts';
 
 /** Timers keep their real length. The archiver notices a jump at the next commit. */
 export function shiftedHost(): Host & { advance(ms: number): void } {

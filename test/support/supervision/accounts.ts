@@ -1,7 +1,7 @@
 /** The part of `counter.ts` that keeps a database for each account. A new owner can take the name of a deleted account. */
 
 import fs from 'node:fs';
-import type Driver from '../../../src/sync/index.ts';
+import type Driver from '../../../src/drivers/sync/index.ts';
 
 /** The owners that each account's database has had, by file name. */
 export type Accounts = Record<string, number[]>;

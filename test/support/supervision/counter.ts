@@ -6,7 +6,7 @@
 import http from 'node:http';
 import { createRequire } from 'node:module';
 import { WebSocketServer } from 'ws';
-import type Driver from '../../../src/sync/index.ts';
+import type Driver from '../../../src/drivers/sync/index.ts';
 import { serveAccounts, type Accounts } from './accounts.ts';
 import { saveDocument } from './documents.ts';
 

@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import fs from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import type Driver from '../../../src/sync/index.ts';
+import type Driver from '../../../src/drivers/sync/index.ts';
 
 const mode = 0o600;
 

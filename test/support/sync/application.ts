@@ -5,15 +5,19 @@
 
 import { Socket } from 'node:net';
 import { createInterface } from 'node:readline';
+import { readFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
 import { isMainThread, Worker } from 'node:worker_threads';
-import type * as Driver from '../../../src/sync/index.ts';
+import type * as Driver from '../../../src/drivers/sync/index.ts';
 import type { SyncAnswer, SyncOrder, SyncSetup, SyncStatement } from './client.ts';
 
 type Connection = InstanceType<typeof Driver.default>;
 
 const { folder, options, hasWorker = false } = JSON.parse(process.argv[2]!) as SyncSetup;
-const { default: Database } = (await import(pathToFileURL(`${folder}/dist/src/sync/index.js`).href)) as typeof Driver;
+// Earlier versions have the driver in another directory.
+const { exports } = JSON.parse(readFileSync(`${folder}/package.json`, 'utf8'));
+const entry = pathToFileURL(`${folder}/${exports['./sync'].default}`).href;
+const { default: Database } = (await import(entry)) as typeof Driver;
 const opened = new Map<string, Connection>();
 const pause = new Int32Array(new SharedArrayBuffer(4));
 

@@ -1,6 +1,6 @@
 /** Random statements for a synchronous database, whose answers must be those of SQLite. */
 
-import type { SeededRandom } from '../../../src/lib/random.ts';
+import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
 export const SCHEMA = `
   CREATE TABLE a (id INTEGER PRIMARY KEY, x INT, y);

@@ -5,7 +5,7 @@
 
 import { createInterface } from 'node:readline';
 import { isMainThread, parentPort } from 'node:worker_threads';
-import Database, { SqliteError } from '../../../src/sync/index.ts';
+import Database, { SqliteError } from '../../../src/drivers/sync/index.ts';
 
 export interface SyncOrder {
   readonly sql?: string;

@@ -1,0 +1,39 @@
+import assert from 'node:assert/strict';
+import { X509Certificate } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { credentialsOf } from './protection.ts';
+import { pemBlocks, pemText } from './pem.ts';
+import { createSecret, readSecret } from './secret.ts';
+
+const { cert, key } = readSecret(createSecret(), 'a').member[0]!;
+
+/** A key and a certificate as people save them, and as variables of the environment have them. */
+const SAVED: Readonly<Record<string, string>> = {
+  'with a mark and CRLF': `\uFEFF${key}${cert}`.replaceAll('\n', '\r\n'),
+  'without a line end between the blocks': key.trim() + cert.trim(),
+  'with blanks instead of line ends': `${key}${cert}`.replaceAll('\n', ' '),
+  'with \\n instead of line ends': `"${key}${cert}"`.replaceAll('\n', String.raw`\n`),
+  'indented, with text around it': `tls:\n${key}subject=CN = a\n${cert}`.replaceAll('\n', '\n    '),
+};
+
+for (const [name, text] of Object.entries(SAVED)) {
+  test(`PEM ${name} is returned as OpenSSL writes it`, () => assert.equal(pemText(text), key + cert));
+}
+
+test('blocks have their kind, and an encrypted key keeps its headers', () => {
+  const encrypted = '-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END RSA PRIVATE KEY-----\n';
+  const [first, second] = pemBlocks(encrypted + cert);
+  assert.deepEqual(first, { kind: 'RSA PRIVATE KEY', text: encrypted });
+  assert.equal(second?.kind, 'CERTIFICATE');
+  assert.equal(new X509Certificate(second.text).subject, 'CN=member');
+  assert.equal(pemText('no PEM'), 'no PEM');
+});
+
+test('certificates that OpenSSL refuses are errors of the configuration', () => {
+  const weak = readFileSync(new URL('../../../../../test/fixtures/certificates/weak.pem', import.meta.url), 'utf8');
+  assert.throws(() => credentialsOf({ tls: { cert: weak, key: weak, ca: weak } }), {
+    code: 'CONFIGURATION',
+    message: 'OpenSSL rejected the certificates: ee key too small',
+  });
+});

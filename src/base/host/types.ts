@@ -1,0 +1,479 @@
+/**
+ * The interfaces to the outside: time, randomness, files, network. All code that needs the operating system uses them,
+ * so that the simulator can run whole nodes with its own time, disks and networks. `base/host/node.ts` has the real ones.
+ */
+
+import type { BlockingFile, OpenBlocking } from '../lib/blocking-file.ts';
+
+/** The authenticated role of a connection's peer. */
+export type PeerKind = 'member' | 'client';
+
+export interface Timer {
+  cancel(): void;
+}
+
+export interface Clock {
+  /** Milliseconds since an arbitrary time. Never decreases. */
+  monotonicMs(): number;
+  /** Milliseconds since 1970 by the system's clock, which can be changed. */
+  wallMs(): number;
+  /** `keepsProcess`: the process stays alive until the timer fires. By default it may end before. */
+  setTimer(delayMs: number, callback: () => void, keepsProcess?: boolean): Timer;
+  /** Calls back after the I/O events that are ready now. */
+  defer(callback: () => void): void;
+}
+
+export interface Random {
+  fill(bytes: Uint8Array): void;
+  uint32(): number;
+}
+
+/**
+ * The reasons for a failed file operation that callers distinguish. `EMFILE`: too many files and connections are open.
+ */
+export type FileErrorCode = 'ENOENT' | 'EEXIST' | 'ENOSPC' | 'EMFILE' | 'EIO' | 'EACCES' | 'OTHER';
+
+export class FileError extends Error {
+  override readonly name = 'FileError';
+  readonly code: FileErrorCode;
+  readonly path: string;
+
+  constructor(code: FileErrorCode, path: string, message: string, cause?: unknown) {
+    super(message, cause === undefined ? undefined : { cause });
+    this.code = code;
+    this.path = path;
+  }
+}
+
+/** Returns whether the disk is full or too many files are open. The operation may succeed later. */
+export function isOutOfResources(error: unknown): error is FileError {
+  return error instanceof FileError && (error.code === 'ENOSPC' || error.code === 'EMFILE');
+}
+
+/** An open file. Reads may run at the same time; all other operations one at a time. They reject with `FileError`. */
+export interface File {
+  readonly path: string;
+  /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns their number. */
+  read(target: Uint8Array, offset: number): Promise<number>;
+  /**
+   * Writes all pieces one after the other. The data is durable when this resolves, if the file was opened as durable;
+   * otherwise after `sync`. `blocking`: no other work waits, so the write may block this thread if that is faster.
+   */
+  write(pieces: readonly Uint8Array[], offset: number, blocking?: boolean): Promise<void>;
+  sync(): Promise<void>;
+  /** Sets the size. Durable only after `sync`, even if the file was opened as durable. */
+  truncate(size: number): Promise<void>;
+  size(): Promise<number>;
+  /** Returns whether `path` still names this file, which has then not been removed, moved or replaced. */
+  isInPlace(): Promise<boolean>;
+  /** Returns blocking access until `close`. It may be used while other operations are in progress. */
+  blocking(): BlockingFile;
+  close(): Promise<void>;
+}
+
+/**
+ * An anonymous file that is deleted when it is closed or its thread exits. Its methods are synchronous and throw
+ * `FileError`.
+ */
+export interface TemporaryFile extends Pick<BlockingFile, 'read' | 'write' | 'truncate'> {
+  /** Must be called before the file grows. Throws ENOSPC well before the disk is full, to leave space for the log. */
+  reserve(size: number): void;
+  close(): void;
+}
+
+export interface OpenOptions {
+  /** `read`: must exist. `write`: must exist. `create`: must not exist. */
+  readonly mode: 'read' | 'write' | 'create';
+  /** Makes every write durable before it resolves. */
+  readonly durable?: boolean;
+}
+
+/** Tells a file from any other, and its content from an earlier or later one, without reading it. */
+export interface FileStamp {
+  /** Stays the same when the file is renamed or written. */
+  readonly identity: string;
+  /** Changes when the file is written or truncated. */
+  readonly version: string;
+}
+
+export interface Files {
+  open(path: string, options: OpenOptions): Promise<File>;
+  /** Returns the names in a folder, in any order. */
+  list(path: string): Promise<string[]>;
+  /** Creates a folder and its parents, durably, if they do not exist. */
+  makeDirectory(path: string): Promise<void>;
+  /** Renames a file, and replaces the one that has the new name. Durable after `syncDirectory`. */
+  rename(from: string, to: string): Promise<void>;
+  /** Like `rename`, but rejects with EEXIST if the new name is taken. */
+  renameToNew?(from: string, to: string): Promise<void>;
+  /** Returns the file type without following symbolic links, or undefined if the path does not exist. */
+  kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
+  /** Returns the stamps of the files in a directory that have one of these names, or whose name passes the test. */
+  stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
+  /** Durable after `syncDirectory`. */
+  remove(path: string): Promise<void>;
+  /** Makes the files that were created, renamed or removed in a folder durable. */
+  syncDirectory(path: string): Promise<void>;
+  join(...parts: string[]): string;
+  /** Returns the free space on the file system of this directory. Undefined if the host cannot report it. */
+  freeBytes?(path: string): Promise<number>;
+  /** Returns the total size of the files in a directory, without subdirectories. Undefined like `freeBytes`. */
+  usedBytes?(path: string): Promise<number>;
+  /** Locks a data directory for this process. Rejects with DqliteError LOCKED, which names the owner. */
+  lock(path: string): Promise<DirectoryLock>;
+}
+
+export interface DirectoryLock {
+  /** What this lock cannot prevent on this system, as a sentence for the log; undefined if nothing. */
+  readonly weakness?: string | undefined;
+  /** Rejects with DqliteError IO if the directory was deleted or replaced since it was locked. */
+  check(): Promise<void>;
+  release(): Promise<void>;
+}
+
+/** Where objects are stored: the path of a folder, or a bucket of S3. */
+export type ObjectsLocation = string | S3Location;
+
+export interface S3Location {
+  /** `s3://bucket/path` */
+  readonly url: string;
+  readonly keys: S3Keys | S3KeySource;
+  /** Default: `us-east-1`. */
+  readonly region?: string | undefined;
+  /** The address of a server with the protocol of S3. Default: Amazon's in this region. */
+  readonly endpoint?: string | undefined;
+  readonly addressing?: 'path' | 'virtual' | undefined;
+}
+
+export interface S3Keys {
+  readonly id: string;
+  readonly secret: string;
+  /** The session token of temporary keys. */
+  readonly session?: string | undefined;
+  /** When temporary keys expire. */
+  readonly expires?: Date | undefined;
+}
+
+/** Credentials in the format returned by the AWS SDK's providers. */
+export interface AwsCredentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string | undefined;
+  readonly expiration?: Date | undefined;
+}
+
+/**
+ * Returns credentials for S3. It is called again five minutes before they expire, after 10 s if they have no expiry, and
+ * when the server rejects them.
+ */
+export type S3KeySource = () => S3Keys | AwsCredentials | Promise<S3Keys | AwsCredentials>;
+
+/** An object in a listing, or a subfolder: then the name ends in a slash and the size is 0. */
+export interface ListedObject {
+  /** Relative to the listed folder. */
+  readonly name: string;
+  readonly size: number;
+}
+
+export interface ListOptions {
+  /** Return only names that sort after this one. It need not exist. */
+  readonly after?: string | undefined;
+  /** Return at most this many names. Default: all. */
+  readonly limit?: number | undefined;
+}
+
+export interface ByteRange {
+  readonly offset: number;
+  /** At least 1. */
+  readonly size: number;
+}
+
+export interface WriteOptions {
+  /** The write allows other objects to be removed, so a directory may use half of the space that it keeps free. */
+  readonly mayUseReserve?: boolean | undefined;
+}
+
+/**
+ * An object store. Objects are written once and never changed. Slashes in a name separate directories. Methods may run
+ * concurrently. They retry transient failures, and reject with DqliteError or `FileError`.
+ * `test/support/archive/object-store.ts` checks this contract.
+ */
+export interface Objects {
+  /** The location, for messages. It contains no credentials. */
+  readonly name: string;
+  /**
+   * Returns the objects and subfolders directly in `folder`, which is empty or ends in a slash, sorted by name. Returns
+   * fewer than `limit` only if no more follow. An object that was just written may be missing.
+   */
+  list(folder: string, options?: ListOptions): Promise<ListedObject[]>;
+  /** Returns undefined if the object does not exist. A range is cut off at the end of the object. */
+  read(name: string, range?: ByteRange): Promise<Uint8Array | undefined>;
+  /** Writes an object completely or not at all. When this resolves, it is durable and `bytes` may be freed. */
+  write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void>;
+  /**
+   * Writes an object unless its name is taken, atomically. When this resolves, the object that has the name is durable.
+   * Returns false if the name was taken, possibly by an earlier attempt of this call, so only reading the object tells
+   * who created it. Some S3 servers ignore the condition, so a caller must verify that a second create returns false.
+   */
+  create(name: string, bytes: Uint8Array): Promise<boolean>;
+  /** Removes any number of objects, in any order. Missing ones are ignored. After a failure, some may be removed. */
+  remove(names: readonly string[]): Promise<void>;
+  /** Rejects all pending and later requests, so that none keeps the process alive. Never rejects. */
+  close?(): Promise<void>;
+}
+
+/** One end of a byte stream. Its handlers are never called from within a call of its methods. */
+export interface Connection {
+  /** The address of the other end, for log messages. */
+  readonly peer: string;
+  /** Whether the other end has proved to be a member or a client. Undefined if it has proved neither. */
+  readonly kind?: PeerKind | undefined;
+  /** The client's identity, for permission checks. Undefined if it is unknown. */
+  readonly client?: string | undefined;
+  /** Why the other end must be refused, although it speaks TLS: its certificate is not accepted. */
+  readonly defect?: string | undefined;
+  /** Bytes that were sent but that the operating system has not accepted yet. */
+  readonly pendingBytes: number;
+  /**
+   * Sends bytes now or at the end of this turn of the event loop. Returns true if the caller may reuse the memory at
+   * once. Returns false if the connection needs it until `drained`. With `isAlone`, no other bytes are expected in this
+   * turn, so the connection need not wait for them.
+   */
+  send(bytes: Uint8Array, isAlone?: boolean): boolean;
+  /** Stops the `received` calls until `resume`. Bytes that were read before may still arrive. */
+  pause(): void;
+  resume(): void;
+  /** Closes the connection after all bytes were sent. */
+  end(): void;
+  /** Closes the connection at once. */
+  destroy(): void;
+}
+
+export interface ConnectionHandlers {
+  /** Bytes have arrived. The receiver may keep the memory. */
+  received(bytes: Uint8Array): void;
+  /** The operating system has accepted all bytes. */
+  drained(): void;
+  /** The other end sends nothing more. It has closed the connection, or only its sending side and still reads. */
+  ended(): void;
+  /** The connection is closed. No other call follows. */
+  closed(error: Error | undefined): void;
+}
+
+export interface Listener {
+  /** The address that it listens on: `host:port`, or `@name`. */
+  readonly address: string;
+  /** Lets the process exit although it listens. */
+  unref?(): void;
+  /** Stops accepting connections. Existing ones stay open. */
+  close(): Promise<void>;
+}
+
+export interface Net {
+  /**
+   * `host:port` (port 0: any free port), or `@name` for a Linux abstract socket (`@`: any name). Rejects with
+   * DqliteError.
+   */
+  listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener>;
+  connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection>;
+  /** Writes the bytes that connections were given to send. Otherwise that happens at the end of this turn. */
+  flush(): void;
+}
+
+/** A pino-compatible logger. */
+export interface Logger {
+  debug(fields: object, message: string): void;
+  info(fields: object, message: string): void;
+  warn(fields: object, message: string): void;
+  error(fields: object, message: string): void;
+  fatal(fields: object, message: string): void;
+}
+
+export const silentLogger: Logger = { debug() {}, info() {}, warn() {}, error() {}, fatal() {} };
+
+/** Returns whether `size` bytes are equal. Native code does this much faster than a loop. */
+export type SameBytes = (a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number) => boolean;
+
+/** A private key and its certificate, in PEM format. */
+export interface KeyPair {
+  readonly key: string;
+  readonly cert: string;
+}
+
+/** Your own TLS certificates, in PEM format. `cert` can be a chain that starts with the leaf certificate. */
+export interface CertificateFiles extends KeyPair {
+  /** The trusted CA certificates, or the trusted peer certificates themselves. */
+  readonly ca: string;
+  /** The CA that signs the certificates of members. By default, every trusted certificate is accepted as a member. */
+  readonly memberCa?: string | undefined;
+}
+
+/** A bidirectional byte stream, such as a socket or any other Node.js `Duplex`. */
+export interface ByteStream {
+  readonly destroyed: boolean;
+  readonly writableLength: number;
+  on(event: string, listener: (...values: never[]) => void): unknown;
+  write(bytes: Uint8Array, taken: (error?: Error | null) => void): unknown;
+  pause(): unknown;
+  resume(): unknown;
+  end(): unknown;
+  destroy(): unknown;
+}
+
+/**
+ * Opens a connection to a server and resolves with a stream that is ready for the dqlite protocol. The signal is
+ * aborted when the connect timeout expires.
+ */
+export type Dial = (address: string, signal: AbortSignal) => Promise<ByteStream>;
+
+/** Encryption and authentication options. Set at most one. With none, connections are not encrypted. */
+export interface Protection {
+  /** The contents of a cluster or client secret file, as created by `dqlite-node secret`. */
+  readonly secret?: string | undefined;
+  /** The path to a secret file. */
+  readonly secretFile?: string | undefined;
+  /** Your own certificates, instead of a secret. */
+  readonly tls?: CertificateFiles | undefined;
+}
+
+/** The certificate that one side of an encrypted connection shows, and its check of the other side's certificate. */
+export interface Credentials {
+  /** The public key of the certificate that is shown. */
+  readonly publicKey: Uint8Array;
+  /** When that certificate expires, in milliseconds since 1970; undefined if it does not. */
+  readonly expiresMs: number | undefined;
+  /**
+   * Returns options for `tls.createServer`. Throws DqliteError CONFIGURATION if these credentials are for clients only.
+   */
+  server(): object;
+  /** Returns options for `tls.connect` to a host. */
+  client(host: string): object;
+  /** Returns whether others can accept the certificate when they dial this host. */
+  mayServe(host: string): boolean;
+  /** Returns who the other end of a `tls.TLSSocket` is. Throws an Error with the reason if it must be refused. */
+  identify(socket: object): Pick<Connection, 'kind' | 'client'>;
+  /**
+   * While a secret is being replaced, its file has several, and a server may know only some of them. Returns the
+   * credentials of the secret whose certificate the server shows, because the server accepts these. Returns undefined
+   * if they are the present ones. Call this after `identify`.
+   */
+  suiting(server: object): Credentials | undefined;
+  /**
+   * Returns whether the owner of other credentials is a member or a client; undefined if it would be refused. Only the
+   * simulator uses this.
+   */
+  kindOf(other: Pick<Credentials, 'publicKey'>): PeerKind | undefined;
+}
+
+export interface EncryptionOptions {
+  readonly credentials: Credentials;
+  /** Called for each connection that ends during its TLS handshake. */
+  readonly onRefused: (peer: string, reason: string) => void;
+  /**
+   * Returns whether to connect in plain text if the server does not speak TLS. Needed while a cluster is changed over.
+   */
+  readonly mayBePlain: () => boolean;
+}
+
+export interface EncryptedNet extends Net {
+  /**
+   * Uses other credentials for new connections. Open connections stay. If this side listens, it throws like
+   * `Credentials.server`.
+   */
+  renew(credentials: Credentials): void;
+}
+
+/** A channel to another thread. Messages are copied, but `SharedArrayBuffer`s in them are shared. */
+export interface ThreadPort {
+  /** Sends a message. The buffers in `transferred` move to the other thread, and cannot be used here any more. */
+  post(message: unknown, transferred?: readonly ArrayBuffer[]): void;
+}
+
+/** The part of `Host` that code on another thread can use. */
+export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs' | 'temporaryFile' | 'blockingFile'>;
+
+/** The code of a thread: returns the receiver of the messages that the thread gets. */
+export type ThreadMain = (port: ThreadPort, host: ThreadHost) => (message: unknown) => void;
+
+export interface ThreadProgram {
+  /** The URL of the module that exports `main`. A new thread loads it. */
+  readonly module: string;
+  /** The same function, for the simulator, which has one thread. */
+  readonly main?: ThreadMain;
+  /** Whether the thread gets the lowest priority. Linux only. */
+  readonly isBackground?: boolean;
+  /** Whether the thread gets a small young generation. That saves memory if its objects are short-lived. */
+  readonly hasSmallHeap?: boolean;
+  /** The process stays alive until the thread ends. By default it may end before. */
+  readonly keepsProcess?: boolean;
+  /** The thread accesses archive directories through the thread that starts it. Needed if `stop` ends it. */
+  readonly borrowsFolders?: boolean;
+}
+
+export interface ThreadHandlers {
+  received(message: unknown): void;
+  /** The thread has ended, by `stop` or by an error, and its files and sockets are closed. No other call follows. */
+  ended(error: Error | undefined): void;
+}
+
+/** One end of a channel, which can itself be sent to another thread: a `MessagePort` of Node.js. */
+interface MovablePort {
+  postMessage(message: unknown): void;
+  close(): void;
+}
+
+export interface Thread extends ThreadPort {
+  post(message: unknown, transferred?: readonly (ArrayBuffer | MovablePort)[]): void;
+  /** Distinguishes the threads of this process. */
+  readonly id: number;
+  /** Returns the processor time of the thread, as `ThreadHost` does. Only differences mean something. */
+  computedMs(): number;
+  /** Terminates the thread even if it is busy. `ended` is called once it has exited. */
+  stop(): void;
+}
+
+export interface Threads {
+  start(program: ThreadProgram, handlers: ThreadHandlers): Thread;
+}
+
+export interface Memory {
+  /** The memory that the system has given to this process. */
+  residentBytes(): number;
+  /** The memory of the machine, or the limit of the container or service. */
+  usableBytes(): number;
+}
+
+export interface Host {
+  /**
+   * Returns a network over TLS. It accepts plain text too, as connections without `kind`: so a server can refuse such a
+   * client with an error that the client understands.
+   */
+  encrypted(options: EncryptionOptions): EncryptedNet;
+  /**
+   * Returns false if the process at an address, or its machine, is gone: nothing accepts a connection within the time.
+   * The operating system accepts connections even while the process is too busy to answer. Returns true if this machine
+   * cannot find out, for instance because it cannot resolve the host name.
+   */
+  accepts(address: string, timeoutMs: number): Promise<boolean>;
+  /**
+   * Returns the addresses of the servers that an address stands for; undefined if that is only itself. The name of an SRV
+   * record stands for its targets, and a host name with several IP addresses for these. Never rejects.
+   */
+  serversAt(address: string): Promise<readonly string[]> | undefined;
+  readonly sameBytes: SameBytes;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly files: Files;
+  /** Creates a temporary file on the file system that contains `directory`. Throws `FileError`. */
+  readonly temporaryFile?: ((directory: string) => TemporaryFile) | undefined;
+  /** Returns access to a file that another thread of this process keeps open. */
+  readonly blockingFile: OpenBlocking;
+  /** Opens an object store. Rejects with DqliteError CONFIGURATION. */
+  objectsAt(location: ObjectsLocation): Promise<Objects>;
+  readonly net: Net;
+  readonly threads: Threads;
+  /** Undefined if memory use cannot be measured, as in the simulator. */
+  readonly memory?: Memory | undefined;
+  /** Returns this thread's CPU time on Linux, and the elapsed time elsewhere. */
+  computedMs(): number;
+}

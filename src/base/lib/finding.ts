@@ -1,0 +1,14 @@
+/** What a node reports as wrong. `client/cluster/health.ts` derives the health of the cluster from it. */
+
+/** Something that a node or the cluster's status has found to be wrong. */
+export interface Finding {
+  /** A stable name in kebab case, for alerts. The monitoring guide lists all kinds. */
+  readonly kind: string;
+  /**
+   * A `warning` endangers no data, and the cluster stays healthy. A `problem` makes it unhealthy. `unsafe-restart` is a
+   * problem that a rolling restart must also wait for.
+   */
+  readonly severity: 'warning' | 'problem' | 'unsafe-restart';
+  /** What is wrong and what to do, starting in lower case. `status` puts the node's address in front of it. */
+  readonly message: string;
+}

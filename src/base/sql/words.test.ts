@@ -1,0 +1,156 @@
+/** The SQL reader, compared with SQLite on generated quoting, comments, letter case and non-ASCII names. */
+
+import assert from 'node:assert/strict';
+import { test, type TestContext } from 'node:test';
+import fc from 'fast-check';
+import { statementKind } from '../../core/engine/text/sql-text.ts';
+import { PlainConnection } from '../../drivers/sync/plain/connection.ts';
+import { encodeUtf8 } from '../lib/bytes.ts';
+import { foreignKeysSetting, pragmaOf } from './pragma.ts';
+import { fold, quoteName, quoteText } from './quote.ts';
+import { SavepointStack } from './savepoints.ts';
+import { scanSql } from './statements.ts';
+import { beginMode, calledCounter, splitStatements, statementWords } from './words.ts';
+
+type Part = string | fc.Arbitrary<string>;
+
+function open(t: TestContext): { db: PlainConnection; runs(sql: string): boolean; value(sql: string): unknown } {
+  const db = new PlainConnection({});
+  t.after(() => db.close());
+  const runs = (sql: string): boolean => {
+    try {
+      db.exec(sql);
+      return true;
+    } catch {
+      return false;
+    }
+  };
+  return { db, runs, value: sql => db.rows(db.compile(sql), [], false, 1).rows[0]?.[0] };
+}
+
+const gap = fc.constantFrom(' ', ' ', '\n\t', '/**/', " /* ; ' = ON */ ", '-- ; " TO x\n', ' \ufeff');
+
+/** Changes the case of some letters, also outside ASCII, where the result is another name. */
+const anyCase = (word: string): fc.Arbitrary<string> =>
+  fc
+    .array(fc.boolean(), { minLength: word.length, maxLength: word.length })
+    .map(isUpper => Array.from(word, (letter, i) => (isUpper[i] ? letter.toUpperCase() : letter)).join(''));
+
+const anyQuotes = (name: string): fc.Arbitrary<string> =>
+  anyCase(name).chain(text =>
+    fc.constantFrom(
+      ...(/^[\w\u0080-\uffff]+$/.test(text) ? [text] : []),
+      ...[quoteName(text), quoteText(text), `[${text}]`, `\`${text.replaceAll('`', '``')}\``],
+    ),
+  );
+
+/** Joins parts with spaces and comments. A string is a keyword. Sometimes an empty statement comes first. */
+const spelled = (...parts: Part[]): fc.Arbitrary<string> =>
+  fc
+    .tuple(
+      fc.constantFrom('', '', ';'),
+      ...parts.flatMap(part => [gap, typeof part === 'string' ? anyCase(part) : part]),
+    )
+    .map(pieces => pieces.join(''));
+
+const name = fc
+  .constantFrom('a', 'über', 'ſ', 's', 'ı', 'i', '\u212a', 'k', 'a"b', "a'b", 'a;b', 'a`')
+  .chain(anyQuotes);
+
+test('foreignKeysSetting agrees with SQLite on every spelling', t => {
+  const { runs, value } = open(t);
+  // EXPLAIN PRAGMA temp.name fails until the temporary database exists.
+  runs('CREATE TEMP TABLE t (a)');
+  const argument = fc.oneof(
+    fc.constantFrom('on', 'off', 'yes', 'no', 'true', 'false', 'full', 'ﬀ', '', '1', '1x', '+1').chain(anyQuotes),
+    fc.constantFrom('0', '1', '00', '01', '2', '256', '257', '0.5', '1.5', '.1', '1e3', '0x0', '0X1', '0x100'),
+    fc.constantFrom('-1', '+1', '- 0', '+ 0', '2147483647', '2147483649', '0x80000001', '-on', '?'),
+  );
+  const pragma = fc.oneof(
+    { weight: 5, arbitrary: anyQuotes('foreign_keys') },
+    fc.constantFrom('defer_foreign_keys', 'foreign_\u212aeys', 'foreign_keyſ'),
+  );
+  const target = fc.oneof(
+    pragma,
+    fc.tuple(fc.constantFrom('main', 'temp').chain(anyQuotes), gap, pragma).map(([a, b, c]) => `${a}${b}.${c}`),
+  );
+  const verb = fc.constantFrom('pragma', 'pragma', 'explain pragma', 'explain query plan pragma').chain(anyCase);
+  const end = fc.constantFrom('', ';', 'extra');
+  const statement = fc.oneof(
+    spelled(verb, target, fc.constantFrom('=', '=='), argument, end),
+    spelled(verb, target, '(', argument, fc.constantFrom(')', ')', ''), end),
+    spelled(verb, target, end),
+  );
+  fc.assert(
+    fc.property(statement, sql => {
+      for (const before of [true, false]) {
+        runs(`PRAGMA foreign_keys = ${before}`);
+        const isValid = runs(sql);
+        assert.equal(foreignKeysSetting(sql) ?? before, value('SELECT * FROM pragma_foreign_keys') === 1);
+        if (!/explain/i.test(sql)) assert.equal(pragmaOf(sql) !== undefined, isValid);
+      }
+    }),
+    { numRuns: 1500 },
+  );
+});
+
+test('two names are equal exactly if SQLite finds the same table', t => {
+  const { runs } = open(t);
+  fc.assert(
+    fc.property(spelled('create', 'table', name, '(x)'), spelled('drop', 'table', name), (create, drop) => {
+      assert.ok(runs(`BEGIN; ${create}`));
+      assert.equal(statementWords(create)[2]!.name === statementWords(drop)[2]!.name, runs(drop));
+      runs('ROLLBACK');
+    }),
+    { numRuns: 600 },
+  );
+});
+
+test("fold agrees with SQLite's lower()", t => {
+  const { value } = open(t);
+  const text = fc.string({ unit: fc.constantFrom(...Array.from('aZÜüİıſ\u212aΣ😀_')) });
+  fc.assert(fc.property(text, one => assert.equal(fold(one), value(`SELECT lower(${quoteText(one)})`))));
+});
+
+test('statements, their kinds and the savepoint stack agree with SQLite', t => {
+  const { db, runs } = open(t);
+  const transaction = fc.oneof(
+    fc.constant(''),
+    anyCase('transaction'),
+    name.map(one => `TRANSACTION ${one}`),
+  );
+  const savepoint = fc.constantFrom('', 'savepoint').chain(anyCase);
+  const control = fc.oneof(
+    spelled('begin', fc.constantFrom('', 'deferred', 'immediate'), transaction),
+    spelled(fc.constantFrom('commit', 'end', 'rollback').chain(anyCase), transaction),
+    { weight: 3, arbitrary: spelled('savepoint', name) },
+    { weight: 3, arbitrary: spelled('release', savepoint, name) },
+    { weight: 2, arbitrary: spelled('rollback', transaction, 'to', savepoint, name) },
+  );
+  fc.assert(
+    fc.property(fc.array(control, { minLength: 10, maxLength: 30 }), statements => {
+      runs('ROLLBACK');
+      const stack = new SavepointStack();
+      const pieces = [...splitStatements(statements.join(';'))];
+      assert.equal(pieces.length, statements.length);
+      for (const { text } of pieces) {
+        const statement = scanSql(text).statements[0]!;
+        assert.equal(statementKind(encodeUtf8(text)), statement.kind, text);
+        const isEnd = stack.isEnd(text, statement);
+        if (!runs(text)) continue;
+        stack.ran(text, statement);
+        assert.equal(stack.isOpen, db.inTransaction, text);
+        if (statement.kind !== 'rollback') assert.equal(isEnd, !db.inTransaction, text);
+      }
+    }),
+    { numRuns: 150 },
+  );
+});
+
+test('comments, strings and names do not pass for keywords or calls', () => {
+  assert.equal(beginMode('BEGIN /* CONCURRENT */ TRANSACTION "immediate"'), '');
+  assert.equal(beginMode('begin/**/Concurrent'), 'concurrent');
+  assert.equal(calledCounter('SELECT "Changes" /**/ ( )'), 'changes');
+  assert.equal(calledCounter("INSERT INTO changes (a) VALUES ('changes()') -- changes()"), undefined);
+  assert.equal(scanSql('INSERT INTO t SELECT 1 returnıng').statements[0]!.returning, false);
+});

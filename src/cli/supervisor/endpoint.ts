@@ -1,0 +1,58 @@
+/** The TCP addresses of `--listen`, `--to` and `--health`. */
+
+import net from 'node:net';
+import { DqliteError } from '../../base/lib/errors.ts';
+
+export interface Endpoint {
+  /** Undefined means all interfaces when listening, and this machine when connecting. */
+  readonly host: string | undefined;
+  readonly port: number;
+}
+
+const CONNECT_MS = 1000;
+
+/** Parses `host:port`, `[ipv6]:port`, `:port` or `port`. Returns undefined if the text is invalid. */
+export function parseEndpoint(text: string): Endpoint | undefined {
+  const [, ipv6, name, digits] = /^(?:(?:\[([\w:.%]+)\]|([\w.-]+))?:)?(\d{1,5})$/.exec(text) ?? [];
+  const port = Number(digits);
+  return port >= 1 && port <= 65_535 ? { host: ipv6 ?? name, port } : undefined;
+}
+
+export const addressText = ({ host = '', port }: Endpoint): string =>
+  `${host.includes(':') ? `[${host}]` : host}:${port}`;
+
+/** Each direction of the connection can end separately. */
+export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
+  net.connect({ host, port, allowHalfOpen: true, noDelay: true });
+
+/** An IP address and a port. */
+export interface Peer {
+  readonly host: string;
+  readonly port: number;
+}
+
+/** Resolves with the address that has accepted a connection, or with undefined. */
+export function probe(endpoint: Endpoint): Promise<Peer | undefined> {
+  const socket = connectTo(endpoint).setTimeout(CONNECT_MS);
+  return new Promise<Peer | undefined>(resolve => {
+    socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));
+    socket.on('connect', () => {
+      const { remoteAddress: host, localPort } = socket;
+      // Linux connects a socket to itself if it happens to get the port that it dials.
+      resolve(host === undefined || localPort === endpoint.port ? undefined : { host, port: endpoint.port });
+    });
+  }).finally(() => socket.destroy());
+}
+
+/** Rejects with DqliteError CONFIGURATION. */
+export function listenOn(server: net.Server, endpoint: Endpoint, option: string): Promise<void> {
+  return new Promise((resolve, reject) => {
+    // The handler stays, because a failed accept must not end the process.
+    server.on('error', (cause: NodeJS.ErrnoException) => {
+      const message = `cannot listen on ${addressText(endpoint)} (${option}): ${cause.code ?? cause.message}`;
+      const hint = 'choose a free port on an address of this machine';
+      reject(new DqliteError('CONFIGURATION', message, { cause, hint }));
+    });
+    server.listen({ ...endpoint }, resolve);
+  });
+}

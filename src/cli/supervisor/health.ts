@@ -1,0 +1,30 @@
+/** The endpoint of `--health`, with which a load balancer finds the machine that runs the application. */
+
+import http from 'node:http';
+import type { MachineState } from '../../protocol/lease/index.ts';
+import { listenOn, type Endpoint } from './endpoint.ts';
+
+export interface Health {
+  /** `waiting`: the supervisor is waiting for its cluster, or for the first import. */
+  readonly state: MachineState | 'waiting';
+  /** The node address of the machine that holds the lease. */
+  readonly active: string | undefined;
+  readonly epoch: number | undefined;
+}
+
+const MAX_CONNECTIONS = 1000;
+
+/** Returns a function that closes the server. Rejects with DqliteError CONFIGURATION. */
+export async function serveHealth(endpoint: Endpoint, read: () => Health): Promise<() => void> {
+  const server = http.createServer(({ url = '' }, response) => {
+    const health = read();
+    const path = url.split('?', 1)[0];
+    const isKnown = path === '/active' || path === '/live';
+    const status = !isKnown ? 404 : path === '/live' || health.state === 'running' ? 200 : 503;
+    response.writeHead(status, { 'content-type': 'application/json', 'cache-control': 'no-store' });
+    response.end(`${JSON.stringify(isKnown ? health : { error: 'not found: use /active or /live' })}\n`);
+  });
+  server.maxConnections = MAX_CONNECTIONS;
+  await listenOn(server, endpoint, '--health');
+  return () => server.close().closeAllConnections();
+}

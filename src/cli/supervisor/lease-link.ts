@@ -1,0 +1,68 @@
+/** A supervisor's connection to the leader. */
+
+import { requireFencing, ServerConnection, within, type ClientHost } from '../../client/internal.ts';
+import type { LeaseAnswer, LeaseRequest } from '../../protocol/lease/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+
+/** How often a pending request checks whether there is a new leader. */
+const CHECK_MS = 25;
+
+/** Sends LEASE on a connection that has passed `requireFencing`. Rejects with DqliteError. */
+export async function askLease(connection: ServerConnection, request: LeaseRequest): Promise<LeaseAnswer> {
+  const answer = await connection.call({ kind: 'lease', json: JSON.stringify(request) });
+  if (answer.kind !== 'report') throw new DqliteError('PROTOCOL', `${connection.address} sent an invalid lease`);
+  return JSON.parse(answer.json) as LeaseAnswer;
+}
+
+export class LeaseLink {
+  readonly #host: ClientHost;
+  readonly #leader: () => string | undefined;
+  readonly #timeoutMs: number;
+  #connection: Promise<ServerConnection> | undefined = undefined;
+  #address: string | undefined = undefined;
+
+  /** `leader` returns the address of the leader that this machine's node follows. */
+  constructor(host: ClientHost, leader: () => string | undefined, timeoutMs: number) {
+    this.#host = host;
+    this.#leader = leader;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Rejects with DqliteError, at the latest when another node becomes the leader. */
+  async ask(request: LeaseRequest): Promise<LeaseAnswer> {
+    const { clock } = this.#host;
+    const address = this.#leader();
+    if (address === undefined) throw new DqliteError('NO_LEADER', 'the cluster has no leader');
+    if (address !== this.#address) this.close();
+    this.#address = address;
+    const endMs = clock.monotonicMs() + this.#timeoutMs;
+    const asked = this.#send(address, request);
+    try {
+      for (;;) {
+        const answer = await within(clock, CHECK_MS, asked, true);
+        if (answer !== 'late') return answer;
+        if ((this.#leader() ?? address) === address && clock.monotonicMs() < endMs) continue;
+        throw new DqliteError('TIMEOUT', `the leader ${address} is not responding`);
+      }
+    } catch (error) {
+      this.close();
+      throw error;
+    }
+  }
+
+  async #send(address: string, request: LeaseRequest): Promise<LeaseAnswer> {
+    const isNew = this.#connection === undefined;
+    this.#connection ??= ServerConnection.open(this.#host.net, address, this.#timeoutMs);
+    const connection = await this.#connection;
+    if (isNew) await requireFencing(connection);
+    return askLease(connection, request);
+  }
+
+  close(): void {
+    this.#connection?.then(
+      connection => connection.close(),
+      () => {},
+    );
+    this.#connection = undefined;
+  }
+}

@@ -1,0 +1,163 @@
+/** Connects a supervisor with this machine: the application's processes, its ports, and signals. */
+
+import { within, type Host, type Logger } from '../../base/host/index.ts';
+import type { Concern } from '../../protocol/lease/index.ts';
+import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
+import { addressText, type Endpoint } from './endpoint.ts';
+import { Forwarder } from './forwarder.ts';
+import { Guard } from './guard.ts';
+import { serveHealth, type Health } from './health.ts';
+import { Routes } from './routes.ts';
+import { Supervisor, type SupervisorOptions } from './supervisor.ts';
+import { versionOf } from './version.ts';
+
+export interface MachineOptions extends Pick<
+  SupervisorOptions,
+  'application' | 'address' | 'isEverywhere' | 'files' | 'setup' | 'maxRestarts' | 'times'
+> {
+  readonly host: Host;
+  readonly logger: Logger;
+  readonly command: readonly string[];
+  readonly env: NodeJS.ProcessEnv;
+  /** The application's version. By default it is read from package.json. */
+  readonly version: string | undefined;
+  /** Contains the directory of each instance. */
+  readonly instancesDirectory: string;
+  /** Whether the machine is still waiting for the first import. */
+  readonly isWaiting: () => boolean;
+  /** Where this machine accepts connections for the application, and the address at which other machines reach that. */
+  readonly listen: { readonly endpoint: Endpoint; readonly advertised: string } | undefined;
+  /** Where the application listens. Required with `listen`. */
+  readonly to: Endpoint | undefined;
+  readonly health: Endpoint | undefined;
+  readonly holdMs: number;
+  readonly stopTimeoutMs: number;
+}
+
+/** How often a machine that does not run the application looks for an upgrade of its files. */
+const VERSION_MS = 5000;
+const STOP_SIGNALS = ['SIGTERM', 'SIGINT'] as const;
+const PASSED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
+
+export class Machine {
+  readonly #options: MachineOptions;
+  readonly #forwarder: Forwarder;
+  readonly #directory = process.cwd();
+  readonly #stopping = new AbortController();
+  readonly #cleanUps: (() => void)[] = [];
+  /** By their source. */
+  readonly #concerns = new Map<string, readonly Concern[]>();
+  #supervisor: Supervisor | undefined = undefined;
+  #process: ApplicationProcess | undefined = undefined;
+  #version: { readonly text: string | undefined; readonly readMs: number } = { text: undefined, readMs: -Infinity };
+
+  constructor(options: MachineOptions) {
+    this.#options = options;
+    this.#forwarder = new Forwarder(options.holdMs);
+  }
+
+  /** Aborted when the machine has been asked to stop. */
+  get stopping(): AbortSignal {
+    return this.#stopping.signal;
+  }
+
+  /** Opens the ports and begins to handle signals. Rejects with DqliteError CONFIGURATION. */
+  async open(): Promise<void> {
+    const { listen, health } = this.#options;
+    for (const signal of STOP_SIGNALS) this.#handle(signal, () => this.#signaled(signal));
+    for (const signal of PASSED_SIGNALS) this.#handle(signal, () => this.#process?.signal(signal));
+    if (listen !== undefined) await this.#forwarder.listen(listen.endpoint);
+    if (health === undefined) return;
+    const read = (): Health => {
+      const { state = 'waiting', lease } = this.#supervisor ?? {};
+      return { state: this.#options.isWaiting() ? 'waiting' : state, active: lease?.active, epoch: lease?.epoch };
+    };
+    this.#cleanUps.push(await serveHealth(health, read));
+  }
+
+  #handle(signal: NodeJS.Signals, handler: () => void): void {
+    process.on(signal, handler);
+    this.#cleanUps.push(() => process.off(signal, handler));
+  }
+
+  #signaled(signal: NodeJS.Signals): void {
+    if (this.stopping.aborted) {
+      // A second signal ends the process as usual. The guard kills the application.
+      this.close();
+      process.kill(process.pid, signal);
+      return;
+    }
+    if (this.#process !== undefined) this.#process.stopSignal = signal;
+    this.stop();
+  }
+
+  /** Replaces what `status` shows from one source, and logs what is new. An obstacle kills the application. */
+  report(source: string, concerns: readonly Concern[]): void {
+    const { logger, isWaiting } = this.#options;
+    const before = this.#concerns.get(source) ?? [];
+    if (JSON.stringify(before) === JSON.stringify(concerns)) return;
+    this.#concerns.set(source, concerns);
+    this.#supervisor?.setConcerns([...this.#concerns.values()].flat());
+    // The import logs its own waits.
+    if (isWaiting()) return;
+    for (const { severity, message: reason } of concerns) {
+      if (before.some(({ message }) => message === reason)) continue;
+      if (severity === 'obstacle') logger.error({ reason }, 'the application cannot run on this machine');
+      else logger.warn({ reason }, "the application's data needs attention");
+    }
+  }
+
+  /** Makes `run` stop the application and hand it over to another machine. */
+  stop(): void {
+    this.#stopping.abort();
+    this.#supervisor?.leave();
+  }
+
+  /**
+   * Competes for the lease until the machine stops, and resolves with the exit code. `prepare` runs before each start of
+   * the application. Rejects with DqliteError if the cluster cannot supervise it.
+   */
+  async run(leader: () => string | undefined, prepare: ProcessOptions['prepare']): Promise<number> {
+    if (this.stopping.aborted) return 0;
+    const options = this.#options;
+    const { host, address, listen, to, env } = options;
+    const guard = new Guard();
+    this.#cleanUps.push(() => guard.close());
+    const routes = listen && new Routes(this.#forwarder, address, to!);
+    const supervisor: Supervisor = (this.#supervisor = new Supervisor({
+      ...options,
+      listen: listen?.advertised,
+      target: to && addressText(to),
+      leader,
+      concerns: [...this.#concerns.values()].flat(),
+      // A running instance keeps the code that it has loaded.
+      version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_MS),
+      start: epoch => {
+        this.#readVersion(0);
+        this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare });
+        return this.#process;
+      },
+      changed: () => routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs()),
+    }));
+    const exit = await supervisor.finished;
+    // Connections that this machine has accepted continue to the next active machine.
+    const { active, isEverywhere } = supervisor.lease ?? {};
+    const hasSuccessor = active !== undefined && active !== address && isEverywhere === false;
+    if (listen !== undefined && hasSuccessor) await within(host.clock, options.stopTimeoutMs, this.#forwarder.drain());
+    return exit?.code ?? 0;
+  }
+
+  #readVersion(maxAgeMs: number): string | undefined {
+    const { version, command, env, host } = this.#options;
+    const readMs = host.clock.monotonicMs();
+    if (readMs - this.#version.readMs >= maxAgeMs)
+      this.#version = { text: version ?? versionOf(command, this.#directory, env), readMs };
+    return this.#version.text;
+  }
+
+  close(): void {
+    this.#supervisor?.close();
+    this.#forwarder.close();
+    for (const cleanUp of this.#cleanUps.splice(0)) cleanUp();
+  }
+}

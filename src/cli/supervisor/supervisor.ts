@@ -1,0 +1,347 @@
+/**
+ * Runs an application while this machine holds its lease (design rules, "Application leases"). It reaches the operating
+ * system only through the host and `start`, so the simulator can run it.
+ */
+
+import type { ClientHost } from '../../client/internal.ts';
+import type { Logger, Timer } from '../../base/host/index.ts';
+import { epochText, withinLimits } from '../../protocol/lease/index.ts';
+import type {
+  Concern,
+  LeaseAnswer,
+  LeaseTimes,
+  MachineSetup,
+  MachineState,
+  Renewal,
+} from '../../protocol/lease/index.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_AUTH, SQLITE_MISUSE, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
+import { LeaseLink } from './lease-link.ts';
+
+/** How a process has ended. */
+export interface Exit {
+  /** The exit code, as a shell reports it. */
+  readonly code: number;
+  /** Such as "exited with code 1". */
+  readonly text: string;
+  /** Another attempt would fail in the same way. */
+  readonly isFinal?: boolean;
+}
+
+/** One start of the application. */
+export interface Instance {
+  /** Resolves when it accepts connections. */
+  readonly serving: Promise<void>;
+  /** Resolves when all its processes have ended. Never rejects. */
+  readonly ended: Promise<Exit>;
+  /** Asks it to exit, and kills it if it takes too long. */
+  stop(): void;
+  kill(): void;
+  /** Makes sure that it is killed after this time, even if the supervisor hangs. Replaces the previous limit. */
+  killAfter(ms: number): void;
+}
+
+export interface SupervisorOptions {
+  readonly host: ClientHost;
+  readonly logger: Logger;
+  readonly times: LeaseTimes;
+  readonly application: string;
+  /** The address of this machine's node. */
+  readonly address: string;
+  /** See `MachineStatus`. */
+  readonly listen: string | undefined;
+  readonly files?: string | undefined;
+  readonly setup?: () => MachineSetup;
+  readonly isEverywhere: boolean;
+  /** The supervisor ends when the application fails again after so many restarts in a row. */
+  readonly maxRestarts: number;
+  /** Returns the address of the leader that this machine's node follows. */
+  readonly leader: () => string | undefined;
+  /** `epoch` is undefined if the application runs on every machine. */
+  readonly start: (epoch: string | undefined) => Instance;
+  /** Where the application must listen, for messages. */
+  readonly target?: string | undefined;
+  /** Returns the version that is running, or that would start. */
+  readonly version?: (isRunning: boolean) => string | undefined;
+  /** The concerns at the start. See `setConcerns`. */
+  readonly concerns?: readonly Concern[];
+  /** Called whenever `state` or `lease` may have changed. */
+  readonly changed: () => void;
+}
+
+/** An application that has run for this long is not in a crash loop. */
+const STABLE_MS = 60_000;
+const BACKOFF = { firstMs: 1000, maxMs: 30_000 };
+/** The pause between reports while there is no leader or no holder, so that a failover does not wait for one. */
+const HURRY_MS = 25;
+/** How long the faster reports continue. */
+const HURRY_FOR_MS = 10_000;
+/** These errors need an operator. */
+const FINAL_CODES: readonly unknown[] = [SQLITE_MISUSE, SQLITE_PERM, SQLITE_AUTH];
+
+interface Running {
+  readonly epoch: number;
+  readonly instance: Instance;
+  readonly startMs: number;
+  state: 'starting' | 'running' | 'stopping';
+  /** When it is killed unless the lease is renewed. */
+  deadlineMs: number;
+  timer: Timer | undefined;
+}
+
+export class Supervisor {
+  /** The newest answer of a leader. */
+  lease: LeaseAnswer | undefined = undefined;
+  /** Resolves when the application has ended for good, with its last exit. Rejects if the cluster rejects it. */
+  readonly finished: Promise<Exit | undefined>;
+  readonly #options: SupervisorOptions;
+  readonly #clock: ClientHost['clock'];
+  readonly #link: LeaseLink;
+  readonly #id: string;
+  #running: Running | undefined = undefined;
+  #released = 0;
+  #stays = false;
+  /** Failures since the last stable run on this machine. */
+  #failures = 0;
+  #failure: string | undefined = undefined;
+  #concerns: readonly Concern[];
+  #backoffEndMs = -Infinity;
+  #isLeaving = false;
+  /** The exit that ends the supervisor. */
+  #lastExit: Exit | undefined = undefined;
+  #isClosed = false;
+  /** When a leader last reported a holder. */
+  #settledMs: number;
+  #warning = '';
+  #wake: () => void = () => {};
+  #finish: (exit: Exit | undefined) => void = () => {};
+
+  constructor(options: SupervisorOptions) {
+    const { host, leader, times } = options;
+    this.#options = options;
+    this.#concerns = options.concerns ?? [];
+    this.#clock = host.clock;
+    this.#link = new LeaseLink(host, leader, times.expireMs);
+    this.#id = [host.random.uint32(), host.random.uint32()].map(half => half.toString(16).padStart(8, '0')).join('');
+    this.#settledMs = host.clock.monotonicMs();
+    this.finished = new Promise((resolve, reject) => {
+      this.#finish = resolve;
+      this.#run()
+        .finally(() => this.#link.close())
+        .catch(reject);
+    });
+  }
+
+  get state(): MachineState {
+    if (this.#running !== undefined) return this.#running.state;
+    if (this.#isLeaving) return 'leaving';
+    return this.#obstacle !== undefined || this.#clock.monotonicMs() < this.#backoffEndMs ? 'backoff' : 'standby';
+  }
+
+  get #obstacle(): string | undefined {
+    return this.#concerns.find(({ severity }) => severity === 'obstacle')?.message;
+  }
+
+  /** Names the port, because a wrong one looks like a slow start. */
+  get #wait(): Concern[] {
+    const { target } = this.#options;
+    if (target === undefined || this.state !== 'starting') return [];
+    return [
+      { severity: 'warning', message: `it is starting, and the supervisor is waiting for it at ${target} (--to)` },
+    ];
+  }
+
+  /** Replaces what this machine reports. An obstacle kills the application at once, because it may be losing writes. */
+  setConcerns(concerns: readonly Concern[]): void {
+    this.#concerns = concerns;
+    if (this.#obstacle !== undefined) this.#kill();
+    this.#changed();
+  }
+
+  /** Stops the application and releases the lease. `lease` stays current until `close`. */
+  leave(): void {
+    this.#isLeaving = true;
+    this.#stop();
+    this.#changed();
+  }
+
+  /** Kills the application if it is still running, and stops reporting. */
+  close(): void {
+    this.#isClosed = true;
+    this.#kill();
+    this.#wake();
+  }
+
+  async #run(): Promise<void> {
+    const { renewMs, expireMs } = this.#options.times;
+    let leftMs: number | undefined;
+    while (!this.#isClosed) {
+      const { state } = this;
+      const isAnswered = await this.#renew();
+      const nowMs = this.#clock.monotonicMs();
+      if (state === 'leaving') {
+        leftMs ??= nowMs;
+        // If the release does not commit, a leader notices later that this process is gone.
+        if (this.lease?.isHolder !== true || nowMs - leftMs > expireMs) this.#finish(this.#lastExit);
+      }
+      if (this.state !== state) continue;
+      const isSettled = isAnswered && (this.lease!.isEverywhere || this.#hasLiveHolder);
+      if (isSettled) this.#settledMs = nowMs;
+      const pauseMs = isSettled || nowMs - this.#settledMs > HURRY_FOR_MS ? renewMs : HURRY_MS;
+      await new Promise<void>(resolve => {
+        this.#wake = resolve;
+        this.#clock.setTimer(pauseMs, resolve, true);
+      });
+    }
+  }
+
+  get #hasLiveHolder(): boolean {
+    const { active, machines } = this.lease!;
+    return machines.some(({ address, state }) => address === active && (state === 'starting' || state === 'running'));
+  }
+
+  /** Resolves with whether a leader has answered. */
+  async #renew(): Promise<boolean> {
+    const { application, address, listen, files, isEverywhere, times } = this.#options;
+    // A leader of version 0.6.0 shows only the failure.
+    const failure = this.#obstacle === undefined ? this.#failure : `is ${this.#obstacle}`;
+    const version = this.#options.version?.(this.#running !== undefined);
+    const renewal: Renewal = {
+      ...{ kind: 'renew', application, address, listen, files, isEverywhere, supervisor: this.#id },
+      ...{ state: this.state, released: this.#released, stays: this.#stays, setup: this.#options.setup?.() },
+      ...withinLimits({ failure, version, concerns: [...this.#concerns, ...this.#wait] }),
+    };
+    const sentMs = this.#clock.monotonicMs();
+    let lease: LeaseAnswer;
+    try {
+      lease = await this.#link.ask(renewal);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      if (error.code === 'UNSUPPORTED' || FINAL_CODES.includes(error.sqliteCode)) this.#rejected(error);
+      else if (sentMs - this.#settledMs > times.giveUpMs) this.#warn(error.message);
+      return false;
+    }
+    // A deposed leader may still answer.
+    if (this.#isClosed || lease.epoch < (this.lease?.epoch ?? 0)) return false;
+    if (lease.obstacle === undefined) this.#warning = '';
+    else this.#rejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters' }));
+    this.lease = lease;
+    this.#follow(lease, sentMs + times.giveUpMs);
+    this.#options.changed();
+    return true;
+  }
+
+  /** Throws at the start. Later the supervisor keeps trying, because the cluster may need the vote of its node. */
+  #rejected(error: DqliteError): void {
+    if (this.lease === undefined) throw error;
+    this.#warn(error.message);
+  }
+
+  #warn(reason: string): void {
+    if (reason !== this.#warning) this.#options.logger.warn({ reason }, 'the application cannot get a lease');
+    this.#warning = reason;
+  }
+
+  #follow({ epoch, isHolder, movingTo }: LeaseAnswer, deadlineMs: number): void {
+    const running = this.#running;
+    if (running !== undefined && running.epoch > this.#released) {
+      if (running.epoch !== epoch) return this.#lose('another epoch has begun');
+      this.#limit(running, deadlineMs);
+      if (movingTo !== undefined && movingTo !== this.#options.address) this.#stop();
+    } else if (isHolder && epoch > this.#released) {
+      if (this.state !== 'standby') this.#released = epoch;
+      else if (this.#clock.monotonicMs() < deadlineMs) this.#start(epoch, deadlineMs);
+    }
+  }
+
+  #start(epoch: number, deadlineMs: number): void {
+    const { application, isEverywhere, logger, start } = this.#options;
+    logger.info({ application, epoch }, 'starting the application');
+    const instance = start(isEverywhere ? undefined : epochText({ application, number: epoch }));
+    const startMs = this.#clock.monotonicMs();
+    const running: Running = { epoch, instance, startMs, state: 'starting', deadlineMs, timer: undefined };
+    this.#running = running;
+    this.#limit(running, deadlineMs);
+    void instance.serving.then(() => this.#serving(running));
+    void instance.ended.then(exit => this.#ended(running, exit));
+  }
+
+  #limit(running: Running, deadlineMs: number): void {
+    const leftMs = Math.max(0, deadlineMs - this.#clock.monotonicMs());
+    running.deadlineMs = deadlineMs;
+    running.timer?.cancel();
+    if (leftMs < Infinity) running.timer = this.#clock.setTimer(leftMs, () => this.#lose('it could not be renewed'));
+    running.instance.killAfter(leftMs);
+  }
+
+  #serving(running: Running): void {
+    if (this.#running !== running || running.state !== 'starting') return;
+    this.#options.logger.info({ epoch: running.epoch }, 'the application is running');
+    running.state = 'running';
+    if (this.#options.isEverywhere) {
+      // Its migrations are done, so the next machine may start.
+      this.#released = running.epoch;
+      this.#stays = false;
+      this.#limit(running, Infinity);
+    }
+    this.#changed();
+  }
+
+  #stop(): void {
+    const running = this.#running;
+    if (running === undefined || running.state === 'stopping') return;
+    this.#options.logger.info({ epoch: running.epoch }, 'stopping the application');
+    running.state = 'stopping';
+    this.#options.changed();
+    running.instance.stop();
+  }
+
+  #lose(reason: string): void {
+    const running = this.#running;
+    if (running === undefined) return;
+    this.#options.logger.warn({ epoch: running.epoch, reason }, 'the lease is lost: killing the application');
+    this.#kill();
+    this.#changed();
+  }
+
+  #kill(): void {
+    const running = this.#running;
+    if (running === undefined) return;
+    running.timer?.cancel();
+    running.state = 'stopping';
+    running.instance.kill();
+  }
+
+  #ended({ epoch, startMs, state, deadlineMs, timer }: Running, exit: Exit): void {
+    const nowMs = this.#clock.monotonicMs();
+    timer?.cancel();
+    this.#running = undefined;
+    this.#released = Math.max(this.#released, epoch);
+    if (nowMs - startMs >= STABLE_MS) this.#failures = 0;
+    const hasExpired = nowMs >= deadlineMs;
+    const hasFailed = state !== 'stopping' && !hasExpired;
+    // Files next to the database are not replicated, so the application changes machines only for a reason.
+    this.#stays = hasExpired || (hasFailed && nowMs - startMs >= STABLE_MS);
+    if (hasFailed) this.#failed(exit, nowMs);
+    else this.#options.logger.info({ epoch, exit: exit.text }, 'the application has stopped');
+    if (this.#isLeaving) this.#lastExit = exit;
+    this.#changed();
+  }
+
+  #failed(exit: Exit, nowMs: number): void {
+    const { logger, maxRestarts } = this.#options;
+    const backoffMs = this.#stays ? 0 : delayOf(BACKOFF, this.#failures);
+    this.#failures++;
+    this.#failure = exit.text;
+    this.#backoffEndMs = nowMs + backoffMs;
+    if (exit.isFinal === true || this.#failures > maxRestarts) this.#isLeaving = true;
+    const next = this.#isLeaving ? {} : { backoffMs };
+    logger.error({ exit: exit.text, failures: this.#failures, ...next }, 'the application has ended unexpectedly');
+  }
+
+  #changed(): void {
+    this.#options.changed();
+    this.#wake();
+  }
+}

@@ -1,0 +1,197 @@
+/**
+ * Makes a waiting node the first member of a cluster, which is either empty or restored from the archive (design rules,
+ * "Bootstrap").
+ *
+ * Several nodes may try at the same time. Each leaves the `idle` state before it asks the others, and consents only
+ * while idle, so at most one node gets everyone's consent.
+ */
+
+import { allServersAt, type ClientHost, type ServerConnection } from '../internal.ts';
+import type { Logger } from '../../base/host/types.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { dial } from './dial.ts';
+
+/** The parts of the node's archive that a bootstrap needs. */
+export interface BootstrapArchive {
+  readonly autoRestore: boolean;
+  /**
+   * Resolves with what must be restored, or with undefined if an empty cluster may be bootstrapped. Otherwise rejects with
+   * DqliteError. `reachMs` shortens the wait for an unreachable location.
+   */
+  check(servers: readonly string[], reachMs?: number): Promise<Backup | undefined>;
+}
+
+export interface Backup {
+  /** The addresses of the archived cluster; empty if they are unknown. */
+  readonly members: readonly string[];
+  /** If this rejects, the node is still empty. Otherwise the node becomes the leader of a new cluster, or stops. */
+  restore(signal: AbortSignal): Promise<void>;
+}
+
+export interface BootstrapOptions {
+  readonly host: ClientHost;
+  readonly logger: Logger;
+  readonly address: string;
+  readonly servers: readonly string[];
+  readonly archive: BootstrapArchive | undefined;
+  /** Returns why the node cannot be bootstrapped, or undefined if it can. */
+  membership(): string | undefined;
+  isSelf(connection: ServerConnection): Promise<boolean>;
+  found(): Promise<void>;
+}
+
+/** The nonzero values of FOUND's `isQuestion` field (wire spec section 3.17). */
+const QUESTION = 1;
+const QUESTION_WITH_ARCHIVE = 2;
+/** The timeout for reaching the archive. It is shorter than the requesting node's timeout. */
+const QUESTION_REACH_MS = 3000;
+/** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
+const MIN_PAUSE_MS = 1000;
+const MAX_PAUSE_MS = 60_000;
+
+const notNow = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
+  new DqliteError('SQLITE', reason, { sqliteCode });
+/** Whether the archive has data that forbids a bootstrap. */
+const isForbidden = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
+const restoring = (): DqliteError => notNow('it is restoring the cluster from the archive', SQLITE_BUSY);
+
+export class Bootstrap {
+  /** Why the last attempt failed, or an error saying that a restore is in progress. */
+  obstacle: DqliteError | undefined = undefined;
+  readonly #options: BootstrapOptions;
+  readonly #stopping = new AbortController();
+  #state: 'idle' | 'asking' | 'restoring' = 'idle';
+  #restored: Promise<void> = Promise.resolve();
+  #pauseMs = MIN_PAUSE_MS;
+  #nextMs = 0;
+
+  constructor(options: BootstrapOptions) {
+    this.#options = options;
+  }
+
+  /** While this is true, the node must not join a cluster. */
+  get isActive(): boolean {
+    return this.#state !== 'idle';
+  }
+
+  /** Handles FOUND. Rejects with a DqliteError whose `sqliteCode` is sent in the response. */
+  async requested(question: number): Promise<void> {
+    const { host, servers, archive } = this.#options;
+    try {
+      this.#checkIdle();
+      if (question === 0) return await this.#attempt(true);
+      if (question !== QUESTION || archive === undefined) return;
+      // The requesting node has no archive or runs version 0.3.0, or it wants this node to report the obstacle too.
+      if ((await this.#checkForOther(archive, await allServersAt(host, servers))) === undefined) return;
+      throw notNow('it will restore the cluster from the archive');
+    } catch (error) {
+      if (error instanceof DqliteError && error.code === 'SQLITE') throw error;
+      const { code, hint } = error instanceof DqliteError ? error : { code: undefined, hint: undefined };
+      const text = hint === undefined ? messageOf(error) : `${messageOf(error)}\n${hint}`;
+      throw notNow(text, code === 'CONFIGURATION' ? SQLITE_CANTOPEN : SQLITE_ERROR);
+    }
+  }
+
+  /** Must be called periodically while there is no leader. Never rejects. */
+  async restoreIfDue(): Promise<void> {
+    const { host, archive, membership } = this.#options;
+    if (archive?.autoRestore !== true || this.isActive || membership() !== undefined) return;
+    if (host.clock.monotonicMs() >= this.#nextMs) await this.#attempt(false).catch(() => {});
+  }
+
+  /** Cancels a running restore, and resolves when it has ended. */
+  stop(): Promise<void> {
+    this.#stopping.abort();
+    return this.#restored;
+  }
+
+  async #checkForOther(archive: BootstrapArchive, servers: readonly string[]): Promise<Backup | undefined> {
+    try {
+      return await archive.check(servers, QUESTION_REACH_MS);
+    } catch (error) {
+      if (isForbidden(error) && !this.isActive) this.#ended(error);
+      throw error;
+    }
+  }
+
+  #checkIdle(): void {
+    const reason = this.#options.membership();
+    if (reason !== undefined) throw notNow(reason);
+    if (this.#state === 'restoring') throw restoring();
+    if (this.#state === 'asking') throw notNow('it is already bootstrapping a cluster');
+  }
+
+  async #attempt(mayBeEmpty: boolean): Promise<void> {
+    const { host, address, archive } = this.#options;
+    const { signal } = this.#stopping;
+    this.#state = 'asking';
+    let backup: Backup | undefined;
+    try {
+      const servers = await allServersAt(host, this.#options.servers);
+      const isListed = await this.#askAll(servers);
+      this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs);
+      backup = await archive?.check(servers).catch(async (error: unknown) => {
+        // Otherwise the other nodes would keep advising a bootstrap. With `autoRestore`, each one checks by itself.
+        if (isForbidden(error) && !archive.autoRestore) await Promise.all(servers.map(one => this.#ask(one, QUESTION)));
+        throw error;
+      });
+      if (backup !== undefined) {
+        // The other nodes query only these addresses, so they would not notice a second restore elsewhere.
+        const isAsked = [...this.#options.servers, ...backup.members].includes(address);
+        // They also look for the new cluster only at the servers in their list.
+        if (!isListed || (!isAsked && !mayBeEmpty))
+          throw notNow('another node will restore the cluster from the archive');
+        await this.#askAll(backup.members.filter(member => !servers.includes(member)));
+      }
+      signal.throwIfAborted();
+      if (backup === undefined && mayBeEmpty) await this.#options.found();
+    } catch (error) {
+      this.#ended(error);
+      throw error;
+    }
+    if (backup === undefined) return this.#ended(undefined);
+    [this.#state, this.obstacle] = ['restoring', restoring()];
+    this.#restored = backup.restore(signal).catch((error: unknown) => this.#ended(error));
+    throw this.obstacle;
+  }
+
+  #ended(error: unknown): void {
+    const { host, logger, archive } = this.#options;
+    const isWait = error instanceof DqliteError && error.code === 'SQLITE';
+    const previous = this.obstacle;
+    this.#state = 'idle';
+    // Add jitter, so that two nodes do not collide again.
+    this.#nextMs = host.clock.monotonicMs() + this.#pauseMs / 2 + (host.random.uint32() % this.#pauseMs);
+    this.obstacle = undefined;
+    if (error === undefined || this.#stopping.signal.aborted || (isWait && archive?.autoRestore !== true)) return;
+    this.obstacle = error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error), { cause: error });
+    const { message, hint } = this.obstacle;
+    if (!isWait && message !== previous?.message)
+      logger.error({ error: message, hint }, 'the cluster was not bootstrapped');
+  }
+
+  /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
+  async #askAll(servers: readonly string[]): Promise<boolean> {
+    const question = this.#options.archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE;
+    const answers = await Promise.all(servers.map(server => this.#ask(server, question)));
+    const refusals = answers.filter(answer => answer instanceof DqliteError);
+    const refusal = refusals.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? refusals[0];
+    if (refusal !== undefined) throw refusal;
+    return answers.includes('self');
+  }
+
+  async #ask(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
+    const { host, isSelf } = this.#options;
+    try {
+      return await dial(host, server, async connection => {
+        if (await isSelf(connection)) return 'self';
+        await connection.call({ kind: 'found', isQuestion });
+        return 'empty';
+      });
+    } catch (error) {
+      const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(one => error instanceof DqliteError && error.sqliteCode === one);
+      return notNow(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
+    }
+  }
+}

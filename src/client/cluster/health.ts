@@ -1,0 +1,238 @@
+/** Decides whether a cluster is healthy, for `status`, the metrics, the alerts and the console (design rules, "Health"). */
+
+import type { ApplicationStatus } from '../../protocol/lease/index.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import type { ArchiveReport, NodeReport } from '../../protocol/report.ts';
+import { nextRoleChange } from './roles.ts';
+import type { ClusterStatus, MemberStatus } from './status-report.ts';
+import type { Answer } from './survey.ts';
+
+interface Evidence extends Pick<
+  ClusterStatus,
+  'members' | 'others' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
+> {
+  readonly answers: readonly Answer[];
+  /** The leader's answer. */
+  readonly leading: Answer | undefined;
+  /** Whether any responding server belongs to a cluster. */
+  readonly isAnyMember: boolean;
+}
+
+type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings'>;
+type Verdict = Omit<Finding, 'kind'>;
+
+const rated = (severity: Finding['severity'], messages: readonly string[]): Verdict[] =>
+  messages.map(message => ({ severity, message }));
+
+export function healthOf(evidence: Evidence): Health {
+  const { answers, leading, members, others, isAnyMember, writes, rights, archive, applications = [] } = evidence;
+  const verdicts = [
+    ...rated(
+      'unsafe-restart',
+      leading === undefined
+        ? withoutLeader(answers, members, writes)
+        : [...members.flatMap(problemOf), ...dueChange(members, leading)],
+    ),
+    ...rated('unsafe-restart', unprotected(evidence)),
+    ...members.flatMap(member => selfReported(member, answers)),
+    ...rated(
+      'problem',
+      rights.isOn
+        ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
+        : [],
+    ),
+    ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
+    ...rated('warning', separateArchives(answers)),
+    ...rated('problem', unreported(evidence)),
+    ...applications.flatMap(applicationVerdicts),
+    ...rated('problem', applications.flatMap(mixedFiles)),
+    ...rated('problem', applications.flatMap(mixedDatabases)),
+    ...rated('problem', applications.flatMap(unverifiedStandbys)),
+    ...rated('warning', applications.flatMap(mixedVersions)),
+    ...rated(
+      'unsafe-restart',
+      others.map(({ address, reason }) => `${address}${isAnyMember ? ' is not a member' : ''}: ${reason}`),
+    ),
+  ];
+  const messages = (...severities: Finding['severity'][]): string[] =>
+    verdicts.filter(({ severity }) => severities.includes(severity)).map(({ message }) => message);
+  const problems = messages('unsafe-restart', 'problem');
+  return {
+    isHealthy: problems.length === 0,
+    problems,
+    restartBlockers: messages('unsafe-restart'),
+    warnings: messages('warning'),
+  };
+}
+
+/** Returns what a member has found wrong with itself. A member that does not check cannot be vouched for. */
+function selfReported({ id, address, state, hasAnswered }: MemberStatus, answers: readonly Answer[]): Verdict[] {
+  const report = answers.find(answer => answer.report?.id === id)?.report;
+  const { pageDamage, findings } = report ?? {};
+  const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
+  // The leader's report may predate a restart in which the member lost its log.
+  const isEmpty = state === 'upToDate' && report?.metrics.lastIndex === 0;
+  return [
+    ...rated('unsafe-restart', isEmpty ? [`${address} is behind: its log is empty`] : []),
+    ...rated('unsafe-restart', pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`]),
+    ...(findings ?? []).map(({ severity, message }) => ({ severity, message: `${address}: ${message}` })),
+    ...rated(
+      'warning',
+      hasAnswered && findings === undefined
+        ? [`${address} runs ${software}, which does not check that it could restart`]
+        : [],
+    ),
+  ];
+}
+
+/** Returns the problems of a cluster without a leader: each member's response. */
+function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
+  if (members.length === 0) {
+    const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
+    if (answers.some(({ report }) => report?.supervises !== undefined))
+      return ['no responding server belongs to a cluster: start "dqlite-node run" on all machines in --join'];
+    const next = isWaiting
+      ? ': run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost'
+      : '';
+    return [`no responding server belongs to a cluster${next}`];
+  }
+  return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];
+}
+
+function problemOf(member: MemberStatus): string[] {
+  const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
+  if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
+  if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
+  // The leader's report may predate a crash.
+  if (!hasAnswered) return [`${address} is not responding: ${answer}`];
+  // C dqlite names the leader only if it is a voter.
+  const namesLeader = role === 'voter' || (role === 'standby' && version !== undefined);
+  if (!isFollowing && namesLeader) return [`${address} is not following the leader: it ${answer}`];
+  return [];
+}
+
+/** Returns the leader's next role change, if it manages roles. */
+function dueChange(members: readonly MemberStatus[], { report, leader }: Answer): string[] {
+  if (report?.roles === undefined) return [];
+  const all = members.map(({ id, role, state }, position) => {
+    // Reports do not include failure domains. Give each member a distinct one, so that domains trigger no change.
+    return { id, role, isUp: state !== 'gone', isAway: false, failureDomain: BigInt(position), weight: 0n };
+  });
+  const change = nextRoleChange(all, members.find(({ address }) => address === leader)?.id, report.roles);
+  const member = members.find(({ id }) => id === change?.id);
+  if (change?.role === undefined || member === undefined) return [];
+  return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
+}
+
+/** A witness promises two copies and a failover. Without them, stopping a node can stop the cluster. */
+function unprotected({ witness }: Evidence): string[] {
+  if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
+  return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
+}
+
+function archiveProblems(archive: ArchiveReport | undefined): string[] {
+  const { problem, upkeepProblem, proof } = archive ?? {};
+  return [
+    ...(problem === undefined ? [] : [`the archive cannot be written: ${problem}`]),
+    ...(upkeepProblem === undefined ? [] : [`archive maintenance is failing: ${upkeepProblem}`]),
+    ...(proof?.defect === undefined ? [] : [`the databases cannot be restored: ${proof.defect}`]),
+  ];
+}
+
+/** Only the node that writes the archive checks it, so without one there is no evidence. */
+function unarchived({ members, answers, leading }: Evidence): string[] {
+  const reportOf = ({ id }: MemberStatus): NodeReport | undefined =>
+    answers.find(({ report }) => report?.id === id)?.report;
+  const archiving = members.filter(member => reportOf(member)?.archive !== undefined);
+  const [first] = archiving;
+  if (first === undefined || members.some(({ hasAnswered }) => !hasAnswered)) return [];
+  // A spare does not receive the log.
+  if (archiving.every(({ role }) => role === 'spare')) {
+    return [
+      `nothing is being archived, because only spares have an archive configured: make ${first.address} a standby or a voter`,
+    ];
+  }
+  const reports = archiving.map(member => reportOf(member)!);
+  const hasWriter = leading?.report?.archive !== undefined || reports.some(({ archive }) => archive!.isDeputy === true);
+  if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
+  return [
+    `no node is writing the archive: ${leading.leader} leads without one, and no other member has taken over yet`,
+  ];
+}
+
+function mixedFiles({ name, machines }: ApplicationStatus): string[] {
+  const groups = [...new Set(machines.map(({ files }) => files))].map((files, i) => {
+    const addresses = machines.flatMap(machine => (machine.files === files ? machine.address : []));
+    return `${files === undefined ? 'none' : `variant ${i + 1}`} on ${addresses.join(', ')}`;
+  });
+  if (groups.length < 2) return [];
+  return [
+    `the machines of the application "${name}" have different --replicate-files or exceptions in --local, so a failover can lose files: ${groups.join('; ')}`,
+  ];
+}
+
+function mixedDatabases({ name, machines }: ApplicationStatus): string[] {
+  const groups = [...new Set(machines.flatMap(({ setup }) => setup?.databases ?? []))].map(databases =>
+    machines.flatMap(({ address, setup }) => (setup?.databases === databases ? address : [])).join(', '),
+  );
+  if (groups.length < 2) return [];
+  return [
+    `the machines of the application "${name}" have different --replicate or exceptions in --local, so a failover can lose data: ${groups.join(' versus ')}`,
+  ];
+}
+
+/** Only a running application shows which files it opens, so a standby must match a machine on which it has run. */
+function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
+  const active = machines.find(({ state }) => state === 'running');
+  const known = machines.flatMap(({ state, setup }) => (state === 'running' || setup?.isVerified ? (setup ?? []) : []));
+  return machines.flatMap(({ address, setup }) => {
+    if (setup === undefined || setup.isVerified || setup.databases !== active?.setup?.databases) return [];
+    const commands = known.flatMap(({ paths, command }) =>
+      setup.paths.flatMap((digest, i) => (digest === paths[i] ? [command[i] === setup.command[i]] : [])),
+    );
+    if (commands.includes(true)) return [];
+    const what = commands.length === 0 ? 'another directory or other replicated paths' : 'another command';
+    return `the application "${name}" has ${what} on ${address} than on ${active.address}, so a failover may bypass replication. If that is intended, verify it once: declare any local databases with --local, and run "dqlite-node move ${address}"`;
+  });
+}
+
+/** A leader knows only the applications whose supervisors have reported to it. */
+function unreported({ members, answers, leading, applications = [] }: Evidence): string[] {
+  const reports = answers.flatMap(({ report }) => (members.some(({ id }) => id === report?.id) ? report! : []));
+  const expected = new Set(leading === undefined ? [] : reports.flatMap(({ supervises }) => supervises ?? []));
+  return [...expected]
+    .filter(name => !applications.some(application => application.name === name))
+    .map(name => `the application "${name}" is not running, or its supervisors have not reported to the leader yet`);
+}
+
+function mixedVersions({ name, machines }: ApplicationStatus): string[] {
+  const known = machines.filter(({ version }) => version !== undefined);
+  if (new Set(known.map(({ version }) => version)).size < 2) return [];
+  const list = known.map(({ address, version }) => `${version!} on ${address}`).join(', ');
+  return [
+    `the machines have different versions of the application "${name}", so a failover can start old code on a new schema: ${list}`,
+  ];
+}
+
+/** Two names can still mean one shared directory, so this is only a warning. */
+function separateArchives(answers: readonly Answer[]): string[] {
+  const archiving = answers.flatMap(({ address, report }) => (report?.archive ? [{ address, ...report.archive }] : []));
+  if (new Set(archiving.map(({ place }) => place)).size < 2) return [];
+  const list = archiving.map(({ address, place }) => `${place} on ${address}`).join(', ');
+  return [`only the leader's archive location is up to date, so give all members the same --archive: ${list}`];
+}
+
+function applicationVerdicts({ name, obstacle, machines }: ApplicationStatus): Verdict[] {
+  if (obstacle !== undefined) return rated('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
+  const concerns = machines.flatMap(({ address, concerns: all = [] }) =>
+    all.flatMap(({ severity, message }) =>
+      rated(severity === 'warning' ? severity : 'problem', [`the application "${name}" on ${address}: ${message}`]),
+    ),
+  );
+  const isExplained = concerns.some(({ severity }) => severity !== 'warning');
+  if (isExplained || machines.some(({ state }) => state === 'running')) return concerns;
+  const failures = machines.flatMap(({ address, failure }) =>
+    failure === undefined ? [] : `; on ${address} it ${failure}`,
+  );
+  return [...concerns, ...rated('problem', [`the application "${name}" is not running${failures.join('')}`])];
+}

@@ -1,0 +1,21 @@
+export type { BootstrapArchive } from './bootstrap.ts';
+export { askWitness, commitIndexAt, haveLeader, membersAt } from './dial.ts';
+export { runsAt, survey } from './survey.ts';
+export { clusterStatus } from './status.ts';
+export type { ClusterStatus, MemberStatus, RightsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
+export type {
+  ArchiveReport,
+  EncryptionReport,
+  Following,
+  Lag,
+  MemberReport,
+  NodeMetrics,
+  NodeReport,
+  StorageMetrics,
+  RoleOptions,
+} from '../../protocol/report.ts';
+export { readReport } from '../../protocol/report.ts';
+export { Joiner, type JoiningNode } from './joiner.ts';
+export { REPLACE_AFTER_MS, RoleKeeper, type LeadingNode, type LedMember } from './role-keeper.ts';
+export { removeMember, type DamagedNode } from './removal.ts';
+export { RetainNotices } from './retain-notices.ts';

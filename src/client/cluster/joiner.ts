@@ -1,0 +1,336 @@
+/**
+ * Joins a node to a cluster, using only requests that every dqlite server supports. Each attempt fetches the members
+ * and makes at most one change, so it does not matter how far an earlier attempt got.
+ *
+ * A node with an empty directory may still have an old entry in the member list, which must be removed first (design
+ * rules, "Empty directories"). But the address, or a mistyped id, could also belong to a healthy member. To tell the
+ * cases apart, the joiner connects to that member and sends a random number in a CLIENT request, which every dqlite
+ * server ignores. The address belongs to this process only if this node receives the number.
+ */
+
+import {
+  allServersAt,
+  askReport,
+  clusterOf,
+  LeaderAccess,
+  sleep,
+  type ClientHost,
+  type ServerConnection,
+} from '../internal.ts';
+import type { Cluster, Server } from '../index.ts';
+import type { Logger } from '../../base/host/types.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
+import { describe, dial } from './dial.ts';
+import { readReport } from '../../protocol/report.ts';
+import { roleChangeFor, type RoleChange } from './roles.ts';
+
+/** The parts of the node that the joiner needs. */
+export interface JoiningNode {
+  readonly id: bigint;
+  readonly address: string;
+  /** Whether the node has not joined a cluster yet. Until it does, it ignores other members. */
+  readonly isNew: boolean;
+  /** The node's previous membership, if it has moved to a new address. */
+  readonly former: { readonly id: bigint; readonly address: string } | undefined;
+  /** The node's cluster id, if known. */
+  readonly clusterId: string | undefined;
+  /** Whether the node is a voter and knows a leader, which implies that it is still a member. */
+  readonly isLed: boolean;
+  /**
+   * Must be called when the node's ADD is committed. From then on the node responds to members, even after a restart.
+   * With `clusterId`, it never follows another cluster's leader, even if that cluster once used its address.
+   */
+  admitted(clusterId: string | undefined): Promise<void>;
+  /** Makes the node the first member of a new cluster. */
+  found(): Promise<void>;
+}
+
+export interface JoinerOptions {
+  readonly host: ClientHost;
+  readonly logger: Logger;
+  /** Servers that may belong to the cluster. The node itself may be among them. */
+  readonly servers: readonly string[];
+  readonly node: JoiningNode;
+  readonly archive?: BootstrapArchive | undefined;
+}
+
+/**
+ * The delay between attempts is random, from `PAUSE_MS` to `MAX_PAUSE_MS`, so that nodes that start together do not
+ * keep colliding.
+ */
+const PAUSE_MS = 100;
+const MAX_PAUSE_MS = 500;
+/** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
+const CHANGE_MS = 10_000;
+/** The timeout for fetching the members. It exceeds the leader search's, so the error lists each response. */
+const MEMBERS_MS = 20_000;
+/** How often a member without a leader checks whether it was removed. */
+const WATCH_MS = 10_000;
+/** The interval between log messages that explain why the node is still waiting. */
+const REPORT_MS = 10_000;
+
+export class Joiner {
+  readonly #options: JoinerOptions;
+  readonly #leader: LeaderAccess;
+  readonly #cluster: Cluster;
+  readonly #bootstrap: Bootstrap;
+  /** Maps each random number sent by `#isSelf` to whether this node has received it. */
+  readonly #sent = new Map<bigint, boolean>();
+  /** Whether an ADD may have been committed. */
+  #isAdding = false;
+  /** The member whose removal was logged last. */
+  #removing: bigint | undefined = undefined;
+  #startMs = 0;
+  /** When the leader first rejected a change. */
+  #rejectedMs: number | undefined = undefined;
+  #obstacle: string | undefined = undefined;
+  /** Whether this node may still have to bootstrap, because it has not found a leader. */
+  #isLeaderless = true;
+  #reportMs = -Infinity;
+  /** A fatal error, which ends the retries. */
+  #refusal: DqliteError | undefined = undefined;
+
+  /** Throws DqliteError USAGE if `servers` is not a list of addresses. */
+  constructor(options: JoinerOptions) {
+    this.#options = options;
+    const { host, logger, servers, node, archive } = options;
+    this.#leader = new LeaderAccess(host, servers, false, node.clusterId);
+    this.#cluster = this.#leader.cluster;
+    this.#bootstrap = new Bootstrap({
+      ...{ host, logger, servers, archive, address: node.address },
+      membership: () => {
+        if (!node.isNew) return 'it is already a member of a cluster';
+        // A node that moves to another address is new, but has data.
+        if (node.former !== undefined) return 'it already has data from a cluster';
+        return this.#isAdding ? 'it is being added to a cluster' : undefined;
+      },
+      isSelf: connection => this.#isSelf(connection),
+      found: () => node.found(),
+    });
+  }
+
+  /**
+   * Resolves when the node is a member and has its role. Retries indefinitely. Rejects with DqliteError if the node's
+   * id belongs to another server, or if the signal aborts.
+   */
+  async run(signal: AbortSignal): Promise<void> {
+    const { host, logger, servers, node } = this.#options;
+    if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');
+    this.#startMs = host.clock.monotonicMs();
+    for (;;) {
+      try {
+        const role = await this.#step(signal);
+        [this.#obstacle, this.#isLeaderless] = [undefined, false];
+        if (role !== undefined) {
+          logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
+          void this.#findStrangers(signal);
+          this.#watch(signal);
+          return;
+        }
+      } catch (error) {
+        if (!(error instanceof DqliteError) || error === this.#refusal || signal.aborted) {
+          await this.#bootstrap.stop();
+          throw error;
+        }
+        this.#isLeaderless = error.code === 'NO_LEADER' && node.isNew;
+        if (this.#isLeaderless) void this.#bootstrap.restoreIfDue();
+        this.#report(this.#bootstrapObstacle ?? error);
+        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS)));
+      }
+    }
+  }
+
+  /** Why the last attempt failed; undefined if it succeeded. */
+  get obstacle(): string | undefined {
+    // A search for the leader takes 10 s, and a bootstrap can be refused meanwhile.
+    return this.#bootstrapObstacle?.message ?? this.#obstacle;
+  }
+
+  get #bootstrapObstacle(): DqliteError | undefined {
+    return this.#isLeaderless ? this.#bootstrap.obstacle : undefined;
+  }
+
+  /** Must be called when a client has sent CLIENT with this number. */
+  greeted(number: bigint): void {
+    if (this.#sent.has(number)) this.#sent.set(number, true);
+  }
+
+  /** See `Bootstrap.requested`. */
+  found(question: number): Promise<void> {
+    return this.#bootstrap.requested(question);
+  }
+
+  /** Makes the next membership change. Resolves with the node's role when no change is left. */
+  async #step(signal: AbortSignal): Promise<string | undefined> {
+    const { node } = this.#options;
+    const options = { signal, timeoutMs: CHANGE_MS };
+    const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_MS });
+    const self = members.find(({ id, address }) => id === node.id && address === node.address);
+    const former = members.find(({ id, address }) => id === node.former?.id && address === node.former.address);
+    if (former !== undefined) {
+      await this.#replace(former, signal);
+      return undefined;
+    }
+    const rival = members.find(({ id, address }) => id === node.id || isSameAddress(address, node.address));
+    if (rival !== undefined && (node.isNew || self === undefined)) {
+      await this.#remove(rival, signal);
+      return undefined;
+    }
+    if (self === undefined) {
+      if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is bootstrapping a cluster');
+      this.#isAdding = true;
+      await this.#cluster.add({ id: node.id, address: node.address }, options);
+      if (node.isNew) await node.admitted(this.#leader.clusterId);
+      return undefined;
+    }
+    const next = await this.#nextChange(members);
+    if (next?.role === undefined) return self.role;
+    await this.#cluster.assign(next.id, next.role, options);
+    return undefined;
+  }
+
+  /** Returns the next change needed to give this node its role, or undefined if there is none. */
+  async #nextChange(members: readonly Server[]): Promise<RoleChange | undefined> {
+    const { id: self } = this.#options.node;
+    if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
+    const described = members.map(member => describe(this.#options.host, member));
+    return roleChangeFor(self, await Promise.all(described));
+  }
+
+  /** Removes this node's membership at its former address, unless the leader still hears from that address. */
+  async #replace({ id, address }: Server, signal: AbortSignal): Promise<void> {
+    const { host, logger, node } = this.#options;
+    if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
+      throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
+    }
+    const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_MS });
+    const report = await dial(host, leader.address, askReport);
+    const members = report === undefined ? [] : readReport(report).members;
+    const following = members.find(member => member.id === id)?.following;
+    if (following !== undefined && following.state !== 'gone') {
+      throw new DqliteError(
+        'CONFIGURATION',
+        `the leader still receives responses from this node's former address, ${address}`,
+        {
+          hint: 'if another server is running there, this directory is a copy: start this node with an empty directory',
+        },
+      );
+    }
+    if (this.#removing !== id)
+      logger.info({ id: String(id), address }, 'removing the member that this node was at its former address');
+    this.#removing = id;
+    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
+  }
+
+  /** Removes the member with this node's address or id, if it is this node's old entry from before it lost its data. */
+  async #remove(rival: Server, signal: AbortSignal): Promise<void> {
+    const { host, logger, node } = this.#options;
+    const { id, address } = rival;
+    const isSelf = await dial(host, address, connection => this.#isSelf(connection));
+    if (!isSelf && !isSameAddress(address, node.address)) {
+      this.#refusal = new DqliteError(
+        'CONFIGURATION',
+        `id ${id} belongs to the member at ${address}, which is another server`,
+        {
+          hint: 'start this node without an id, or with an id that no member uses',
+        },
+      );
+      throw this.#refusal;
+    }
+    if (!isSelf)
+      throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${address}`);
+    if (this.#removing !== id) {
+      logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
+    }
+    this.#removing = id;
+    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
+  }
+
+  /** Whether a connection reaches this process. */
+  async #isSelf(connection: ServerConnection): Promise<boolean> {
+    const { random } = this.#options.host;
+    const number = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32());
+    this.#sent.set(number, false);
+    try {
+      await connection.call({ kind: 'client', id: number, features: undefined });
+      return this.#sent.get(number) === true;
+    } finally {
+      this.#sent.delete(number);
+    }
+  }
+
+  /** Polls for this node's removal and logs it, because the leader does not notify a removed member. */
+  #watch(signal: AbortSignal): void {
+    const timer = this.#options.host.clock.setTimer(WATCH_MS, () => {
+      signal.removeEventListener('abort', cancel);
+      void this.#isRemoved(signal).then(isRemoved => {
+        if (signal.aborted) return;
+        if (!isRemoved) return this.#watch(signal);
+        this.#options.logger.warn(
+          { id: String(this.#options.node.id) },
+          'this node was removed from its cluster: stop it permanently. If it restarts with --join, it rejoins',
+        );
+      });
+    });
+    const cancel = (): void => timer.cancel();
+    signal.addEventListener('abort', cancel, { once: true });
+  }
+
+  async #isRemoved(signal: AbortSignal): Promise<boolean> {
+    const { node } = this.#options;
+    if (node.isLed) return false;
+    try {
+      const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_MS });
+      return !members.some(({ id, address }) => id === node.id && address === node.address);
+    } catch {
+      return false; // no server leads
+    }
+  }
+
+  /**
+   * Logs an error if listed servers belong to another cluster. In that case one of the two clusters was bootstrapped by
+   * mistake, by a node that started on an empty directory without `--join`.
+   */
+  async #findStrangers(signal: AbortSignal): Promise<void> {
+    const { host, logger, node, servers } = this.#options;
+    const strangers: string[] = [];
+    const ask = async (server: string): Promise<void> => {
+      try {
+        const cluster = await dial(host, server, clusterOf);
+        if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) strangers.push(server);
+      } catch {
+        // The server is down or rejects this node. Both cases are logged elsewhere.
+      }
+    };
+    await Promise.all((await allServersAt(host, servers)).map(ask));
+    if (strangers.length === 0 || signal.aborted) return;
+    logger.error(
+      { servers: strangers.join(','), cluster: node.clusterId },
+      'these servers of --join belong to another cluster: one of the two clusters was bootstrapped by mistake. ' +
+        'Stop the nodes of the unwanted cluster, export any data written to it, move their directories aside, and start them with --join',
+    );
+  }
+
+  #report(error: DqliteError): void {
+    const { host, logger, node } = this.#options;
+    const nowMs = host.clock.monotonicMs();
+    this.#obstacle = error.message;
+    if (nowMs - this.#reportMs < REPORT_MS) return;
+    // At first the leader may reject a change, because another node is joining or because it has just assigned this
+    // node a role. The time that the node has spent waiting for a leader does not count.
+    if (error.code === 'SQLITE' && nowMs - (this.#rejectedMs ??= nowMs) < REPORT_MS) return;
+    const isEarly = nowMs - this.#startMs < REPORT_MS;
+    this.#reportMs = nowMs;
+    const message =
+      node.isNew || error.code === 'SQLITE'
+        ? 'this node waits to become a member of its cluster'
+        : 'this node does not reach the leader of its cluster';
+    // Nodes that start together have no leader for a few seconds.
+    logger[error.code === 'NO_LEADER' && isEarly ? 'info' : 'warn'](
+      { error: error.message, hint: error.hint },
+      message,
+    );
+  }
+}

@@ -1,0 +1,54 @@
+/** Removes a member with damaged data from its cluster. The node calls this before it moves the data aside. */
+
+import { LeaderAccess, type ClientHost } from '../internal.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { dial } from './dial.ts';
+
+/** The timeout for each request. */
+const TIMEOUT_MS = 20_000;
+
+export interface DamagedNode {
+  /** The node's id; undefined if it is missing from the directory. */
+  readonly id: bigint | undefined;
+  readonly address: string;
+  /** Whether an earlier attempt requested the removal, so that it may already have happened. */
+  readonly hasAsked: boolean;
+  /** Must be called before the removal is requested, to record the request in the directory. */
+  asking(id: bigint): Promise<void>;
+}
+
+/**
+ * Resolves when the other members have committed the removal. Rejects with DqliteError if they have no majority, or if
+ * the member may be another server. This node must not be listening, so that any server at its address is known to be a
+ * different one.
+ */
+export async function removeMember(host: ClientHost, servers: readonly string[], node: DamagedNode): Promise<void> {
+  const { id, address } = node;
+  const { cluster } = new LeaderAccess(host, servers);
+  const options = { timeoutMs: TIMEOUT_MS };
+  const members = await cluster.servers(options);
+  const member = members.find(one => isSameAddress(one.address, address)) ?? members.find(one => one.id === id);
+  if (member === undefined) {
+    if (node.hasAsked) return;
+    // The servers may belong to another cluster, so this node keeps its data.
+    throw new DqliteError('CONFIGURATION', `${address} is not a member of the cluster at ${servers.join(', ')}`);
+  }
+  if (!isSameAddress(member.address, address) || (id !== undefined && member.id !== id)) {
+    const self = id === undefined ? address : `${id} at ${address}`;
+    throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
+  }
+  if (await answers(host, address))
+    throw new DqliteError('CONFIGURATION', `a different server is responding at ${address}`);
+  await node.asking(member.id);
+  await cluster.remove(member.id, options);
+}
+
+async function answers(host: ClientHost, address: string): Promise<boolean> {
+  try {
+    await dial(host, address, connection => connection.call({ kind: 'leader' }));
+    return true;
+  } catch {
+    return false;
+  }
+}

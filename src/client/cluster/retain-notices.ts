@@ -1,0 +1,63 @@
+/** Asks the other members to retain the versions of databases that have listeners here (wire spec section 3.31). */
+
+import { hasFeeds, ServerConnection, within, type ClientHost } from '../internal.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+
+const ANSWER_MS = 3000;
+/** A new listener waits no longer than this for the other members. */
+const WAIT_MS = 300;
+
+interface Link {
+  /** Resolves with undefined for a member without change feeds. The connection stays open, to notice an upgrade. */
+  readonly ready: Promise<ServerConnection | undefined>;
+  readonly opened: Promise<ServerConnection>;
+}
+
+export class RetainNotices {
+  readonly #host: ClientHost;
+  readonly #links = new Map<string, Link>();
+
+  constructor(host: ClientHost) {
+    this.#host = host;
+  }
+
+  /** `keys` are database names as byte strings. Closes the connections to all other addresses. Never rejects. */
+  async send(addresses: readonly string[], keys: readonly string[]): Promise<void> {
+    for (const [address, link] of this.#links) if (!addresses.includes(address)) this.#drop(address, link);
+    const json = JSON.stringify(keys);
+    await within(this.#host.clock, WAIT_MS, Promise.all(addresses.map(address => this.#sendTo(address, json))));
+  }
+
+  async #sendTo(address: string, json: string): Promise<void> {
+    const link = this.#links.get(address) ?? this.#open(address);
+    try {
+      const connection = await link.ready;
+      await connection?.callWithin(this.#host.clock, ANSWER_MS, { kind: 'retain', json });
+      if ((await link.opened).error !== undefined) this.#drop(address, link);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      // The next notice connects again.
+      this.#drop(address, link);
+    }
+  }
+
+  #open(address: string): Link {
+    const { net, clock } = this.#host;
+    const opened = ServerConnection.open(net, address, ANSWER_MS);
+    const ready = opened.then(async connection => {
+      const timer = connection.closeAfter(clock, ANSWER_MS);
+      return (await hasFeeds(connection).finally(() => timer.cancel())) ? connection : undefined;
+    });
+    const link = { opened, ready };
+    this.#links.set(address, link);
+    return link;
+  }
+
+  #drop(address: string, link: Link): void {
+    if (this.#links.get(address) === link) this.#links.delete(address);
+    link.opened.then(
+      connection => connection.close(),
+      () => {},
+    );
+  }
+}

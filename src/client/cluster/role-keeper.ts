@@ -1,0 +1,142 @@
+/**
+ * Checks the members' roles every few seconds and makes the changes that `roles.ts` returns. It runs on every member,
+ * but only the leader acts. go-dqlite's application layer works the same way.
+ */
+
+import type { Server, ServerRole } from '../index.ts';
+import { LeaderAccess, type ClientHost } from '../internal.ts';
+import type { Logger, Timer } from '../../base/host/types.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { describe, undescribed } from './dial.ts';
+import type { RoleOptions } from '../../protocol/report.ts';
+import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
+
+/** What the role keeper needs from the node. */
+export interface LeadingNode {
+  readonly id: bigint;
+  /** The members; undefined unless this node is the leader. */
+  readonly members: readonly LedMember[] | undefined;
+  /** Makes a membership change. Resolves with undefined, or with the reason if it was rejected. */
+  change(id: bigint, role: ServerRole | undefined): Promise<string | undefined>;
+}
+
+export interface LedMember extends Server {
+  /**
+   * Whether the leader has received nothing from the member for an election timeout, but at least 3 s. Undefined for
+   * the leader itself, and for spares, which do not receive the log and so send no responses.
+   */
+  readonly isSilent: boolean | undefined;
+}
+
+export interface RoleKeeperOptions {
+  readonly host: ClientHost;
+  readonly logger: Logger;
+  readonly node: LeadingNode;
+  readonly roles: RoleOptions;
+}
+
+export const REPLACE_AFTER_MS = 60_000;
+/** The longest interval between checks. */
+const LOOK_MS = 10_000;
+/** The timeout for each request in `handOver`. */
+const HANDOVER_MS = 5000;
+/** The minimum number of checks within `replaceAfterMs`. */
+const LOOKS = 4;
+
+export class RoleKeeper {
+  readonly #options: RoleKeeperOptions;
+  readonly #lookMs: number;
+  /** How long each member has been silent, as seen by this leader. */
+  readonly #silentMs = new Map<bigint, number>();
+  #lastLookMs: number;
+  #timer: Timer | undefined = undefined;
+  #isClosed = false;
+
+  constructor(options: RoleKeeperOptions) {
+    this.#options = options;
+    const { replaceAfterMs = REPLACE_AFTER_MS } = options.roles;
+    this.#lookMs = Math.min(LOOK_MS, Math.ceil(replaceAfterMs / LOOKS));
+    this.#lastLookMs = options.host.clock.monotonicMs();
+    this.#wait();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.cancel();
+  }
+
+  /**
+   * Hands this node's vote to a standby before a planned stop. The node must no longer be the leader. If there is no
+   * standby, or a request fails, the node remains a voter.
+   */
+  async handOver(members: readonly { readonly address: string }[]): Promise<void> {
+    const { host, node, logger } = this.#options;
+    const options = { timeoutMs: HANDOVER_MS };
+    const addresses = members.map(({ address }) => address);
+    try {
+      const { cluster } = new LeaderAccess(host, addresses);
+      const described = (await cluster.servers(options)).map(async member =>
+        member.id === node.id ? undescribed(member) : describe(host, member),
+      );
+      const successor = successorOf(node.id, await Promise.all(described));
+      if (successor === undefined) return;
+      await cluster.assign(successor, 'voter', options);
+      await cluster.assign(node.id, 'standby', options);
+      logger.info({ successor: String(successor) }, 'another node votes in place of this one, which stops');
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      logger.info({ error: error.message }, 'this node stops, and keeps its vote');
+    }
+  }
+
+  #wait(): void {
+    if (this.#isClosed) return;
+    this.#timer = this.#options.host.clock.setTimer(this.#lookMs, () => void this.#look().then(() => this.#wait()));
+  }
+
+  /** Makes changes until none is needed or one is rejected. */
+  async #look(): Promise<void> {
+    const { node, roles, logger } = this.#options;
+    for (;;) {
+      const members = await this.#members();
+      // Another node may have become the leader meanwhile.
+      if (this.#isClosed || node.members === undefined) return;
+      const change = nextRoleChange(members, node.id, roles);
+      if (change === undefined) return;
+      const { id, role, reason } = change;
+      const error = await node.change(id, role);
+      const member = members.find(one => one.id === id)!.address;
+      if (error !== undefined) {
+        logger.debug(
+          { member, role, reason, error },
+          'a role change was rejected: roles will be reevaluated at the next check',
+        );
+        return;
+      }
+      if (role === undefined) logger.warn({ member, reason }, 'a member was removed from the cluster');
+      else logger.info({ member, role, reason }, 'a member has another role');
+    }
+  }
+
+  /** Asks all members for their state. */
+  async #members(): Promise<readonly (RoleMember & { readonly address: string })[]> {
+    const { host, node, roles } = this.#options;
+    const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs = Infinity } = roles;
+    const nowMs = host.clock.monotonicMs();
+    // If this process was paused, it cannot tell whether the others were silent during the pause.
+    const elapsedMs = Math.min(nowMs - this.#lastLookMs, 2 * this.#lookMs);
+    this.#lastLookMs = nowMs;
+    const members = node.members ?? [];
+    for (const id of this.#silentMs.keys()) if (!members.some(member => member.id === id)) this.#silentMs.delete(id);
+    return Promise.all(
+      members.map(async member => {
+        const { id, address, isSilent } = member;
+        const described = await describe(host, member);
+        const isUp = described.isUp && isSilent !== true;
+        const silentMs = (isSilent ?? !isUp) ? (this.#silentMs.get(id) ?? 0) + elapsedMs : 0;
+        this.#silentMs.set(id, silentMs);
+        return { ...described, address, isUp, isAway: silentMs >= replaceAfterMs, isLost: silentMs >= removeAfterMs };
+      }),
+    );
+  }
+}

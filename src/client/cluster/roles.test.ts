@@ -1,0 +1,124 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import type { ServerRole } from '../index.ts';
+import { nextRoleChange, successorOf, type RoleMember, type RoleTargets } from './roles.ts';
+
+const ROLES: Readonly<Record<string, ServerRole>> = { V: 'voter', S: 'standby', P: 'spare' };
+
+/**
+ * Members with ids from 1 on; 1 leads. V: voter, S: standby, P: spare. Then what is special: `!` it is away, `?` it does
+ * not answer but is not away yet, `x` it is to be removed, `a` to `c` its failure domain, `+` it is heavy.
+ */
+function membersOf(text: string): RoleMember[] {
+  return text.split(' ').map((word, position) => ({
+    id: BigInt(position + 1),
+    role: ROLES[word[0]!]!,
+    isUp: !/[!?x]/.test(word),
+    isAway: /[!x]/.test(word),
+    isLost: word.includes('x'),
+    failureDomain: BigInt('abc'.indexOf(/[a-c]/.exec(word)?.[0] ?? 'a')),
+    weight: word.includes('+') ? 1n : 0n,
+  }));
+}
+
+/** Carries out the changes until there is none left. Returns the roles after each one. */
+function changes(text: string, targets?: RoleTargets, leader = 1n): string[] {
+  let members = membersOf(text);
+  const words = new Map(members.map(({ id }, position) => [id, text.split(' ')[position]!.slice(1)]));
+  const seen: string[] = [];
+  for (let change = nextRoleChange(members, leader, targets); change !== undefined;) {
+    const { id, role } = change;
+    members = members.flatMap(member => {
+      if (member.id !== id) return [member];
+      return role === undefined ? [] : [{ ...member, role }];
+    });
+    const letter = ({ role: own }: RoleMember): string => Object.keys(ROLES).find(key => ROLES[key] === own)!;
+    seen.push(members.map(member => `${letter(member)}${words.get(member.id)!}`).join(' '));
+    assert.ok(seen.length < 20, `no end: ${seen.join(' | ')}`);
+    change = nextRoleChange(members, leader, targets);
+  }
+  return seen;
+}
+
+const CASES: readonly [what: string, members: string, ...after: string[]][] = [
+  ['a node alone', 'V'],
+  ['of two members one votes, and the other has the data', 'V P', 'V S'],
+  ['two voters keep their votes', 'V V'],
+  ['two voters, one of which is silent for a moment', 'V V?'],
+  ['the third member makes three voters', 'V S S', 'V V S', 'V V V'],
+  ['the same in a cluster that had two voters', 'V V P', 'V V V'],
+  ['a third member that does not answer', 'V S S?'],
+  ['further members are standbys, then spares', 'V V V P P P P', 'V V V S P P P', 'V V V S S P P', 'V V V S S S P'],
+  ['a voter that is away is replaced first, and then loses its vote', 'V V V! S', 'V V V! V', 'V V P! V'],
+  ['it comes back', 'V V P V', 'V V S V'],
+  ['a voter that is silent for a moment keeps its vote', 'V V V? S'],
+  ['a voter that is away keeps its vote if nobody can replace it', 'V V V!'],
+  ['a standby replaces a voter, rather than a spare', 'V V! V P S', 'V V! V P V', 'V P! V P V', 'V P! V S V'],
+  ['the lightest replaces a voter', 'V V! V S+ S', 'V V! V S+ V', 'V P! V S+ V'],
+  ['five voters stay five', 'V V V V V S'],
+  [
+    'two of five are away',
+    'V V V V! V! S S',
+    'V V V V! V! V S',
+    'V V V P! V! V S',
+    'V V V P! V! V V',
+    'V V V P! P! V V',
+  ],
+  ['four voters need as many as five do', 'V V V V', 'V V V S'],
+  ['the leader keeps its vote, also if it is the heaviest', 'V+ V V V+', 'V+ V V S+'],
+  ['a failure domain without a voter gets one', 'Va Va Vb Sc', 'Va Va Vb Vc', 'Va Sa Vb Vc'],
+  ['two domains', 'Va Va Va Sb', 'Va Va Va Vb', 'Va Va Sa Vb'],
+  ['a voter is replaced in a domain without another one', 'Va Vb Vc! Sa Sc', 'Va Vb Vc! Sa Vc', 'Va Vb Pc! Sa Vc'],
+  ['a standby that is away becomes a spare', 'V V V S! P', 'V V V P! P', 'V V V P! S'],
+  ['a spare that is gone for good is removed', 'V V V Px', 'V V V'],
+  ['a voter that is gone for good is replaced before', 'V V Vx S', 'V V Vx V', 'V V Px V', 'V V V'],
+  ['without a replacement it stays a member', 'V V Vx'],
+];
+
+for (const [what, members, ...after] of CASES) {
+  test(`${what}: ${members}`, () => assert.deepEqual(changes(members), after));
+}
+
+test('numbers that were set are kept exactly', () => {
+  assert.deepEqual(changes('V V', { voters: 1 }), ['V S']);
+  assert.deepEqual(changes('V V V V V', { voters: 3 }), ['V V V V S', 'V V V S S']);
+  assert.deepEqual(changes('V V V S S', { voters: 5 }), ['V V V V S', 'V V V V V']);
+  assert.deepEqual(changes('V V V S', { voters: 5 }), [], 'a fourth voter adds nothing');
+  assert.deepEqual(changes('V V V S S', { standbys: 1 }), ['V V V S P']);
+  assert.deepEqual(changes('V V V P', { standbys: 0 }), []);
+});
+
+test('a voter that stops gives its vote to a standby that is up, and keeps it otherwise', () => {
+  assert.equal(successorOf(2n, membersOf('V V V S? S+ S')), 6n);
+  assert.equal(successorOf(2n, membersOf('Va Vb Vc Sa Sb')), 5n);
+  assert.equal(successorOf(4n, membersOf('V V V S S')), undefined, 'it has no vote');
+  assert.equal(successorOf(2n, membersOf('V V V P')), undefined, 'a spare has no data');
+  assert.equal(successorOf(1n, membersOf('V S')), undefined);
+});
+
+test('whatever the members are like, the changes end, the leader votes, and no change costs a majority', () => {
+  const word = fc.tuple(
+    fc.constantFrom('V', 'S', 'P'),
+    fc.constantFrom('', '!', '?', 'x'),
+    fc.constantFrom('a', 'b', 'c'),
+  );
+  const targets = fc.record(
+    { voters: fc.constantFrom(1, 3, 5, 7), standbys: fc.nat({ max: 4 }) },
+    { requiredKeys: [] },
+  );
+  const majority = (text: string): boolean => {
+    const voters = text.split(' ').filter(one => one.startsWith('V'));
+    return voters.filter(one => !/[!?x]/.test(one)).length > voters.length / 2;
+  };
+  fc.assert(
+    fc.property(fc.array(word, { maxLength: 9 }), targets, (others, wanted) => {
+      const start = ['Va', ...others.map(parts => parts.join(''))].join(' ');
+      fc.pre(majority(start));
+      for (const state of changes(start, wanted)) {
+        assert.ok(state.startsWith('Va') && majority(state), `${start} -> ${state}`);
+      }
+    }),
+    { numRuns: 2000 },
+  );
+});

@@ -1,0 +1,192 @@
+/**
+ * Decides which roles the members of a cluster should have (docs/operations/membership.md, "Roles"). These functions
+ * only compute the next change. The leader and joining nodes then request it.
+ *
+ * 1. A cluster has one voter or at least three, because with two, writes would stop as soon as either fails. The second
+ *    member is therefore a standby until a third joins. With a witness, `core/replica/witness/second-voter.ts` promotes it.
+ * 2. When a voter is offline, its replacement is promoted before it is demoted.
+ * 3. Responsive members keep their roles, so a cluster with two or five voters keeps them all. The exception is four or
+ *    six voters: one is demoted, because it adds no fault tolerance. Explicitly configured counts always apply.
+ */
+
+import type { ServerRole } from '../index.ts';
+
+/** The minimum number of voters that tolerates one failure. */
+const MIN_VOTERS = 3;
+const MIN_STANDBYS = 3;
+
+/** The target number of members in each role. If unset, the target is three and surplus members keep their role. */
+export interface RoleTargets {
+  readonly voters?: number | undefined;
+  readonly standbys?: number | undefined;
+}
+
+export interface RoleMember {
+  readonly id: bigint;
+  readonly role: ServerRole;
+  /** Whether the member is responding, so that it can be given a role. */
+  readonly isUp: boolean;
+  /** Whether the member has been silent for so long that another one must take over its role. */
+  readonly isAway: boolean;
+  /** Whether the member has been silent for so long that it must be removed. */
+  readonly isLost?: boolean | undefined;
+  /** Voters are spread over as many failure domains as possible. */
+  readonly failureDomain: bigint;
+  /** Breaks ties: the member with the lowest weight gets the role. */
+  readonly weight: bigint;
+}
+
+export interface RoleChange {
+  readonly id: bigint;
+  /** The new role; undefined if the member must be removed. */
+  readonly role: ServerRole | undefined;
+  readonly reason: string;
+}
+
+/**
+ * Returns the next change, or undefined if there is nothing to do. `members`: in the order in which they were added.
+ * `leader` never loses its vote.
+ */
+export function nextRoleChange(
+  members: readonly RoleMember[],
+  leader: bigint | undefined,
+  targets: RoleTargets = {},
+): RoleChange | undefined {
+  return (
+    replacedVoter(members) ??
+    missingVoter(members, targets) ??
+    surplusVoter(members, leader, targets) ??
+    missingDomain(members, leader) ??
+    standbyChange(members, targets) ??
+    lostMember(members)
+  );
+}
+
+/**
+ * Returns the next change that a new member needs: for itself, or for a member that must become a voter before it. The
+ * leader makes all other changes.
+ */
+export function roleChangeFor(self: bigint, members: readonly RoleMember[]): RoleChange | undefined {
+  const others = members.filter(({ id, role }) => id === self || role !== 'spare');
+  return missingVoter(members, {}) ?? standbyChange(others, {});
+}
+
+/** Returns the standby that should replace a stopping voter, or undefined if none is available or needed. */
+export function successorOf(self: bigint, members: readonly RoleMember[]): bigint | undefined {
+  const voters = withRole(members, 'voter');
+  if (voters.length < MIN_VOTERS || !voters.some(({ id }) => id === self)) return undefined;
+  const others = voters.filter(({ id }) => id !== self);
+  return candidatesFor('voter', withRole(members, 'standby'), others)[0]?.id;
+}
+
+/** Demotes an offline voter if the number of voters is even, because its vote then only raises the quorum. */
+function replacedVoter(members: readonly RoleMember[]): RoleChange | undefined {
+  const voters = withRole(members, 'voter');
+  const away = voters.find(({ isAway }) => isAway);
+  if (away === undefined || voters.length % 2 === 1) return undefined;
+  // Make it a spare: a silent standby would keep databases from shrinking (design rules, "Shrinking databases").
+  return { id: away.id, role: 'spare', reason: 'it is offline, and there are enough other voters' };
+}
+
+function missingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
+  const voters = withRole(members, 'voter');
+  const present = voters.filter(({ isAway }) => !isAway);
+  const wanted = targets.voters ?? Math.max(MIN_VOTERS, odd(voters.length));
+  if (present.length >= wanted) return undefined;
+  const candidates = candidatesFor('voter', members, present);
+  const isAway = present.length < voters.length;
+  const isUseful = isAway || odd(Math.min(wanted, present.length + candidates.length)) > present.length;
+  if (candidates[0] === undefined || !isUseful) return undefined;
+  return { id: candidates[0].id, role: 'voter', reason: isAway ? 'a voter is offline' : 'there are too few voters' };
+}
+
+function surplusVoter(
+  members: readonly RoleMember[],
+  leader: bigint | undefined,
+  { voters: most = Infinity, standbys = MIN_STANDBYS }: RoleTargets,
+): RoleChange | undefined {
+  const voters = withRole(members, 'voter');
+  if (voters.length <= Math.max(odd(Math.min(most, voters.length)), Math.min(most, MIN_VOTERS))) return undefined;
+  const inDomain = (domain: bigint): number => voters.filter(({ failureDomain }) => failureDomain === domain).length;
+  const [surplus] = voters
+    .filter(({ id }) => id !== leader)
+    .toReversed()
+    .toSorted(
+      (a, b) =>
+        Number(a.isUp) - Number(b.isUp) ||
+        inDomain(b.failureDomain) - inDomain(a.failureDomain) ||
+        compare(b.weight, a.weight),
+    );
+  if (surplus === undefined) return undefined;
+  const isStandby = !surplus.isAway && withRole(members, 'standby').length < standbys;
+  return { id: surplus.id, role: isStandby ? 'standby' : 'spare', reason: 'there are too many voters' };
+}
+
+/**
+ * If one failure domain has two voters and another has none, promotes a member of the latter. `surplusVoter` then
+ * demotes one of the two.
+ */
+function missingDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
+  const voters = withRole(members, 'voter');
+  const isCrowded = voters.some(
+    ({ id, failureDomain }) =>
+      id !== leader && voters.some(other => other.id !== id && other.failureDomain === failureDomain),
+  );
+  // The failure domain of a member that does not respond is unknown.
+  if (voters.length < MIN_VOTERS || !isCrowded || voters.some(({ isUp }) => !isUp)) return undefined;
+  const [candidate] = candidatesFor('voter', members, voters);
+  if (candidate === undefined || voters.some(({ failureDomain }) => failureDomain === candidate.failureDomain)) {
+    return undefined;
+  }
+  return { id: candidate.id, role: 'voter', reason: `failure domain ${candidate.failureDomain} has no voter` };
+}
+
+function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets): RoleChange | undefined {
+  const present = withRole(members, 'standby');
+  const away = present.find(({ isAway }) => isAway);
+  if (away !== undefined) return { id: away.id, role: 'spare', reason: 'it is offline' };
+  if (present.length < (standbys ?? MIN_STANDBYS)) {
+    const [candidate] = candidatesFor('standby', members, present);
+    if (candidate === undefined) return undefined;
+    return { id: candidate.id, role: 'standby', reason: 'there are too few standbys' };
+  }
+  if (standbys === undefined || present.length === standbys) return undefined;
+  const [surplus] = present.toReversed().toSorted((a, b) => compare(b.weight, a.weight));
+  return { id: surplus!.id, role: 'spare', reason: 'there are too many standbys' };
+}
+
+/** Returns the removal of a lost member. A voter must first be replaced. */
+function lostMember(members: readonly RoleMember[]): RoleChange | undefined {
+  const lost = members.find(({ role, isLost }) => role === 'spare' && isLost === true);
+  return lost && { id: lost.id, role: undefined, reason: 'it has been offline for too long' };
+}
+
+/** Returns the largest odd number up to `count`. */
+function odd(count: number): number {
+  return count % 2 === 1 ? count : count - 1;
+}
+
+function withRole(members: readonly RoleMember[], role: ServerRole): readonly RoleMember[] {
+  return members.filter(member => member.role === role);
+}
+
+/**
+ * Returns the candidates for a role, best first: standbys before spares, because they have the data, then members of
+ * failure domains where no member has the role, then members with lower weights.
+ */
+function candidatesFor(
+  role: 'voter' | 'standby',
+  members: readonly RoleMember[],
+  holders: readonly RoleMember[],
+): readonly RoleMember[] {
+  const rank = (member: RoleMember): number =>
+    (member.role === 'standby' ? 0 : 2) +
+    (holders.some(({ failureDomain }) => failureDomain === member.failureDomain) ? 1 : 0);
+  return members
+    .filter(member => member.isUp && (member.role === 'spare' || (role === 'voter' && member.role === 'standby')))
+    .toSorted((a, b) => rank(a) - rank(b) || compare(a.weight, b.weight));
+}
+
+function compare(a: bigint, b: bigint): number {
+  return a < b ? -1 : a > b ? 1 : 0;
+}

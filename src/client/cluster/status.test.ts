@@ -1,0 +1,307 @@
+/** What is concluded from the answers of servers; real clusters are in test/cli/status.txt and test/interop. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { MemberReport, NodeReport } from '../../protocol/report.ts';
+import { statusOf } from './status.ts';
+import type { Answer } from './survey.ts';
+
+type State = NonNullable<MemberReport['following']>['state'];
+
+const address = (id: number): string => `n${id}:1`;
+
+function members(count: number, states: Readonly<Record<number, State>> = {}): MemberReport[] {
+  return Array.from({ length: count }, (_, position) => {
+    const state = states[position + 1];
+    const following = state && { state, silentMs: 0, lag: { entries: 7, bytes: 70, ms: 9000 } };
+    return { id: BigInt(position + 1), address: address(position + 1), role: 'voter', following };
+  });
+}
+
+/** The answer of a node of this version. */
+function ours(id: number, report: Partial<NodeReport>, term = 1): Answer {
+  const metrics = { term, lastIndex: 5 } as NodeReport['metrics'];
+  const self = {
+    version: '1',
+    id: BigInt(id),
+    address: address(id),
+    state: 'follower',
+    members: [],
+    leader: led,
+  } as const;
+  const full: NodeReport = { ...self, encryption: { isOn: false }, metrics, ...report };
+  const isLeader = full.state === 'leader';
+  return { address: full.address, report: full, members: full.members, isLeader, leader: full.leader?.address };
+}
+
+const led = { id: 1n, address: address(1), forMs: 1000 };
+
+function leading(count: number, states: Readonly<Record<number, State>>): Answer {
+  return ours(1, { state: 'leader', leader: led, members: members(count, states) });
+}
+
+const down = (id: number): Answer => ({ address: address(id), error: 'refused' });
+
+test('the status says how many more nodes may fail', () => {
+  const cases: [voters: number, states: Record<number, State>, words: string][] = [
+    [1, {}, 'no further node may fail: there is one voter'],
+    [2, { 2: 'upToDate' }, 'no further node may fail: 2 of 2 voters are up, and 2 are needed'],
+    [3, { 2: 'upToDate', 3: 'upToDate' }, 'one more node may fail'],
+    [3, { 2: 'upToDate', 3: 'behind' }, 'no further node may fail: 2 of 3 voters are up to date, and 2 are needed'],
+    [3, { 2: 'gone', 3: 'gone' }, 'stopped: 1 of 3 voters is up, and 2 are needed'],
+    [5, { 2: 'upToDate', 3: 'upToDate', 4: 'upToDate', 5: 'upToDate' }, '2 more nodes may fail'],
+  ];
+  for (const [voters, states, words] of cases) assert.equal(statusOf([leading(voters, states)]).writes, words);
+});
+
+test('a cluster is healthy only if every member answers and follows, whatever the leader has heard before', () => {
+  const leader = leading(3, { 2: 'upToDate', 3: 'upToDate' });
+  assert.deepEqual(statusOf([leader, ours(2, {}), ours(3, {})]).problems, []);
+  assert.deepEqual(statusOf([leader, ours(2, {}), down(3)]).problems, ['n3:1 is not responding: refused']);
+  const restarted = ours(3, { leader: undefined });
+  assert.deepEqual(statusOf([leader, ours(2, {}), restarted]).problems, [
+    'n3:1 is not following the leader: it reports no leader in term 1',
+  ]);
+  const wiped = ours(7, { address: address(3), waits: 'it waits' });
+  assert.deepEqual(statusOf([leader, ours(2, {}), wiped]).problems, [
+    'n3:1 is gone: node 7 responds at this address',
+    'n3:1 is not a member: it waits',
+  ]);
+  const cut = statusOf([leading(3, { 2: 'upToDate', 3: 'gone' }), down(2), ours(3, { members: members(3) })]);
+  assert.deepEqual(cut.problems, [
+    'n2:1 is not responding: refused',
+    'n3:1 is gone: the leader gets no response from it',
+  ]);
+});
+
+test('a standby of C dqlite is healthy although it never names the leader', () => {
+  const problemsOf = (role: MemberReport['role'], state: State, answer: Answer): readonly string[] => {
+    const known = members(2, { 2: state }).map(member => (member.id === 2n ? { ...member, role } : member));
+    return statusOf([ours(1, { state: 'leader', members: known }), answer]).problems;
+  };
+  const c = { address: address(2), isLeader: false };
+  assert.deepEqual(problemsOf('standby', 'upToDate', c), []);
+  assert.deepEqual(problemsOf('standby', 'behind', c), ['n2:1 is behind by 7 entries']);
+  assert.deepEqual(problemsOf('voter', 'upToDate', c), ['n2:1 is not following the leader: it reports no leader']);
+  assert.deepEqual(problemsOf('standby', 'upToDate', ours(2, { leader: undefined })), [
+    'n2:1 is not following the leader: it reports no leader in term 1',
+  ]);
+});
+
+test('a member that refuses connections is gone, although the leader has just heard from it', () => {
+  const stopped = { ...down(3), isRefused: true };
+  const { problems, mayFail } = statusOf([leading(3, { 2: 'upToDate', 3: 'upToDate' }), ours(2, {}), stopped]);
+  assert.deepEqual([problems, mayFail], [['n3:1 is gone: refused'], 0]);
+});
+
+test('a cluster is healthy only when the leader has given all members their roles', () => {
+  const roles = ['voter', 'spare', 'spare'] as const;
+  const known = members(3).map((member, position) => ({ ...member, role: roles[position]! }));
+  const recovered = ours(1, { state: 'leader', members: known, roles: {} });
+  assert.deepEqual(statusOf([recovered, ours(2, {}), ours(3, {})]).problems, [
+    'n2:1 is still a spare and will become a voter: there are too few voters',
+  ]);
+  const byHand = ours(1, { state: 'leader', members: known });
+  assert.deepEqual(statusOf([byHand, ours(2, {}), ours(3, {})]).problems, []);
+});
+
+test('a leader that was replaced does not count', () => {
+  const old = leading(3, { 2: 'upToDate', 3: 'upToDate' });
+  const leader = { id: 2n, address: address(2), forMs: 10 };
+  const successor = ours(2, { state: 'leader', leader, members: members(3, { 1: 'gone', 3: 'upToDate' }) }, 2);
+  const { leader: found, term } = statusOf([old, successor]);
+  assert.deepEqual([found?.address, term], [address(2), 2]);
+});
+
+test('no leader: the answer of each member is the reason', () => {
+  const candidate = ours(1, { state: 'candidate', leader: undefined, members: members(3) }, 4);
+  const { problems, canWrite, leader } = statusOf([candidate, down(2), down(3)]);
+  assert.deepEqual([canWrite, leader], [false, undefined]);
+  assert.deepEqual(problems, [
+    'no server leads; writes are stopped: 1 of 3 voters is up, and 2 are needed',
+    'n1:1: reports no leader in term 4',
+    'n2:1: refused',
+    'n3:1: refused',
+  ]);
+});
+
+test('a cluster of C nodes: who answers is up', () => {
+  const known = members(3);
+  const follower = (id: number): Answer => ({
+    address: address(id),
+    leader: address(1),
+    isLeader: false,
+    members: known,
+  });
+  const leader = { ...follower(1), isLeader: true };
+  const all = statusOf([leader, follower(2), follower(3)]);
+  assert.deepEqual([all.isHealthy, all.writes, all.term], [true, 'one more node may fail', undefined]);
+  assert.deepEqual(
+    all.members.map(({ state }) => state),
+    ['leader', 'reachable', 'reachable'],
+  );
+  assert.deepEqual(statusOf([leader, follower(2), down(3)]).problems, ['n3:1 is gone: refused']);
+});
+
+test('servers that are no members: one that waits, one of another cluster, one behind another address', () => {
+  const leader = leading(2, { 2: 'upToDate' });
+  const waiting = ours(9, { waits: 'it waits' });
+  const stranger = ours(8, { cluster: 'ff', members: members(1) });
+  const tunnel = { ...ours(2, { members: members(2) }), address: 'localhost:7' };
+  assert.deepEqual(statusOf([leader, waiting, stranger, tunnel, down(2)]).problems, [
+    'n9:1 is not a member: it waits',
+    'n8:1 is not a member: it belongs to cluster ff',
+  ]);
+});
+
+test('an old configuration, as spares and removed nodes have it, makes no cluster unhealthy', () => {
+  const leader = leading(2, { 2: 'upToDate' });
+  const removed = ours(3, { members: members(3) });
+  const dead = down(4);
+  const namedOnly = [removed, dead].map(answer => ({ ...answer, isNamed: true }));
+  assert.deepEqual(statusOf([leader, ours(2, {}), ...namedOnly]).problems, []);
+  assert.deepEqual(statusOf([leader, ours(2, {}), removed, dead]).problems, [
+    'n3:1 is not a member: it was removed from the cluster',
+    'n4:1 is not a member: refused',
+  ]);
+  // One that waits is worth a word in any case.
+  const waiting = { ...ours(5, { waits: 'it waits' }), isNamed: true };
+  assert.deepEqual(statusOf([leader, ours(2, {}), waiting]).problems, ['n5:1 is not a member: it waits']);
+});
+
+test('another node at the address of a member is told', () => {
+  const lost = ours(7, { address: address(2), waits: 'it waits' });
+  assert.deepEqual(statusOf([leading(2, { 2: 'gone' }), lost]).problems, [
+    'n2:1 is gone: node 7 responds at this address',
+    'n2:1 is not a member: it waits',
+  ]);
+});
+
+test('a cluster whose archive does not work is not healthy', () => {
+  const whole = { place: '/archive', entry: 4, lagMs: 0, problem: undefined, gap: undefined, proof: undefined };
+  const problemsWith = (archive: NodeReport['archive']): readonly string[] =>
+    statusOf([ours(1, { state: 'leader', leader: led, members: members(1), archive })]).problems;
+  assert.deepEqual(problemsWith(whole), []);
+  assert.deepEqual(problemsWith({ ...whole, problem: 'the disk is full' }), [
+    'the archive cannot be written: the disk is full',
+  ]);
+  assert.deepEqual(problemsWith({ ...whole, upkeepProblem: 'AccessDenied' }), [
+    'archive maintenance is failing: AccessDenied',
+  ]);
+  const withSpare = members(2).with(1, { id: 2n, address: address(2), role: 'spare' });
+  const { problems } = statusOf([ours(1, { state: 'leader', members: withSpare }), ours(2, { archive: whole })]);
+  assert.deepEqual(problems, [
+    'nothing is being archived, because only spares have an archive configured: make n2:1 a standby or a voter',
+  ]);
+  const proof = { entry: 4, at: '2026-12-24T12:00:00.000Z', defect: 'page 2 of app.db differs' };
+  assert.deepEqual(problemsWith({ ...whole, proof }), ['the databases cannot be restored: page 2 of app.db differs']);
+});
+
+test('merging is not reported as paused for a member that responds again', () => {
+  const mergeWaitsFor = `${address(2)} is not responding`;
+  const archive = {
+    place: '/a',
+    entry: 4,
+    lagMs: 0,
+    problem: undefined,
+    gap: undefined,
+    proof: undefined,
+    mergeWaitsFor,
+  };
+  const leader = ours(1, { state: 'leader', members: members(2), archive });
+  assert.equal(statusOf([leader, down(2)]).archive!.mergeWaitsFor, mergeWaitsFor);
+  assert.equal(statusOf([leader, ours(2, {})]).archive!.mergeWaitsFor, undefined);
+});
+
+const upToDate = { 2: 'upToDate', 3: 'upToDate' } as const;
+const checking = (id: number, report: Partial<NodeReport> = {}): Answer => ours(id, { findings: [], ...report });
+const checkingLeader = (report: Partial<NodeReport> = {}): Answer =>
+  checking(1, { state: 'leader', members: members(3, upToDate), ...report });
+
+test('the severity of a finding decides about health and restarts', () => {
+  const findings = (['warning', 'problem', 'unsafe-restart'] as const).map(severity => ({
+    kind: 'test',
+    severity,
+    message: severity,
+  }));
+  const status = statusOf([checkingLeader(), checking(2, { findings }), checking(3)]);
+  assert.deepEqual(status.warnings, ['n2:1: warning']);
+  assert.deepEqual(status.problems, ['n2:1: problem', 'n2:1: unsafe-restart']);
+  assert.deepEqual(status.restartBlockers, ['n2:1: unsafe-restart']);
+  assert.equal(
+    statusOf([checkingLeader(), checking(2, { findings: findings.slice(0, 1) }), checking(3)]).isHealthy,
+    true,
+  );
+});
+
+test('a member that is too old to give evidence is a warning', () => {
+  const { isHealthy, warnings } = statusOf([checkingLeader(), checking(2), ours(3, {})]);
+  assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs version 1, which does not check that it could restart']]);
+});
+
+test("a clock in the future does not hide another member's failed verification", () => {
+  const verified = (entry: number, at: string, defect?: string): Partial<NodeReport> => ({
+    archive: { place: 'archive', entry: 9, lagMs: 0, proof: { entry, at, defect } },
+  });
+  const problemsAt = (entry: number): readonly string[] =>
+    statusOf([
+      checkingLeader({ archive: { place: 'archive', entry: 9, lagMs: 0 } }),
+      checking(2, verified(entry, '2030-01-01T00:00:00Z')),
+      checking(3, verified(5, '2026-01-01T00:00:00Z', 'a page differs')),
+    ]).problems;
+  const defect = ['the databases cannot be restored: a page differs'];
+  assert.deepEqual([4, 5, 6].map(problemsAt), [defect, defect, []]);
+});
+
+test('an application whose supervisors have not reported to the leader is a problem', () => {
+  const problemsWith = (report: Partial<NodeReport>): readonly string[] =>
+    statusOf([checkingLeader(report), checking(2, { supervises: 'app' }), checking(3)]).problems;
+  const machines = [{ address: address(2), state: 'running' }] as const;
+  assert.deepEqual(problemsWith({ applications: [{ name: 'app', isEverywhere: false, epoch: 1, machines }] }), []);
+  assert.match(problemsWith({}).join(), /^the application "app" is not running, or its supervisors have not reported/);
+});
+
+test('an archive that no node writes is a problem', () => {
+  const problemsWith = (isDeputy: boolean): readonly string[] =>
+    statusOf([checkingLeader(), checking(2, { archive: { place: 'archive', lagMs: 0, isDeputy } }), checking(3)])
+      .problems;
+  assert.deepEqual(problemsWith(true), []);
+  assert.match(problemsWith(false).join(), /^no node is writing the archive: n1:1 leads without one/);
+});
+
+test('different archive locations are a warning', () => {
+  const at = (place: string): Partial<NodeReport> => ({ archive: { place, lagMs: 0 } });
+  const statusWith = (place: string) =>
+    statusOf([checkingLeader(at('a')), checking(2, at('a')), checking(3, at(place))]);
+  assert.deepEqual(statusWith('a').warnings, []);
+  assert.equal(statusWith('b').isHealthy, true);
+  assert.match(statusWith('b').warnings.join(), /the same --archive: a on n1:1, a on n2:1, b on n3:1$/);
+});
+
+test('a member with an empty log is not up to date, whatever the leader remembers', () => {
+  const metrics = { term: 1, lastIndex: 0 } as NodeReport['metrics'];
+  const { restartBlockers } = statusOf([checkingLeader(), checking(2, { metrics }), checking(3)]);
+  assert.deepEqual(restartBlockers, ['n2:1 is behind: its log is empty']);
+});
+
+test('a pair is protected only if both voters report that they could take over', () => {
+  const witness = { location: '/w', protection: 'protected', takeovers: 0 } as const;
+  const pair = members(2, { 2: 'upToDate' });
+  const summary = (leader: Partial<NodeReport>, other: Answer): unknown[] => {
+    const status = statusOf([ours(1, { state: 'leader', members: pair, witness, ...leader }), other]);
+    return [status.witness?.state, status.mayFail, status.restartBlockers.at(-1)];
+  };
+  const follower = ours(2, { witness });
+  assert.deepEqual(summary({}, follower), ['protected', 1, undefined]);
+  const broken = ours(2, { witness: { ...witness, protection: 'no-failover', problem: 'access denied' } });
+  assert.deepEqual(summary({}, broken), ['noFailover', 0, 'no failover: n2:1: access denied']);
+  assert.deepEqual(summary({}, ours(2, {})), ['noFailover', 0, 'no failover: n2:1 does not use this witness']);
+  assert.deepEqual(summary({}, down(2)), ['noFailover', 0, 'no failover: n2:1 is not responding']);
+  assert.deepEqual(summary({ members: [pair[0]!, { ...pair[1]!, role: 'standby' }] }, down(2)), [
+    ...['oneCopy', 0],
+    'one copy: new commits are stored only on n1:1, until n2:1 is back',
+  ]);
+  assert.deepEqual(summary({ witness: undefined }, follower), [undefined, 0, undefined]);
+  assert.equal(summary({ state: 'follower', leader: undefined }, down(2))[0], 'waiting');
+  assert.equal(summary({ members: members(3) }, follower)[0], 'majority');
+});

@@ -1,0 +1,59 @@
+/** The tables that instances use to coordinate. They are created on first use, if the client has permission. */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_BUSY, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
+import type { Statements } from './database.ts';
+
+const MAX_ATTEMPTS = 10;
+
+/** Returns whether a statement failed because the leader was lost or another client held the write lock. */
+export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
+  ['CONNECTION', 'LEADERSHIP_LOST', 'NOT_LEADER'].includes(code) || (sqliteCode & 0xff) === SQLITE_BUSY;
+
+/**
+ * Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be
+ * idempotent.
+ */
+export async function withTable<T>(
+  db: Pick<Statements, 'exec'>,
+  table: string,
+  definition: string,
+  work: () => Promise<T>,
+): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    if (!(error instanceof DqliteError) || !error.message.includes(`no such table: ${table}`)) throw error;
+  }
+  await create(db, table, definition);
+  return work();
+}
+
+/** Errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
+async function create(db: Pick<Statements, 'exec'>, table: string, definition: string): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      await db.exec(definition);
+      return;
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      const { code, sqliteCode } = error;
+      if (attempt < MAX_ATTEMPTS && isTransient(error)) continue;
+      const effect = { committed: false, cause: error } as const;
+      if (sqliteCode !== SQLITE_PERM) {
+        throw new DqliteError(code, error.message, { ...effect, ...(sqliteCode === undefined ? {} : { sqliteCode }) });
+      }
+      const { message, hint } = missingRight(table, definition);
+      throw new DqliteError('SQLITE', message, { hint, ...effect });
+    }
+  }
+}
+
+/** Returns the error for a client that may not create a table. */
+export const missingRight = (
+  table: string,
+  definition: string,
+): { readonly message: string; readonly hint: string } => ({
+  message: `the table ${table} does not exist yet, and this client is not allowed to create it`,
+  hint: `run this statement from a client with the "owner" permission: ${definition}`,
+});

@@ -1,0 +1,12 @@
+/** Coordinates the instances of an application: idempotent transactions, locks, notifications and migrations. */
+export { Locks, type LockOptions } from './lock.ts';
+export { followLease } from './lock-lease.ts';
+export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from '../migrations/migrate.ts';
+export type { MigrationState, MigrationStatus } from '../migrations/plan.ts';
+export { sleep, within } from './database.ts';
+export { isTransient, missingRight } from './helper-table.ts';
+export { checkChannel, notify } from './message-table.ts';
+export { once, type OnceOptions } from './once.ts';
+export type { KeyFor, OnceResult } from './once-result.ts';
+export { KEEP_SECONDS, ONCE } from './once-table.ts';
+export { readDirectory as readMigrations, type MigrationDirectory } from '../migrations/directory.ts';

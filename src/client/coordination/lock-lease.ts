@@ -1,0 +1,116 @@
+/** The owner's side of a lock: renews the lease, and aborts a signal before expiry (design rules, "Locks"). */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Timer, World } from './database.ts';
+import { claimMs, TIMING, type LockRow } from './lock-table.ts';
+
+const RETRY_MS = 20;
+
+const LEASES = new WeakMap<AbortSignal, Lease>();
+
+/** Calls `listener` with the time for which the lock is still guaranteed, immediately and after each change. */
+export function followLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
+  LEASES.get(signal)!.follow(listener);
+}
+
+export class Lease {
+  readonly #row: LockRow;
+  readonly #clock: World['clock'];
+  readonly #owner: string;
+  readonly #leaseMs: number;
+  readonly #controller = new AbortController();
+  readonly #timers = new Map<'expiry' | 'renewal' | 'read', Timer>();
+  /** No other instance can acquire the lock before this time on the monotonic clock. */
+  #untilMs = -Infinity;
+  #renewedMs: number;
+  #isOver = false;
+  #listener: ((leftMs: number) => void) | undefined = undefined;
+
+  /** `sentMs` is the send time of the write that acquired or renewed the lock. */
+  constructor(row: LockRow, clock: World['clock'], owner: string, leaseMs: number, sentMs: number) {
+    this.#row = row;
+    this.#clock = clock;
+    this.#owner = owner;
+    this.#leaseMs = leaseMs;
+    this.#renewedMs = sentMs;
+    this.#renewed(sentMs);
+    LEASES.set(this.signal, this);
+  }
+
+  /** Aborted before another instance can acquire the lock. */
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  follow(listener: (leftMs: number) => void): void {
+    this.#listener = listener;
+    this.#notify();
+  }
+
+  #notify(): void {
+    this.#listener?.(this.#isOver ? 0 : this.#untilMs - this.#clock.monotonicMs());
+  }
+
+  /** Stops renewing, and aborts the signal. */
+  abort(reason: unknown): void {
+    if (this.#isOver) return;
+    this.#stop();
+    this.#controller.abort(reason);
+  }
+
+  release(): Promise<void> {
+    this.#stop();
+    return this.#row.release(this.#owner);
+  }
+
+  #stop(): void {
+    this.#isOver = true;
+    this.#notify();
+    for (const timer of this.#timers.values()) timer.cancel();
+  }
+
+  #renewed(sentMs: number): void {
+    this.#renewedMs = sentMs;
+    this.#extend(sentMs + TIMING.afterRenewal * this.#leaseMs);
+    this.#at('renewal', sentMs + TIMING.renewal * this.#leaseMs, () => void this.#renew());
+    this.#at('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#read());
+  }
+
+  #extend(untilMs: number): void {
+    if (untilMs <= this.#untilMs) return;
+    this.#untilMs = untilMs;
+    this.#notify();
+    this.#at('expiry', untilMs, () => {
+      const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedMs);
+      this.#lose(`it could not be renewed for ${silentMs} ms`);
+    });
+  }
+
+  async #renew(): Promise<void> {
+    const sentMs = this.#clock.monotonicMs();
+    const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch(() => undefined);
+    if (isOwner === true) this.#renewed(sentMs);
+    else if (isOwner === false) this.#lose('another instance now holds it');
+    else this.#at('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
+  }
+
+  /** Extends the lease by reading. A long write blocks renewals, but also the claim that precedes a takeover. */
+  async #read(): Promise<void> {
+    const sentMs = this.#clock.monotonicMs();
+    this.#at('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());
+    const state = await this.#row.read({ timeoutMs: this.#leaseMs / 3 }).catch(() => 'failed' as const);
+    if (state === 'failed') return;
+    if (state?.owner !== this.#owner) this.#lose('another instance now holds it');
+    else if (state.silentMs < claimMs(this.#leaseMs)) this.#extend(sentMs + TIMING.afterRead * this.#leaseMs);
+  }
+
+  #lose(reason: string): void {
+    this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" was lost: ${reason}`));
+  }
+
+  #at(purpose: 'expiry' | 'renewal' | 'read', timeMs: number, action: () => void): void {
+    this.#timers.get(purpose)?.cancel();
+    if (this.#isOver) return;
+    this.#timers.set(purpose, this.#clock.setTimer(Math.max(0, timeMs - this.#clock.monotonicMs()), action));
+  }
+}

@@ -1,0 +1,110 @@
+/**
+ * The waiter's side of a lock: measures the silence, which is the time since the owner's last renewal (design rules,
+ * "Locks"). A client's calls share the measurement and store it in the table, so waiting time accumulates across calls
+ * and processes. Only durations are stored, never timestamps.
+ */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { CallOptions, Timer, World } from './database.ts';
+import { isTransient } from './helper-table.ts';
+import { claimMs, leaseOf, TIMING, type LockRow, type LockState } from './lock-table.ts';
+
+/** Node's timers can fire a millisecond early. */
+const TIMER_SLACK_MS = 2;
+
+/** The state of a held lock when this client last read it. */
+interface Seen extends LockState {
+  readonly leaseMs: number;
+  /** The monotonic time since which the owner is known not to have renewed. */
+  readonly sinceMs: number;
+}
+
+export class LockWatch {
+  readonly row: LockRow;
+  readonly #clock: World['clock'];
+  #seen: Seen | undefined = undefined;
+  #isRecording = false;
+  #timer: Timer | undefined = undefined;
+
+  constructor(row: LockRow, clock: World['clock']) {
+    this.row = row;
+    this.#clock = clock;
+  }
+
+  /** Reads the lock, and stores the silence when due. `leaseMs` is the default for owner ids that contain no lease. */
+  async poll(leaseMs: number, options: CallOptions): Promise<LockState | undefined> {
+    const seen = await this.#read(leaseMs, options);
+    if (seen === undefined || this.hasExpired(seen)) return seen;
+    const silentMs = this.#silentMs(seen);
+    const isDue = silentMs === claimMs(seen.leaseMs) || silentMs - seen.silentMs >= TIMING.step * seen.leaseMs;
+    try {
+      return isDue && (await this.#record(seen, options)) ? await this.#read(leaseMs, options) : seen;
+    } catch (error) {
+      // The owner may still release the lock, so ignore write failures until the lease has expired.
+      const isOverdue = this.#clock.monotonicMs() - seen.sinceMs >= seen.leaseMs;
+      if (!(error instanceof DqliteError) || (isOverdue && !isTransient(error))) throw error;
+      return seen;
+    }
+  }
+
+  /** Returns whether the lease described by `state` has expired. */
+  hasExpired(state: LockState): boolean {
+    const seen = this.#seen;
+    return seen !== undefined && isSame(seen, state) && this.#silentMs(seen) >= seen.leaseMs;
+  }
+
+  /**
+   * Must be called when a call stops waiting. Stores the measured silence and schedules the claim, so that the client's
+   * next call succeeds once the lease has expired. Never rejects.
+   */
+  async leave(): Promise<void> {
+    const seen = this.#seen;
+    if (seen === undefined) return;
+    const { leaseMs, sinceMs, silentMs } = seen;
+    const options = { timeoutMs: leaseMs };
+    this.stop();
+    if (silentMs < claimMs(leaseMs)) {
+      const delayMs = Math.max(0, sinceMs + claimMs(leaseMs) - this.#clock.monotonicMs()) + TIMER_SLACK_MS;
+      this.#timer = this.#clock.setTimer(delayMs, () => void this.poll(leaseMs, options).catch(() => {}));
+    }
+    await this.#record(seen, options).catch(() => {});
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  async #read(defaultLeaseMs: number, options: CallOptions): Promise<Seen | undefined> {
+    const state = await this.row.read(options);
+    if (state === undefined) return (this.#seen = undefined);
+    // Use the time after the read, because the state may have been written while the read was in flight.
+    const sinceMs = this.#clock.monotonicMs() - state.silentMs;
+    const leaseMs = leaseOf(state.owner) ?? defaultLeaseMs;
+    const last = this.#seen;
+    // The owner keeps the lock while it finds no claim, so any delay in storing the claim must not count as silence.
+    const isNewClaim = last !== undefined && last.silentMs < claimMs(leaseMs) && state.silentMs >= claimMs(leaseMs);
+    const continues = last !== undefined && isSame(last, state) && !isNewClaim;
+    return (this.#seen = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });
+  }
+
+  #silentMs({ sinceMs, silentMs, leaseMs }: Seen): number {
+    const limitMs = silentMs < claimMs(leaseMs) ? claimMs(leaseMs) : Infinity;
+    return Math.min(Math.floor(this.#clock.monotonicMs() - sinceMs), limitMs);
+  }
+
+  /** Returns whether there was something to store. */
+  async #record(seen: Seen, options: CallOptions): Promise<boolean> {
+    const silentMs = this.#silentMs(seen);
+    if (this.#isRecording || silentMs <= seen.silentMs) return false;
+    this.#isRecording = true;
+    try {
+      await this.row.record({ ...seen, silentMs }, options);
+      return true;
+    } finally {
+      this.#isRecording = false;
+    }
+  }
+}
+
+const isSame = (one: LockState, other: LockState): boolean =>
+  one.owner === other.owner && one.renewals === other.renewals;

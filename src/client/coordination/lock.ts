@@ -1,0 +1,182 @@
+/** Distributed locks, each held by one application instance at a time (design rules, "Locks"). */
+
+import { delayOf } from '../../base/lib/backoff.ts';
+import { encodeHex } from '../../base/lib/bytes.ts';
+import { abortError, DqliteError } from '../../base/lib/errors.ts';
+import { within, type World } from './database.ts';
+import { isTransient } from './helper-table.ts';
+import { Lease } from './lock-lease.ts';
+import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from './lock-table.ts';
+import { LockWatch } from './lock-watch.ts';
+
+export interface LockOptions {
+  /** Cancels the wait for the lock, and aborts the signal passed to `work`. */
+  readonly signal?: AbortSignal | undefined;
+  /** How long the lock outlives a crashed or partitioned owner, from 100 ms to one day. Default 15 s. */
+  readonly leaseMs?: number | undefined;
+}
+
+const LEASE_MS = 15_000;
+/** An owner must be able to renew its lease a few times on a busy machine. */
+const MIN_LEASE_MS = 100;
+const MAX_LEASE_MS = 86_400_000;
+const BACKOFF = { firstMs: 20, maxMs: 250 };
+/** How long a failed or aborted call waits for its final writes, in case the process is about to exit. */
+const LEAVE_MS = 200;
+/** The maximum number of locks that a client tracks. After eviction, measurement resumes from the stored silence. */
+const MAX_WATCHES = 1000;
+
+/** Tracks a client's calls that hold or are waiting for a lock. */
+export class Locks {
+  readonly #world: World;
+  readonly #connections: LockConnections;
+  /** Ordered from least to most recently used. */
+  readonly #watches = new Map<string, LockWatch>();
+  /** For each call, a promise that resolves when it has ended. */
+  readonly #calls = new Map<AbortController, Promise<unknown>>();
+
+  constructor(world: World, connections: LockConnections) {
+    this.#world = world;
+    this.#connections = connections;
+  }
+
+  /** Runs `work` while no other instance has the lock. */
+  async run<T>(
+    name: string,
+    work: (signal: AbortSignal) => Promise<T>,
+    { signal, leaseMs = LEASE_MS }: LockOptions = {},
+  ): Promise<T> {
+    if (!(leaseMs >= MIN_LEASE_MS && leaseMs <= MAX_LEASE_MS)) {
+      throw new DqliteError(
+        'USAGE',
+        `leaseMs must be between ${MIN_LEASE_MS} and ${MAX_LEASE_MS} (one day), not ${leaseMs}`,
+      );
+    }
+    // On Node 20, `AbortSignal.any` lets a signal from `AbortSignal.timeout` be garbage-collected.
+    const call = new AbortController();
+    const abort = (): void => call.abort(signal!.reason instanceof DqliteError ? signal!.reason : abortError(signal!));
+    if (signal?.aborted === true) abort();
+    signal?.addEventListener('abort', abort, { once: true });
+    const running = this.#run(name, work, Math.ceil(leaseMs), call.signal);
+    this.#calls.set(call, Promise.allSettled([running]));
+    try {
+      return await running;
+    } finally {
+      signal?.removeEventListener('abort', abort);
+      this.#calls.delete(call);
+    }
+  }
+
+  async #run<T>(
+    name: string,
+    work: (signal: AbortSignal) => Promise<T>,
+    leaseMs: number,
+    signal: AbortSignal,
+  ): Promise<T> {
+    signal.throwIfAborted();
+    const lease = await new Acquisition(this.#world, this.#watch(name), leaseMs, signal).run();
+    signal.addEventListener('abort', () => lease.abort(signal.reason), { once: true });
+    try {
+      signal.throwIfAborted();
+      return await work(lease.signal);
+    } finally {
+      await lease.release();
+    }
+  }
+
+  #watch(name: string): LockWatch {
+    const watches = this.#watches;
+    const watch = watches.get(name) ?? new LockWatch(new LockRow(this.#connections, name), this.#world.clock);
+    watches.delete(name);
+    watches.set(name, watch);
+    if (watches.size > MAX_WATCHES) watches.delete(watches.keys().next().value!);
+    return watch;
+  }
+
+  /** Aborts all calls, and waits up to `timeoutMs` for them to release their locks. */
+  async close(timeoutMs: number): Promise<void> {
+    for (const call of this.#calls.keys()) call.abort(new DqliteError('CLOSED', 'the client was closed'));
+    await within(this.#world.clock, timeoutMs, Promise.all(this.#calls.values()), true);
+    for (const watch of this.#watches.values()) watch.stop();
+  }
+}
+
+/** One call's attempt to acquire a lock. */
+class Acquisition {
+  readonly #world: World;
+  readonly #watch: LockWatch;
+  readonly #leaseMs: number;
+  readonly #signal: AbortSignal;
+  /** The owner id of this call's last attempt, if that attempt may have succeeded. */
+  #owner: string | undefined = undefined;
+
+  constructor(world: World, watch: LockWatch, leaseMs: number, signal: AbortSignal) {
+    this.#world = world;
+    this.#watch = watch;
+    this.#leaseMs = leaseMs;
+    this.#signal = signal;
+  }
+
+  async run(): Promise<Lease> {
+    const signal = this.#signal;
+    const watch = this.#watch;
+    try {
+      for (let attempt = 0; ; attempt++) {
+        const lease = await this.#tryOnce();
+        if (lease !== undefined) return lease;
+        await pause(this.#world, delayOf(BACKOFF, attempt), signal);
+      }
+    } catch (error) {
+      const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
+      await within(this.#world.clock, LEAVE_MS, Promise.all([released, watch.leave()]), true);
+      throw signal.aborted ? signal.reason : error;
+    }
+  }
+
+  async #tryOnce(): Promise<Lease | undefined> {
+    const { clock } = this.#world;
+    const watch = this.#watch;
+    // Read first, because a write could be stuck behind one of the owner's long writes.
+    const state = await watch.poll(this.#leaseMs, { signal: this.#signal });
+    const isOwner = state !== undefined && state.owner === this.#owner;
+    if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
+    const sentMs = clock.monotonicMs();
+    if (!(await this.#write(state, isOwner))) return undefined;
+    // A slow write has used up most of the lease. The next attempt renews it.
+    if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
+    return new Lease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
+  }
+
+  /** Acquires or renews the lock. Returns true only if the write is known to have succeeded. */
+  async #write(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
+    const { row } = this.#watch;
+    const options = { signal: this.#signal };
+    // Use a new id for each attempt. If the row returned to an earlier state, waiters would mistake that for silence.
+    const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#world), this.#leaseMs);
+    this.#owner = owner;
+    try {
+      if (await (isOwner ? row.renew(owner, options) : row.take(owner, state, options))) return true;
+      this.#owner = undefined;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || !isTransient(error)) throw error;
+    }
+    return false;
+  }
+}
+
+function uniqueId({ random }: World): string {
+  const bytes = new Uint8Array(16);
+  random.fill(bytes);
+  return encodeHex(bytes);
+}
+
+/** Waits for `delayMs`. Throws `signal.reason` as soon as the signal is aborted. */
+async function pause(world: World, delayMs: number, signal: AbortSignal): Promise<void> {
+  signal.throwIfAborted();
+  let wake!: () => void;
+  const aborted = new Promise<void>(resolve => (wake = resolve));
+  signal.addEventListener('abort', wake);
+  await within(world.clock, delayMs, aborted, true);
+  signal.removeEventListener('abort', wake);
+  signal.throwIfAborted();
+}

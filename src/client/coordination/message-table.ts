@@ -1,0 +1,96 @@
+/**
+ * The table behind `notify` and `listen` (design rules, "Notifications"). Ids are consecutive in commit order, so a
+ * listener detects every gap.
+ *
+ * The table has no rowid, so a notification leaves `last_insert_rowid()` alone. A trigger prunes it, because the change
+ * count of a separate DELETE would make optimistic transactions conflict. The newest row is never deleted.
+ */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
+import type { CallOptions, Statements } from './database.ts';
+import { withTable } from './helper-table.ts';
+
+const KEEP_MS = 300_000;
+const KEEP_MESSAGES = 100_000;
+/** When the large messages exceed this size together, the oldest quarter is deleted. The count limits the others. */
+const KEEP_BYTES = 64 * 1024 * 1024;
+const LARGE_BYTES = 1024;
+/** One notification deletes at most this many expired messages. */
+const PRUNE_MESSAGES = 1000;
+/** A message from further in the future was written under a wrong clock, and must not hold up pruning. */
+const FUTURE_MS = 24 * 60 * 60 * 1000;
+const MAX_CHANNEL_LENGTH = 255;
+const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
+
+/** Milliseconds, because the time distinguishes messages with the same id. A C leader's SQLite may predate `subsec`. */
+const NOW_MS = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
+
+const bytesOf = (text: string): string => `length(CAST(${text} AS BLOB))`;
+const IS_LARGE = `${bytesOf('message')} > ${LARGE_BYTES}`;
+const LARGE_MESSAGES = `${MESSAGE_TABLE} INDEXED BY ${MESSAGE_TABLE}_large WHERE ${IS_LARGE}`;
+
+const DEFINITION = [
+  `CREATE TABLE IF NOT EXISTS ${MESSAGE_TABLE} (id INTEGER PRIMARY KEY, at INTEGER NOT NULL DEFAULT (${NOW_MS}),
+  channel TEXT NOT NULL, message TEXT NOT NULL CHECK (json_valid(message))) STRICT, WITHOUT ROWID`,
+  `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_prune AFTER INSERT ON ${MESSAGE_TABLE} BEGIN
+  DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${MESSAGE_TABLE}
+  WHERE +id > NEW.id - ${KEEP_MESSAGES} AND at BETWEEN NEW.at - ${KEEP_MS} AND NEW.at + ${FUTURE_MS}
+  OR id - ${PRUNE_MESSAGES} >= (SELECT min(id) FROM ${MESSAGE_TABLE}) ORDER BY id LIMIT 1); END`,
+  `CREATE INDEX IF NOT EXISTS ${MESSAGE_TABLE}_large ON ${MESSAGE_TABLE} (id, ${bytesOf('message')}) WHERE ${IS_LARGE}`,
+  // The sum reads the whole index, so only every 64th message and the very large ones compute it.
+  `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_limit AFTER INSERT ON ${MESSAGE_TABLE}
+  WHEN (NEW.id % 64 = 0 OR ${bytesOf('NEW.message')} > 65536)
+  AND (SELECT sum(${bytesOf('message')}) FROM ${LARGE_MESSAGES}) > ${KEEP_BYTES} BEGIN
+  DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${LARGE_MESSAGES}
+  ORDER BY id LIMIT 1 OFFSET (SELECT count(*) / 4 FROM ${LARGE_MESSAGES})); END`,
+];
+const INSERT = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
+  VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;
+
+/** Throws DqliteError USAGE. */
+export function checkChannel(channel: unknown): void {
+  // The database would replace a lone surrogate, and the name would then match no listener.
+  const isText = typeof channel === 'string' && !/[\0\p{Surrogate}]/u.test(channel);
+  if (isText && channel !== '' && channel.length <= MAX_CHANNEL_LENGTH) return;
+  throw new DqliteError('USAGE', `a channel must be a string of 1 to ${MAX_CHANNEL_LENGTH} characters, without NUL`, {
+    committed: false,
+  });
+}
+
+/** `atomically` must run its statements in one transaction, because a table without its trigger would grow forever. */
+export async function notify(
+  db: Pick<Statements, 'exec'>,
+  atomically: (statements: readonly string[]) => ReturnType<Statements['exec']>,
+  channel: string,
+  message: unknown,
+  options: CallOptions,
+): Promise<void> {
+  checkChannel(channel);
+  const parameters = [channel, jsonOf(message)];
+  const creator = { exec: () => atomically(DEFINITION) };
+  await withTable(creator, MESSAGE_TABLE, DEFINITION.join(';\n'), () => db.exec(INSERT, parameters, options));
+}
+
+function jsonOf(message: unknown): string {
+  let json: string | undefined;
+  let cause: unknown;
+  try {
+    json = JSON.stringify(message ?? null);
+  } catch (error) {
+    cause = error;
+  }
+  if (json === undefined) {
+    throw new DqliteError('USAGE', 'the message of notify() cannot be serialized as JSON', {
+      hint: 'pass plain values: convert a bigint to a string, for example',
+      committed: false,
+      cause,
+    });
+  }
+  const bytes = Buffer.byteLength(json);
+  if (bytes <= MAX_MESSAGE_BYTES) return json;
+  throw new DqliteError('USAGE', `the message of notify() has ${bytes} bytes, but the limit is ${MAX_MESSAGE_BYTES}`, {
+    hint: 'store the data in a table, and send its key',
+    committed: false,
+  });
+}

@@ -1,0 +1,43 @@
+/**
+ * The table of idempotency keys, for the client's `once` and for HTTP requests with an `Idempotency-Key`.
+ *
+ * Version 0.3.0 uses the same table, and a client with only the "write" permission cannot add a column. Additional data
+ * about a key is therefore stored in separate rows. These rows have BLOB keys, which cannot collide with application
+ * keys, and every version deletes them when they expire.
+ */
+
+import { ONCE_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
+
+const REQUEST = "CAST('request ' || ?1 AS BLOB)";
+const FENCE = "CAST('fence ' || ?1 AS BLOB)";
+
+/** How long keys are kept by default. */
+export const KEEP_SECONDS: number = 24 * 60 * 60;
+
+type Name = 'table' | 'definition' | 'take' | 'read' | 'forget' | 'keep' | 'keepRequest' | 'readRequest' | 'fence';
+
+/** The first parameter of each statement is the key. */
+export const ONCE: Readonly<Record<Name, string>> = {
+  table: TABLE,
+  definition: `CREATE TABLE IF NOT EXISTS ${TABLE} (key TEXT PRIMARY KEY, until INTEGER NOT NULL, answer TEXT) WITHOUT ROWID;
+  CREATE INDEX IF NOT EXISTS dqlite_once_until ON ${TABLE} (until)`,
+  /**
+   * Stores the key for ?2 seconds. Returns a row if the key is new or expired more than ?3 seconds ago. The row contains the
+   * fence, so an optimistic transaction conflicts at its COMMIT if the fence has changed.
+   */
+  take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
+  ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3
+  RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE})`,
+  /** Returns the stored result and the number of seconds since the key expired. */
+  read: `SELECT answer, unixepoch() - until FROM ${TABLE} WHERE key = ?1`,
+  /** Deletes up to twice as many expired rows as a call can add, so the table shrinks without slowing down any call. */
+  forget: `DELETE FROM ${TABLE} WHERE key IN (SELECT key FROM ${TABLE} WHERE until < unixepoch() ORDER BY until LIMIT 4)`,
+  keep: `UPDATE ${TABLE} SET answer = ?2 WHERE key = ?1`,
+  /** Stores the fingerprint of the HTTP request that claimed the key. */
+  keepRequest: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) SELECT ${REQUEST}, until, ?2 FROM ${TABLE} WHERE key = ?1`,
+  /** Returns the result and the fingerprint. A fingerprint with a different expiry is from an earlier request. */
+  readRequest: `SELECT taken.answer, request.answer FROM ${TABLE} AS taken
+  LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST} AND request.until = taken.until WHERE taken.key = ?1`,
+  /** Aborts every transaction that has claimed the key but has not committed yet. */
+  fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE}, unixepoch() + ${KEEP_SECONDS}, hex(randomblob(8)))`,
+};

@@ -1,0 +1,145 @@
+/**
+ * Transactions that take effect exactly once (design rules, "Idempotency keys"). The first statement of the transaction
+ * writes its key. If the client does not learn the outcome, it runs the transaction again: the key exists if, and only if,
+ * an attempt has committed.
+ */
+
+import { DqliteError, type ErrorCode } from '../../base/lib/errors.ts';
+import { sleep, type CallOptions, type Database, type Statements, type World } from './database.ts';
+import { withTable } from './helper-table.ts';
+import { KEEP_SECONDS, ONCE } from './once-table.ts';
+
+export interface OnceOptions extends CallOptions {
+  /** How long the key and the result are kept. Default 24 hours. */
+  readonly keepMs?: number | undefined;
+}
+
+/** The maximum number of retries for a transaction that is known to have had no effect. */
+const RETRIES = 20;
+/** The pause after an unknown outcome. */
+const PAUSE_MS = 50;
+/** After these errors, either the caller has stopped waiting or no leader is available to report the outcome. */
+const FINAL: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
+const ARRAYS = { rows: 'array' } as const;
+
+/** A result as the table stores it: JSON, or null for `undefined`. */
+type Answer = string | null;
+
+/** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
+export async function once<Transaction extends Statements>(
+  db: Database<Transaction>,
+  world: World,
+  key: string,
+  work: (transaction: Transaction) => Promise<unknown>,
+  options: OnceOptions = {},
+): Promise<unknown> {
+  if (typeof key !== 'string' || key === '') {
+    throw new DqliteError('USAGE', 'once() requires a key: a string that stays the same when the operation is retried');
+  }
+  const answer = await new OnceCall(db, world, key, options).run(work);
+  return answer === null ? undefined : JSON.parse(answer);
+}
+
+class OnceCall<Transaction extends Statements> {
+  readonly #db: Database<Transaction>;
+  readonly #clock: World['clock'];
+  readonly #key: string;
+  readonly #keepSeconds: number;
+  readonly #options: CallOptions;
+  readonly #startMs: number;
+  /** Whether the latest attempt has reached its COMMIT. An earlier error does not reveal whether the key exists. */
+  #isCommitting = false;
+  /**
+   * The error from a COMMIT whose outcome is unknown. Only a later successful COMMIT can resolve the outcome, because a
+   * deposed leader may serve the preceding statements from a stale snapshot.
+   */
+  #doubt: DqliteError | undefined = undefined;
+
+  constructor(db: Database<Transaction>, { clock }: World, key: string, options: OnceOptions) {
+    const { keepMs = 1000 * KEEP_SECONDS, signal, timeoutMs } = options;
+    this.#db = db;
+    this.#clock = clock;
+    this.#key = key;
+    this.#keepSeconds = Math.ceil(keepMs / 1000);
+    this.#options = { signal, timeoutMs };
+    this.#startMs = clock.monotonicMs();
+  }
+
+  async run(work: (transaction: Transaction) => Promise<unknown>): Promise<Answer> {
+    const attempt = (): Promise<Answer> =>
+      this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: RETRIES });
+    for (;;) {
+      this.#isCommitting = false;
+      try {
+        return await withTable(this.#db, ONCE.table, ONCE.definition, attempt);
+      } catch (error) {
+        const isUnknown = this.#isCommitting && error instanceof DqliteError && error.committed === 'unknown';
+        if (isUnknown) this.#doubt = error;
+        if (this.#doubt === undefined) throw error;
+        if (error instanceof DqliteError && FINAL.includes(error.code)) throw unknownOutcome(error, error.cause);
+        if (!isUnknown) return this.#settle(this.#doubt, error);
+        await sleep(this.#clock, PAUSE_MS);
+      }
+    }
+  }
+
+  async #attempt(transaction: Transaction, work: (transaction: Transaction) => Promise<unknown>): Promise<Answer> {
+    this.#isCommitting = false;
+    const taken = await transaction.query(ONCE.take, [this.#key, this.#keepSeconds, this.#graceSeconds], ARRAYS);
+    let answer: Answer;
+    if (taken.length === 0) {
+      const [row] = await transaction.query(ONCE.read, [this.#key], ARRAYS);
+      answer = row![0] as Answer;
+    } else {
+      await transaction.exec(ONCE.forget);
+      answer = jsonOf(await work(transaction));
+      await transaction.exec(ONCE.keep, [this.#key, answer]);
+    }
+    this.#isCommitting = true;
+    return answer;
+  }
+
+  /** Keeps a key stored by an earlier attempt of this call valid, even if the key has since expired. */
+  get #graceSeconds(): number {
+    return this.#doubt === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
+  }
+
+  /**
+   * Handles a failed retry after an unknown outcome. Returns the result if the earlier attempt committed. Otherwise
+   * fences that attempt, whose COMMIT may still be in flight, and throws the retry's error.
+   */
+  async #settle(doubt: DqliteError, failure: unknown): Promise<Answer> {
+    const readOrFence = async (transaction: Transaction): Promise<Answer | undefined> => {
+      const [row] = await transaction.query(ONCE.read, [this.#key], ARRAYS);
+      if (row !== undefined && Number(row[1]) <= this.#graceSeconds) return row[0] as Answer;
+      await transaction.exec(ONCE.fence, [this.#key]);
+      return undefined;
+    };
+    const answer = await this.#db.transaction(readOrFence, this.#options).catch(() => {
+      throw unknownOutcome(doubt, failure);
+    });
+    if (answer === undefined) throw failure;
+    return answer;
+  }
+}
+
+function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
+  return new DqliteError(code, message, {
+    hint: 'the operation may have taken effect: call once() again with the same key to get the stored result or retry the operation',
+    committed: 'unknown',
+    cause,
+    ...(sqliteCode === undefined ? {} : { sqliteCode }),
+  });
+}
+
+function jsonOf(result: unknown): Answer {
+  try {
+    return JSON.stringify(result) ?? null;
+  } catch (cause) {
+    throw new DqliteError('USAGE', 'the result of once() cannot be serialized as JSON', {
+      hint: 'return plain values: convert a bigint to a string, for example',
+      committed: false,
+      cause,
+    });
+  }
+}

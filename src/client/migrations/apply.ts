@@ -1,0 +1,249 @@
+/** Runs and records a migration in a single transaction (design rules, "Migrations"). */
+
+import { quoteText } from '../../base/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
+import { scanSql } from '../../base/sql/statements.ts';
+import { wordsOf } from '../../base/sql/words.ts';
+import { sleep, type CallOptions, type Statements, type World } from '../coordination/database.ts';
+import { RECORDS } from './history.ts';
+import { type Format, type Migration } from './migration.ts';
+import { ORPHANS, type Recorder } from './records.ts';
+import { ReusedKeyCheck } from './reused-keys.ts';
+import { scriptOf, type Script } from './script.ts';
+
+/** A dedicated connection. */
+export interface Connection extends Statements, AsyncDisposable {}
+
+export interface MigratedDatabase extends Statements {
+  reserve(options?: CallOptions): Promise<Connection>;
+}
+
+export interface Context {
+  readonly db: MigratedDatabase;
+  readonly world: World;
+  readonly call: CallOptions;
+  /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
+  readonly lenient: () => MigratedDatabase & AsyncDisposable;
+  readonly warn: (message: string) => void;
+}
+
+type ForeignKeys = 'on' | 'off';
+
+const VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
+const UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
+  WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
+/** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
+const INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
+const PAUSE_MS = 100;
+const TRANSIENT: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
+const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string literal/;
+/** The tools for all other formats use SQLite builds that accept double-quoted strings. */
+const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
+
+/** Returns false if another instance applied the migration first. */
+export async function apply(context: Context, recorder: Recorder, migration: Migration): Promise<boolean> {
+  const { db, call, warn } = context;
+  const { name } = migration;
+  const script = scriptOf(migration.sql);
+  try {
+    if (!(await runWithForeignKeys(context, recorder, migration, script))) return false;
+  } catch (error) {
+    throw error instanceof DqliteError ? explained(error, migration) : error;
+  }
+  for (const pragma of script.omitted)
+    warn(`the migration ${name} sets PRAGMA ${pragma}, which does not apply to a replicated database`);
+  if (script.vacuums) {
+    await db
+      .exec('VACUUM', [], call)
+      .catch((error: DqliteError) =>
+        warn(`the migration ${name} was applied, but its VACUUM failed: ${error.message}`),
+      );
+  }
+  return true;
+}
+
+/** Each attempt is a transaction that is rolled back if the setting of `foreign_keys` turns out to be wrong. */
+async function runWithForeignKeys(
+  context: Context,
+  recorder: Recorder,
+  migration: Migration,
+  script: Script,
+): Promise<boolean> {
+  const [first, second] = await foreignKeysFor(context, migration, script);
+  const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
+  const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, script.statements, context.call) : undefined;
+  const run = async (keys: ForeignKeys, warning?: string): Promise<boolean> => {
+    const checked = keys === 'off' && warning === undefined ? check : undefined;
+    const sql = transactionOf(recorder, migration, script, keys, checked);
+    const isApplied = await runWithQuotes(context, migration, keys, sql);
+    if (isApplied && warning !== undefined) context.warn(`the migration ${migration.name} ${warning}`);
+    return isApplied;
+  };
+  const because = 'ran with foreign keys on, because turning them off would';
+  try {
+    return await run(first);
+  } catch (error) {
+    const found = check?.findingOf(error);
+    if (found === undefined) {
+      if (second === undefined || !isAboutForeignKeys(error)) throw error;
+      return run(second, second === 'on' ? `${because} leave orphaned rows` : undefined);
+    }
+    const { reuse, table } = found;
+    if (reuse === 'chosen')
+      return run(
+        'off',
+        `ran with foreign keys off and reused keys of ${table}: any child rows now refer to the new rows`,
+      );
+    if (reuse === 'unrelated' && second === 'on')
+      return run('on', `${because} attach the children of deleted rows to new rows of ${table}`);
+    const remedy =
+      reuse === 'rebuilt'
+        ? 'copy the ids into the rebuilt table and delete rows in a separate migration'
+        : 'add PRAGMA foreign_keys=ON to the file to run the ON DELETE actions';
+    throw new DqliteError('CONFIGURATION', `new rows of ${table} would get the ids and the children of deleted rows`, {
+      hint: `${remedy}, or add PRAGMA foreign_keys=OFF to keep the child rows`,
+      committed: false,
+    });
+  }
+}
+
+/** Returns the `foreign_keys` setting to try first, and a fallback in case that fails with a foreign key error. */
+async function foreignKeysFor(
+  { db, call }: Context,
+  { format, sql }: Migration,
+  { foreignKeys, mayDelete, mayUpdate, mayInsert }: Script,
+): Promise<readonly [ForeignKeys, ForeignKeys?]> {
+  if (foreignKeys !== undefined) return [foreignKeys];
+  if (format === 'plain' || format === 'Prisma') return ['on'];
+  // The other tools leave foreign keys off by default. But running with foreign keys off requires checking the whole
+  // database afterwards, which can usually be avoided if the migration triggers no foreign key actions.
+  const has = async (inFile: RegExp, inSchema: string): Promise<boolean> =>
+    inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
+  const mayTriggerAction =
+    mayDelete ||
+    (mayUpdate && (await has(/\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i, UPDATE_ACTION))) ||
+    ((mayUpdate || mayInsert) && (await has(/\b(?:TRIGGER|REPLACE)\b/i, INDIRECT_CHANGE)));
+  if (!mayTriggerAction) return ['on', 'off'];
+  return format === 'Diesel' || format === 'Flyway' ? ['off'] : ['off', 'on'];
+}
+
+function isAboutForeignKeys(error: unknown): boolean {
+  if (!(error instanceof DqliteError)) return false;
+  return (
+    error.sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY ||
+    error.message.includes(ORPHANS) ||
+    /foreign key mismatch|REFERENCES column/.test(error.message)
+  );
+}
+
+/** Builds a single SQL string, so that the server can move a slow statement to another thread. */
+function transactionOf(
+  recorder: Recorder,
+  migration: Migration,
+  { statements }: Script,
+  keys: ForeignKeys,
+  check: ReusedKeyCheck | undefined,
+): string {
+  const own = `name = ${quoteText(migration.name)}`;
+  const count = (sign: string): string =>
+    keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
+  // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child
+  // tables (design rules, "Foreign keys that stay on").
+  const body = statements.flatMap(statement =>
+    keys === 'on' && statement.head.startsWith('DROP TABLE')
+      ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
+      : [withoutRows(statement.text, own), ...(check?.following(statement) ?? [])],
+  );
+  return [
+    'BEGIN IMMEDIATE;',
+    recorder.claim(migration),
+    count('-'),
+    check?.before ?? '',
+    ...body,
+    // Orphaned rows are detected by a CHECK constraint, so re-enable those constraints.
+    statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
+    count('+'),
+    check?.after ?? '',
+    recorder.finish(migration),
+    'COMMIT',
+  ].join('\n');
+}
+
+/**
+ * Rewrites a statement to return no rows, as scripts require (wire spec section 3.5). Queries still run to completion,
+ * because some are designed to fail on bad data. `own` is the condition that selects this migration's record.
+ */
+function withoutRows(text: string, own: string): string {
+  const { verb, isRead, returning } = scanSql(text).statements[0]!;
+  if (returning) {
+    const clause = wordsOf(text).findLast(({ keyword }) => keyword === 'returning');
+    return `${text.slice(0, clause!.start)};`;
+  }
+  if (!isRead) return text;
+  const count = `WITH dqlite_rows AS MATERIALIZED (${text.slice(0, -1)}) SELECT count(*) FROM dqlite_rows`;
+  return verb === 'EXPLAIN' ? '' : `UPDATE ${RECORDS} SET at = at WHERE ${own} AND (${count}) < 0;`;
+}
+
+async function runWithQuotes(
+  context: Context,
+  { name, format }: Migration,
+  keys: ForeignKeys,
+  sql: string,
+): Promise<boolean> {
+  try {
+    return await commit(context, keys, sql);
+  } catch (error) {
+    const quoted = error instanceof DqliteError ? COULD_BE_STRING.exec(error.message)?.[1] : undefined;
+    if (quoted === undefined || STRICT_NAMES.has(format)) throw error;
+    await using db = context.lenient();
+    const isApplied = await commit({ ...context, db }, keys, sql);
+    if (isApplied)
+      context.warn(
+        `the migration ${name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
+      );
+    return isApplied;
+  }
+}
+
+/**
+ * Runs a transaction that starts by claiming the migration, and returns false if the claim fails. The claim makes it
+ * safe to retry after a leader change or a lock timeout.
+ */
+export async function commit({ db, world, call }: Context, keys: ForeignKeys, sql: string): Promise<boolean> {
+  for (;;) {
+    await using connection = await db.reserve(call);
+    try {
+      if (keys === 'off') await connection.exec('PRAGMA foreign_keys = OFF', [], call);
+      await connection.exec(sql, [], call);
+      return true;
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      if (error.message.includes(`constraint failed: ${RECORDS}.`)) return false;
+      const isTransient = TRANSIENT.has(error.code) || error.sqliteCode === SQLITE_BUSY;
+      if (!isTransient || call.signal?.aborted === true) throw error;
+    }
+    await sleep(world.clock, PAUSE_MS);
+  }
+}
+
+function explained(error: DqliteError, { name }: Migration): DqliteError {
+  let { message, hint } = error;
+  if (message.includes(ORPHANS)) {
+    message = ORPHANS;
+    hint =
+      'the migration ran with foreign keys off and was rolled back: change its SQL so that it leaves no orphaned rows';
+  } else if (message.includes('foreign_keys=OFF')) {
+    message = 'DROP TABLE would delete or change rows in tables that reference this one';
+    hint = 'add PRAGMA foreign_keys=OFF to the file to leave those rows unchanged';
+  } else if (COULD_BE_STRING.test(message)) {
+    hint =
+      'if the double-quoted text is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
+  }
+  return new DqliteError(error.code, `the migration ${name} failed: ${message}`, {
+    hint,
+    committed: error.code === 'SQLITE' ? false : error.committed,
+    cause: error,
+    ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+  });
+}

@@ -1,0 +1,322 @@
+/** Detects the layout of a migration directory, and classifies every entry in it. */
+
+import path from 'node:path';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { mayReverse } from './effects.ts';
+import { entriesOf, foreignMigration, readMigration, readText, type Entry } from './files.ts';
+import {
+  compare,
+  compareNumbered,
+  compareVersions,
+  dieselVersion,
+  flywayVersion,
+  numberOf,
+  type Format,
+  type Migration,
+} from './migration.ts';
+
+/** An entry that is not a migration. */
+export interface Ignored {
+  readonly name: string;
+  readonly reason: string;
+  /** Whether the user might have intended it as a migration. */
+  readonly isSuspect: boolean;
+}
+
+export interface MigrationDirectory {
+  /** The path as the caller passed it. */
+  readonly path: string;
+  /** Sorted in execution order. */
+  readonly migrations: readonly Migration[];
+  readonly ignored: readonly Ignored[];
+  /** Compares migration names, including those whose files are not in the directory. */
+  readonly compare: (a: string, b: string) => number;
+}
+
+type Found = Migration | Ignored;
+
+const JOURNAL = 'meta/_journal.json';
+const SQL = /\.sql$/i;
+const CODE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
+const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
+const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
+/** Endings that are too common in ordinary names to skip the file. */
+const DOUBTFUL_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
+const MAX_DEPTH = 8;
+
+/** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
+export async function readDirectory(root: string): Promise<MigrationDirectory> {
+  const entries = await entriesOf(root);
+  const hasJournal = entries.some(
+    ({ name, children }) => name === 'meta' && children?.some(child => child.endsWith('.json')),
+  );
+  const isNumbered = entries.some(({ name }) => /^\d.*\.sql$/i.test(name));
+  const isFlyway = !isNumbered && entries.some(({ name }) => FLYWAY.test(name));
+  const found = await (hasJournal ? readJournal : isFlyway ? readFlyway : readNumbered)(root, entries);
+  const migrations = found.filter(one => 'sql' in one);
+  const ignored = found.filter(one => 'reason' in one);
+  if (migrations.every(({ isForeign }) => isForeign)) throw noMigrations(root, migrations[0], ignored);
+  const order = orderOf(migrations);
+  if (!hasJournal) migrations.sort((a, b) => order(a.name, b.name));
+  return { path: root, migrations, ignored, compare: order };
+}
+
+function noMigrations(root: string, foreign: Migration | undefined, ignored: readonly Ignored[]): DqliteError {
+  const suspect = ignored.find(({ isSuspect }) => isSuspect);
+  const first =
+    foreign === undefined
+      ? suspect && `${suspect.name} ${suspect.reason}`
+      : `${foreign.name} ${foreign.refusal!.reason}`;
+  return new DqliteError(
+    'CONFIGURATION',
+    `no migrations found in ${path.resolve(root)}${first === undefined ? '' : `: ${first}`}`,
+    {
+      hint:
+        foreign === undefined
+          ? 'specify a directory of numbered SQL files, such as 0001_users.sql, or see docs/guides/migrations.md for other layouts'
+          : "only SQL files are supported: run other migrations with their own tool, inside db.lock('migrations', ...)",
+    },
+  );
+}
+
+function orderOf(migrations: readonly Migration[]): MigrationDirectory['compare'] {
+  const isAll = (format: Format): boolean => migrations.every(one => one.format === format || one.isForeign);
+  if (isAll('Flyway')) return compareFlyway;
+  if (isAll('Diesel')) return (a, b) => compare(dieselVersion(a), dieselVersion(b)) || compare(a, b);
+  return isAll('Prisma') || isAll('dbmate') ? compare : compareNumbered;
+}
+
+const ignore = ({ file }: Entry, reason: string, isSuspect = false): Ignored => ({ name: file, reason, isSuspect });
+
+/** Classifies an entry that is not part of the layout. */
+function leftOver(entry: Entry, reason: string): Ignored {
+  if (entry.children?.some(name => SQL.test(name))) return ignore(entry, 'is a subdirectory with SQL files', true);
+  return SQL.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');
+}
+
+function codeMigration(entry: Entry, format: Format): Migration {
+  return foreignMigration(entry, format, {
+    reason: 'is not an SQL file',
+    hint: 'run it with its own tool and mark it as applied with --baseline, rewrite it in SQL, or move it out of the directory',
+  });
+}
+
+// --- Drizzle 0.x --------------------------------------------------------------------------------------------------
+
+async function readJournal(root: string, entries: readonly Entry[]): Promise<Found[]> {
+  const file = path.join(root, JOURNAL);
+  const migrations: Migration[] = [];
+  for (const [tag, when] of await journalOf(root)) {
+    try {
+      migrations.push({ ...(await readMigration(root, `${tag}.sql`, tag, 'Drizzle')), when });
+    } catch (cause) {
+      const message = `${file} lists a migration that cannot be read: ${tag}.sql`;
+      throw new DqliteError('CONFIGURATION', message, { cause, hint: messageOf(cause) });
+    }
+  }
+  const used = new Set(['meta', ...migrations.map(({ file }) => file)]);
+  const rest = entries.filter(({ name }) => !used.has(name));
+  return [...migrations, ...rest.map(entry => leftOver(entry, `is not listed in ${JOURNAL}`))];
+}
+
+async function journalOf(root: string): Promise<ReadonlyMap<string, number | undefined>> {
+  try {
+    const { entries } = JSON.parse((await readText(root, JOURNAL)).text) as { entries?: Record<string, unknown>[] };
+    if (!Array.isArray(entries)) throw new Error('the "entries" array is missing');
+    const times = new Map<string, number | undefined>();
+    for (const [i, { tag, when }] of entries.entries()) {
+      const time = when === undefined ? undefined : Number(when);
+      if (typeof tag !== 'string' || Number.isNaN(time))
+        throw new Error(`entry ${i} needs a "tag" and a numeric "when"`);
+      if (times.has(tag)) throw new Error(`it lists ${tag} twice`);
+      times.set(tag, time);
+    }
+    return times;
+  } catch (cause) {
+    const message = `cannot read Drizzle's journal ${path.join(root, JOURNAL)}: ${messageOf(cause)}`;
+    throw new DqliteError('CONFIGURATION', message, { cause });
+  }
+}
+
+// --- Flyway -------------------------------------------------------------------------------------------------------
+
+/** Sorts by version. A baseline (B) follows the migration (V) with the same version. Repeatable migrations are last. */
+function compareFlyway(a: string, b: string): number {
+  const [first, second] = [flywayVersion(a), flywayVersion(b)];
+  if (first === undefined || second === undefined)
+    return first === second ? compare(a, b) : first === undefined ? 1 : -1;
+  return compareVersions(first, second) || compare(b, a);
+}
+
+/** Flyway searches subdirectories too. */
+async function readFlyway(root: string, entries: readonly Entry[], depth = 0): Promise<Found[]> {
+  const found: Found[] = [];
+  for (const entry of entries) {
+    const { name, file, children } = entry;
+    if (children !== undefined && depth < MAX_DEPTH) {
+      found.push(...(await readFlyway(root, await entriesOf(root, file), depth + 1)));
+    } else if (/^(?:before|after)(?:Each)?Migrate(?:Applied|Statement)?(?:__.*)?\.sql$/.test(name)) {
+      throw new DqliteError('CONFIGURATION', `${path.join(root, file)} is a Flyway callback, which is not supported`, {
+        hint: 'move its SQL into a migration, or move the file out of the directory',
+      });
+    } else if (!FLYWAY.test(name)) {
+      const isCode = flywayVersion(name) !== undefined && CODE.test(name);
+      found.push(
+        isCode
+          ? codeMigration(entry, 'Flyway')
+          : leftOver(entry, 'does not have a Flyway file name, such as V1__users.sql'),
+      );
+    } else if (name.startsWith('U')) {
+      found.push(ignore(entry, 'is a down migration'));
+    } else {
+      const hasSettings = entries.some(other => other.name === `${name}.conf`);
+      const settings = hasSettings ? (await readText(root, `${file}.conf`)).text : '';
+      found.push(checkedForFlyway(await readMigration(root, file, name, 'Flyway'), settings));
+    }
+  }
+  return found;
+}
+
+/** `settings` is the content of the migration's `.conf` file. */
+function checkedForFlyway(migration: Migration, settings: string): Migration {
+  const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
+  if (condition !== undefined) {
+    const reason = `has a condition in its .conf file, which is not supported: ${condition.trim()}`;
+    return { ...migration, refusal: { reason, hint: 'remove either the condition or the migration' } };
+  }
+  const [placeholder] = /\$\{[^}\n]+\}/.exec(migration.sql) ?? [];
+  if (placeholder === undefined || /^\s*placeholderReplacement\s*=\s*false\b/m.test(settings)) return migration;
+  const reason = `contains the Flyway placeholder ${placeholder}, which is not supported`;
+  const hint = `replace the placeholder with its value. If the text is not a placeholder, add placeholderReplacement=false to ${migration.name}.conf`;
+  return { ...migration, refusal: { reason, hint } };
+}
+
+// --- Numbered files and directories -------------------------------------------------------------------------------
+
+async function readNumbered(root: string, entries: readonly Entry[]): Promise<Found[]> {
+  const names = new Set(entries.map(({ name }) => name.toLowerCase()));
+  const isDrizzle = entries.some(
+    ({ children }) => children?.includes('migration.sql') && children.includes('snapshot.json'),
+  );
+  const format = names.has('migration_lock.toml') ? 'Prisma' : isDrizzle ? 'Drizzle' : 'plain';
+  const migrations: Migration[] = [];
+  const found: Found[] = [];
+  const rest: Entry[] = [];
+  for (const entry of entries) {
+    if (entry.children === undefined && isDown(entry.name.toLowerCase(), names)) {
+      found.push(ignore(entry, 'is a down migration'));
+      continue;
+    }
+    const migration = await (entry.children === undefined
+      ? readFile(root, entry)
+      : readSubdirectory(root, entry, format));
+    if (migration === undefined) rest.push(entry);
+    else migrations.push(migration);
+  }
+  const isWrangler = migrations.some(({ text }) => text.startsWith('-- Migration number:'));
+  const stems = new Set(migrations.map(({ name }) => name.split('.', 1).join()));
+  for (const entry of rest) {
+    // Assume that a script named after an SQL file is just a loader for that file.
+    const isTwin = stems.has(entry.name.split('.', 1).join());
+    found.push(
+      isTwin && CODE.test(entry.name)
+        ? ignore(entry, 'is not an SQL file', true)
+        : unrecognized(entry, isWrangler, migrations),
+    );
+  }
+  return [...migrations.map(migration => checkedForDown(checkedForYoyo(migration, migrations), migrations)), ...found];
+}
+
+/** `scale_down.sql` is an ordinary name, unless `scale_up.sql` or `scale.sql` exists too. */
+function isDown(name: string, names: ReadonlySet<string>): boolean {
+  if (/\.(?:down|rollback|revert)\.sql$|^\d+\.undo\b|\.undo\.sql$/.test(name)) return true;
+  const hasTwin = ({ 0: word, 1: separator, index }: RegExpExecArray): boolean =>
+    [`${separator}up`, `${separator}do`, ''].some(up =>
+      names.has(name.slice(0, index) + up + name.slice(index + word.length)),
+    );
+  return SQL.test(name) && downWords(name).some(hasTwin);
+}
+
+/** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
+const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
+
+/** `1_rollback.sql` could undo `1_create.sql` or be an independent migration. It runs only if its SQL is unrelated. */
+function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
+  const countOf = ({ name }: Migration): number => downWords(name).length + Number(DOUBTFUL_DOWN.test(name));
+  const length = countOf(migration);
+  if (migration.format !== 'plain' || length === 0) return migration;
+  // In `1_2fa.sql`, the 2 belongs to the description.
+  const prefixOf = ({ name }: Migration): string | undefined => /^0*(\d+(?:[._-]\d+(?![\da-z]))*)/i.exec(name)?.[1];
+  const siblings = all.filter(other => prefixOf(other) === prefixOf(migration) && countOf(other) < length);
+  if (siblings.length === 0) return migration;
+  const up = siblings.find(({ sql }) => mayReverse(migration.sql, sql));
+  if (up === undefined) {
+    const warning = `is named like a down migration of ${siblings[0]!.name}, but is treated as an ordinary migration`;
+    return { ...migration, warning: migration.warning ?? warning };
+  }
+  const hint = 'if it is a down migration, rename it to NUMBER.down.sql; otherwise give it a unique number';
+  return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
+}
+
+async function readFile(root: string, { name }: Entry): Promise<Migration | undefined> {
+  if (!SQL.test(name)) return undefined;
+  if (numberOf(name) !== undefined) {
+    const format = /^\d+\.do\./.test(name) ? 'Postgrator' : /\.up\.sql$/i.test(name) ? 'up/down' : 'plain';
+    return readMigration(root, name, name, format);
+  }
+  // Only sql-migrate runs unnumbered files. Ignore read errors, because an unrelated file can contain anything.
+  const migration = await readMigration(root, name, name, 'plain').catch(() => undefined);
+  return migration?.format === 'sql-migrate' ? migration : undefined;
+}
+
+async function readSubdirectory(
+  root: string,
+  { name, children }: Entry,
+  format: Format,
+): Promise<Migration | undefined> {
+  if (children!.includes('migration.sql')) {
+    if (format === 'plain' && numberOf(name) === undefined) return undefined;
+    const migration = await readMigration(root, `${name}/migration.sql`, name, format);
+    const when = Date.parse(name.replace(/^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d).*/, '$1-$2-$3T$4:$5:$6Z'));
+    return /^\d{14}/.test(name) && !Number.isNaN(when) ? { ...migration, when } : migration;
+  }
+  return children!.includes('up.sql') ? readMigration(root, `${name}/up.sql`, name, 'Diesel') : undefined;
+}
+
+function unrecognized(entry: Entry, isWrangler: boolean, migrations: readonly Migration[]): Found {
+  const { name, children } = entry;
+  if (numberOf(name) === undefined) {
+    if (isWrangler && SQL.test(name)) {
+      const reason = 'has no number, but wrangler would apply it';
+      return foreignMigration(entry, 'plain', { reason, hint: 'give it a number, or move it out of the directory' });
+    }
+    return leftOver(entry, 'has no number at the start of its name');
+  }
+  if (children === undefined)
+    return CODE.test(name)
+      ? codeMigration(entry, 'plain')
+      : ignore(entry, 'is not an SQL file', !/_test\.go$|\.map$/.test(name));
+  if (!children.some(child => SQL.test(child) || CODE.test(child))) return ignore(entry, 'has no SQL file', true);
+  if (!mayBeMigration(entry, migrations))
+    return ignore(entry, 'is a subdirectory without migration.sql or up.sql', true);
+  const reason = 'is a directory without migration.sql or up.sql';
+  return foreignMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
+}
+
+/** A directory such as `2025-retired` is not a migration: it has numbered files, or its number is out of sequence. */
+function mayBeMigration({ name, children }: Entry, migrations: readonly Migration[]): boolean {
+  if (children!.some(child => SQL.test(child) && numberOf(child) !== undefined)) return false;
+  const number = numberOf(name)!;
+  const isNear = (other = 0n): boolean => number <= other + 1n || String(number).length === String(other).length;
+  return migrations.length === 0 || migrations.some(migration => isNear(numberOf(migration.name)));
+}
+
+/** yoyo orders migrations by their dependencies, so reject any dependency that contradicts the numeric order. */
+function checkedForYoyo(migration: Migration, all: readonly Migration[]): Migration {
+  const dependencies = /^-- depends:(.*)/m.exec(migration.sql)?.[1]!.trim().split(/\s+/) ?? [];
+  const later = dependencies.find(
+    id => compareNumbered(id, migration.name) > 0 && all.some(({ name }) => name === `${id}.sql`),
+  );
+  if (later === undefined) return migration;
+  return { ...migration, refusal: { reason: `depends on ${later}, which comes later`, hint: 'renumber the files' } };
+}

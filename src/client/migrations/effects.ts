@@ -1,0 +1,54 @@
+/** Finds the objects that the statements of a migration create or change. */
+
+import { scanSql } from '../../base/sql/statements.ts';
+import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
+
+export interface Effect {
+  /** In lower case. REPLACE counts as INSERT. */
+  readonly verb: string;
+  /** The folded name of the table, index, view, trigger or PRAGMA. */
+  readonly target: string | undefined;
+  /** The words after the target. */
+  readonly rest: readonly Word[];
+}
+
+/** The keywords that can come between a verb and its target. */
+const MODIFIERS: ReadonlySet<string> = new Set(
+  'or abort fail ignore replace rollback into from temp temporary unique virtual table index view trigger if not exists'.split(
+    ' ',
+  ),
+);
+
+/** For each verb, the verbs whose effect it can reverse. */
+const REVERSES: Readonly<Record<string, readonly string[]>> = {
+  drop: ['create', 'alter', 'insert', 'update', 'delete', 'drop'],
+  create: ['drop', 'alter'],
+  alter: ['alter', 'drop'],
+  delete: ['insert', 'update', 'create'],
+  insert: ['delete', 'insert', 'update', 'drop'],
+  update: ['update', 'insert'],
+  pragma: ['pragma'],
+};
+
+export function effectsOf(sql: string): Effect[] {
+  return Array.from(splitStatements(sql), ({ text }) => {
+    const verb = scanSql(text).statements[0]!.verb.toLowerCase();
+    const words = statementWords(text);
+    const start = words.findIndex(({ keyword }) => keyword === verb);
+    let at = words.findIndex(({ keyword }, i) => i > start && !MODIFIERS.has(keyword));
+    if (words[at + 1]?.keyword === '.') at += 2;
+    return { verb: verb === 'replace' ? 'insert' : verb, target: words[at]?.name, rest: words.slice(at + 1) };
+  });
+}
+
+/** Returns whether `later` could be the down migration of `earlier`: it reverses a change to the same object. */
+export function mayReverse(later: string, earlier: string): boolean {
+  const done = effectsOf(earlier);
+  return effectsOf(later).some(({ verb, target }) =>
+    done.some(
+      effect =>
+        REVERSES[verb]?.includes(effect.verb) &&
+        (effect.target === target || (effect.verb === 'alter' && effect.rest.at(-1)?.name === target)),
+    ),
+  );
+}

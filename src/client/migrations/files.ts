@@ -1,0 +1,72 @@
+/** Lists a migration directory and reads its files. */
+
+import { readdir, readFile, stat } from 'node:fs/promises';
+import path from 'node:path';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { decodeText } from '../../base/lib/user-text.ts';
+import { hashOf, type Format, type Migration, type Refusal } from './migration.ts';
+import { sectionsOf } from './sections.ts';
+
+export interface Entry {
+  readonly name: string;
+  /** The path relative to the migration directory, with forward slashes. */
+  readonly file: string;
+  /** The names of its entries, if it is a directory. */
+  readonly children: readonly string[] | undefined;
+}
+
+/** Mounted volumes have a `lost+found` directory that only root can read. */
+const isVisible = (name: string): boolean => !name.startsWith('.') && name !== 'lost+found';
+
+/** Lists a directory without its hidden entries. Follows symbolic links. Rejects with DqliteError CONFIGURATION. */
+export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
+  const directory = path.resolve(root, below);
+  const names = await readdir(directory).catch((cause: unknown) => {
+    throw new DqliteError('CONFIGURATION', `cannot read the migrations directory: ${directory}`, { cause });
+  });
+  const entries: Entry[] = [];
+  for (const name of names.filter(isVisible).sort()) {
+    const target = path.join(directory, name);
+    let children: string[] | undefined;
+    try {
+      if ((await stat(target)).isDirectory()) children = (await readdir(target)).filter(isVisible);
+    } catch (cause) {
+      // Ignore a broken link only if its name rules out a migration: no leading number, and a non-SQL extension.
+      if (!/^\D.*\.(?!sql$)\w+$/i.test(name)) throw unreadable(target, cause);
+    }
+    entries.push({ name, file: path.posix.join(below, name), children });
+  }
+  return entries;
+}
+
+function unreadable(file: string, cause: unknown): DqliteError {
+  const hint = 'check the file permissions. If the path is a symbolic link, check that the target exists';
+  return new DqliteError('CONFIGURATION', `${file} cannot be read: ${messageOf(cause)}`, { cause, hint });
+}
+
+export async function readText(root: string, file: string): Promise<{ bytes: Uint8Array; text: string }> {
+  const target = path.join(root, file);
+  const bytes = await readFile(target).catch((cause: unknown) => {
+    throw unreadable(target, cause);
+  });
+  return { bytes, text: decodeText(bytes, { name: target, hint: 'save it as UTF-8' }) };
+}
+
+/** `format` is inferred from the file name. Markers in a plain file can refine it. */
+export async function readMigration(root: string, file: string, name: string, format: Format): Promise<Migration> {
+  const { bytes, text } = await readText(root, file);
+  const checksum = hashOf('sha256', text.replaceAll('\r\n', '\n').trimEnd());
+  // With bare CR as the line ending, the first comment would swallow the rest of the file.
+  const lines = text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
+  const sections = sectionsOf(lines);
+  const read = { name, file, text, bytes, checksum };
+  if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
+  // The original tool runs the whole file, so a comment such as "-- Down" is not a marker.
+  if (sections.format === undefined || sections.format === 'sqlite') return { ...read, format, sql: lines };
+  return { ...read, ...sections, format };
+}
+
+/** Returns a migration that only another tool can run. */
+export function foreignMigration({ name, file }: Entry, format: Format, refusal: Refusal): Migration {
+  return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', refusal, isForeign: true };
+}

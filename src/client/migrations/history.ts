@@ -1,0 +1,88 @@
+/** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
+
+import { fold, quoteText } from '../../base/sql/quote.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { CallOptions, Statements } from '../coordination/database.ts';
+import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type Table, type Tool } from './tools.ts';
+
+export const RECORDS = 'dqlite_migration';
+
+export interface Row {
+  readonly key: string;
+  /** `baseline`: every migration up to this version counts as applied. */
+  readonly state: 'applied' | 'failed' | 'baseline';
+  readonly checksum: string | null;
+  readonly name: string | null;
+}
+
+export interface ToolHistory {
+  readonly tool: Tool;
+  readonly table: Table;
+  readonly rows: readonly Row[];
+}
+
+export interface History {
+  /** The checksums in dqlite-node's records, by migration name. */
+  readonly records: ReadonlyMap<string, string>;
+  readonly tools: readonly ToolHistory[];
+  /** Other evidence that migrations have run: nonempty history tables in an unknown format, and `user_version`. */
+  readonly unknown: readonly string[];
+  /** The names of all tables. */
+  readonly tables: readonly string[];
+}
+
+type Read = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
+
+/** Read-only. `ignored` lists the tables to skip, and may include `user_version`. */
+export async function readHistory(db: Statements, ignored: readonly string[], call: CallOptions): Promise<History> {
+  const read: Read = sql => db.query(sql, [], { ...call, rows: 'array' });
+  const isIgnored = (name: string): boolean => ignored.some(other => fold(other) === fold(name));
+  let records = await readRecords(read);
+  for (;;) {
+    const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));
+    const { tools, unknown } = await readOthers(
+      read,
+      tables.filter(name => name !== RECORDS && !isIgnored(name)),
+    );
+    const [[version] = []] = await read('SELECT user_version FROM pragma_user_version');
+    if (Number(version) > 0 && !isIgnored('user_version')) unknown.push('user_version');
+    // These reads are separate transactions, so start over if another instance applied a migration between them.
+    const before = records;
+    records = await readRecords(read);
+    if (records.size === before.size) return { records, tools, unknown, tables };
+  }
+}
+
+async function readRecords(read: Read): Promise<Map<string, string>> {
+  try {
+    const rows = await read(`SELECT name, checksum FROM ${RECORDS}`);
+    return new Map(rows.map(([name, checksum]) => [String(name), String(checksum)]));
+  } catch (error) {
+    if (error instanceof DqliteError && error.message.includes(`no such table: ${RECORDS}`)) return new Map();
+    throw error;
+  }
+}
+
+async function readOthers(read: Read, names: readonly string[]): Promise<{ tools: ToolHistory[]; unknown: string[] }> {
+  const tools: ToolHistory[] = [];
+  const unknown: string[] = [];
+  for (const name of names.filter(name => MAY_BE_HISTORY.test(name) || OTHER_HISTORY.test(name))) {
+    const described = await read(`SELECT lower(name) FROM pragma_table_info(${quoteText(name)}) ORDER BY 1`);
+    const table = {
+      name,
+      id: `\`${name.replaceAll('`', '``')}\``,
+      columns: described.map(([column]) => String(column)),
+    };
+    const tool = TOOLS.find(({ columns }) => columns.test(table.columns.join(' ')));
+    if (tool !== undefined) {
+      // Cast to text, so that the client's integer and date options have no effect.
+      const texts = 'CAST(key AS TEXT), state, CAST(checksum AS TEXT), CAST(name AS TEXT)';
+      const values = await read(`SELECT ${texts} FROM (${tool.select(table)}) WHERE key IS NOT NULL`);
+      const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as Row);
+      tools.push({ tool, table, rows });
+    } else if (OTHER_HISTORY.test(name) || TOOLS.some(({ table }) => table === name)) {
+      if ((await read(`SELECT 1 FROM ${table.id} LIMIT 1`)).length > 0) unknown.push(name);
+    }
+  }
+  return { tools, unknown };
+}

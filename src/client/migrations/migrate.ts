@@ -1,0 +1,135 @@
+/** Applies each migration in a directory exactly once, even if many instances start at the same time. */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { CallOptions, Statements, World } from '../coordination/database.ts';
+import { withTable } from '../coordination/helper-table.ts';
+import { apply, commit, type Context } from './apply.ts';
+import { readDirectory, type MigrationDirectory } from './directory.ts';
+import { readHistory, RECORDS } from './history.ts';
+import { compareVersions, flywayVersion, type Migration } from './migration.ts';
+import { isProblem, planOf, type MigrationStatus, type Step } from './plan.ts';
+import { DEFINITION, Recorder } from './records.ts';
+
+export interface MigrationStatusOptions extends CallOptions {
+  /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
+  readonly ignoreHistory?: readonly string[] | undefined;
+}
+
+export interface MigrateOptions extends MigrationStatusOptions {
+  /** Called before each migration that this instance applies. */
+  readonly applying?: ((name: string) => void) | undefined;
+  /** Called for each file that is skipped, and each statement that does not run as written. Default: `process.emitWarning`. */
+  readonly warning?: ((message: string) => void) | undefined;
+  /** Marks migrations as applied without running them: all, or those up to and including this name or version. */
+  readonly baseline?: boolean | string | undefined;
+  /** Returns the names of the migrations that would be applied, without running them. */
+  readonly dryRun?: boolean | undefined;
+}
+
+/** Returns the state of each migration, and of every other entry of the directory. Writes nothing. */
+export async function migrationStatus(
+  db: Statements,
+  folder: string,
+  { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
+): Promise<MigrationStatus[]> {
+  const { steps } = planOf(await readDirectory(folder), await readHistory(db, ignoreHistory, { signal, timeoutMs }));
+  return steps.map(({ name, state, migration, reason = migration?.warning, hint }) => ({
+    name,
+    state,
+    ...(reason && { reason }),
+    ...(hint && { hint }),
+  }));
+}
+
+/** Returns the names of the migrations that this call has applied. Rejects with DqliteError. */
+export async function migrate(
+  clients: Pick<Context, 'db' | 'lenient'>,
+  world: World,
+  directory: MigrationDirectory,
+  options: MigrateOptions = {},
+): Promise<string[]> {
+  const { applying, baseline = false, dryRun = false, ignoreHistory = [], signal, timeoutMs } = options;
+  const { warning: warn = message => process.emitWarning(message, 'DqliteMigrationWarning') } = options;
+  const { db } = clients;
+  const call = { signal, timeoutMs };
+  const context = { ...clients, world, call, warn };
+  const applied: string[] = [];
+  /** Migrations that must not be tried again, even if the local replica does not have their records yet. */
+  const done = new Set<Migration>();
+  // Plan again whenever another instance has applied a migration first.
+  for (let isFirst = true; ; isFirst = false) {
+    const history = await readHistory(db, ignoreHistory, call);
+    const plan = planOf(directory, history);
+    const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
+    for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
+    const steps = baseline === false ? pendingOf(plan.steps, done) : baselineOf(plan.steps, baseline);
+    for (const { name, migration } of isFirst && baseline === false ? steps : [])
+      if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
+    const names = steps.map(({ name }) => name);
+    if (dryRun || steps.length === 0) return [...applied, ...names];
+    await withTable({ exec: sql => db.exec(sql, [], call) }, RECORDS, DEFINITION, async () =>
+      db.query(`SELECT 1 FROM ${RECORDS} LIMIT 1`, [], { ...call, rows: 'array' }),
+    );
+    const recorder = new Recorder(plan, history.tables);
+    if (baseline !== false) {
+      if (await commit(context, 'on', `BEGIN IMMEDIATE; ${recorder.baseline(steps)} COMMIT`)) return names;
+      continue;
+    }
+    let isCurrent = true;
+    for (const { name, migration } of steps) {
+      applying?.(name);
+      const isApplied = await apply(context, recorder, migration!);
+      if (isApplied) applied.push(name);
+      done.add(migration!);
+      isCurrent = recorder.committed(migration!) && isApplied;
+      if (!isCurrent) break;
+    }
+    if (isCurrent) return applied;
+  }
+}
+
+function refuse({ name, reason, hint }: Step): never {
+  throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint, committed: false });
+}
+
+function pendingOf(steps: readonly Step[], done: ReadonlySet<Migration>): Step[] {
+  const problem = steps.find(isProblem);
+  if (problem !== undefined) refuse(problem);
+  return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
+}
+
+/** A baseline overrides other tools' history and validation errors, but not dqlite-node's own records. */
+function baselineOf(steps: readonly Step[], last: true | string): Step[] {
+  const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
+  if (problem !== undefined) refuse(problem);
+  const files = steps.filter(({ migration }) => migration !== undefined);
+  const end = last === true ? files.length - 1 : indexOf(files, last);
+  const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
+  // Reject duplicate names, whose records would conflict on every retry. Sorting has made them adjacent.
+  const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
+  if (second === -1) return marked;
+  const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);
+  return refuse({
+    ...marked[second]!,
+    reason: `is defined twice: ${one} and ${other}`,
+    hint: 'renumber one of the two files',
+  });
+}
+
+function indexOf(steps: readonly Step[], wanted: string): number {
+  const isVersion = /^\d+(?:\.\d+)*$/.test(wanted);
+  const matches = steps.filter(({ name, migration }) => {
+    const version = flywayVersion(name) ?? /^\d+/.exec(name)?.[0];
+    return (
+      name === wanted ||
+      migration!.file === wanted ||
+      (isVersion && version !== undefined && compareVersions(version, wanted) === 0)
+    );
+  });
+  if (matches.length === 1) return steps.indexOf(matches[0]!);
+  const what = matches.length === 0 ? 'no migration has' : `${matches.length} migrations have`;
+  throw new DqliteError('USAGE', `${what} the name or version "${wanted}"`, {
+    hint: 'use the full name, as listed by --status',
+    committed: false,
+  });
+}

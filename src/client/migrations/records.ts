@@ -1,0 +1,106 @@
+/** Builds the statements that record migrations: in `dqlite_migration`, and in the history tables of other tools. */
+
+import { quoteText } from '../../base/sql/quote.ts';
+import { RECORDS, type ToolHistory } from './history.ts';
+import { isRepeatable, type Migration } from './migration.ts';
+import type { Plan, Step } from './plan.ts';
+import { TOOLS } from './tools.ts';
+
+export const ORPHANS = 'rows have lost the rows that they refer to';
+export const DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
+  at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP, orphans INTEGER NOT NULL DEFAULT 0 CONSTRAINT "${ORPHANS}" CHECK (orphans <= 0)) WITHOUT ROWID`;
+
+type Target = Pick<ToolHistory, 'tool' | 'table'>;
+
+/** Valid for one plan. */
+export class Recorder {
+  readonly #targets: Target[];
+  /** Statements for the first transaction. */
+  readonly #setup: string[] = [];
+
+  /** `tables` are the names of all tables in the database. */
+  constructor({ steps, tools }: Plan, tables: readonly string[]) {
+    this.#targets = [...tools];
+    const settled = steps.filter(
+      ({ migration, state }) => migration !== undefined && (state === 'applied' || state === 'skipped'),
+    );
+    const first = steps.find(({ migration }) => migration !== undefined && !migration.isForeign)!.migration!;
+    const tool = TOOLS.find(({ creates }) => creates?.format === first.format);
+    if (tool !== undefined && !tables.includes(tool.table)) {
+      const definition = tool.creates!.definition(first);
+      const columns = definition.split(',').map(column => column.trim().split(' ', 1).join());
+      const target = { tool, table: { name: tool.table, id: tool.table, columns } };
+      this.#targets.push(target);
+      this.#setup.push(`CREATE TABLE IF NOT EXISTS ${tool.table} (${definition});`);
+      for (const { migration } of settled) this.#setup.push(foreignRecord(target, migration!));
+    }
+    // Copy other tools' records, so that their tables can be dropped. Skip the table that dqlite-node maintains.
+    const isCopied = ({ isRecorded, table }: Step): boolean =>
+      !isRecorded && table !== undefined && table !== tool?.table;
+    for (const { migration } of settled.filter(isCopied)) this.#setup.push(ownRecord(migration!, 'OR IGNORE'));
+  }
+
+  /**
+   * Returns the opening statements of a migration's transaction. They violate a constraint on `dqlite_migration` if
+   * another instance or tool has applied the migration since the plan was made.
+   */
+  claim(migration: Migration): string {
+    const { name, checksum } = migration;
+    const outdated = `DELETE FROM ${RECORDS} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
+    const conditions = this.#targets.map(target => isRecordedIn(target, migration));
+    return [
+      isRepeatable(migration) ? outdated : '',
+      ownRecord(migration, ''),
+      ...this.#setup,
+      `UPDATE ${RECORDS} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
+    ].join('\n');
+  }
+
+  /** Returns the closing statements of a migration's transaction. */
+  finish(migration: Migration): string {
+    const targets = this.#targets.filter(target => !mentions(migration, target));
+    return targets.map(target => foreignRecord(target, migration)).join('\n');
+  }
+
+  /** Returns whether the plan is still valid after this migration. */
+  committed(migration: Migration): boolean {
+    this.#setup.length = 0;
+    return !this.#targets.some(target => mentions(migration, target));
+  }
+
+  /** Returns SQL that marks migrations as applied without running them. Like a claim, they fail on conflict. */
+  baseline(steps: readonly Step[]): string {
+    const own = steps.map(({ migration }) => ownRecord(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
+    const foreign = this.#targets.flatMap(target =>
+      steps
+        .filter(
+          ({ state, table }) =>
+            state === 'pending' || state === 'failed' || (state === 'blocked' && table === undefined),
+        )
+        .map(({ migration }) => foreignRecord(target, migration!)),
+    );
+    return [...own, ...this.#setup, ...foreign].join('\n');
+  }
+}
+
+const ownRecord = ({ name, checksum }: Migration, onConflict: string): string =>
+  `INSERT ${onConflict} INTO ${RECORDS} (name, checksum) VALUES (${quoteText(name)}, '${checksum}');`;
+
+function foreignRecord({ tool, table }: Target, migration: Migration): string {
+  const key = tool.keyOf(migration);
+  return key === undefined ? '' : `${tool.record(table, migration, key)};`;
+}
+
+function isRecordedIn({ tool, table }: Target, migration: Migration): string {
+  const key = tool.keyOf(migration);
+  if (key === undefined) return '0';
+  return (
+    tool.has?.(table, migration, key) ?? `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.key} = ${quoteText(key)})`
+  );
+}
+
+/** Some migrations write their own row into the history table, or drop that table. */
+function mentions({ sql }: Migration, { table }: Target): boolean {
+  const name = table.name.replaceAll(/\W/g, '.');
+  return new RegExp(`\\b(?:INTO|TABLE|EXISTS)\\s+["\`[]?${name}\\b`, 'i').test(sql);
+}

@@ -1,0 +1,240 @@
+/**
+ * With foreign keys off, a migration can delete a parent row and insert another one with the same key. That leaves no
+ * orphans, but the child rows now refer to the new row. Triggers that exist only inside the migration's transaction
+ * detect this. They are dropped with their table, so a rebuilt table is compared with a copy instead.
+ */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { wordsOf } from '../../base/sql/words.ts';
+import type { CallOptions, Statements } from '../coordination/database.ts';
+import { effectsOf, type Effect } from './effects.ts';
+import type { Statement } from './script.ts';
+
+/**
+ * How the row that took a key relates to the row that had it, if the two differ:
+ * - `chosen`: the migration specifies the key, or changes the child table itself
+ * - `unrelated`: SQLite assigned the key, and the rows have no value in common
+ * - `ambiguous`: SQLite assigned the key, and the rows have some values in common
+ * - `rebuilt`: SQLite assigned the key, in a table that replaces the parent table
+ */
+export type Reuse = 'chosen' | 'unrelated' | 'ambiguous' | 'rebuilt';
+
+/** The first one that applies decides. */
+const REUSES: readonly Reuse[] = ['ambiguous', 'unrelated', 'rebuilt', 'chosen'];
+
+/** A parent key. */
+interface Key {
+  readonly table: string;
+  readonly columns: readonly string[];
+  /** The other columns, by which rows are compared. */
+  readonly content: readonly string[];
+  readonly children: { readonly table: string; readonly columns: readonly string[] }[];
+  /** Set if the rows of the table that takes the parent's name are compared. */
+  readonly successor?: Successor;
+}
+
+interface Successor {
+  /** The statement that creates the table, and its name at that time. Undefined if that is not a new rowid table. */
+  readonly created: { readonly statement: Statement; readonly name: string } | undefined;
+}
+
+interface ForeignKey {
+  readonly child: string;
+  readonly parent: string;
+  /** `to` is null if the foreign key refers to the primary key. */
+  readonly pairs: readonly [seq: number, from: string, to: string | null][];
+  readonly columns: readonly [name: string, primaryKeyPosition: number, defaultValue: string | null][];
+}
+
+const FOREIGN_KEYS = `SELECT json_object('child', c.name, 'parent', p.name,
+    'pairs', json_group_array(json_array(k.seq, k."from", k."to")),
+    'columns', json((SELECT json_group_array(json_array(name, pk, dflt_value)) FROM pragma_table_info(p.name))))
+  FROM sqlite_master AS c, pragma_foreign_key_list(c.name) AS k, sqlite_master AS p
+  WHERE c.type = 'table' AND p.type = 'table' AND p.rootpage > 0 AND p.name = k."table" COLLATE NOCASE
+  GROUP BY c.name, k.id`;
+const STATE = 'dqlite_reused_key';
+
+export class ReusedKeyCheck {
+  readonly #keys: readonly Key[];
+  /** The tables whose rows or names the migration changes itself. */
+  readonly #changed: ReadonlySet<string | undefined>;
+
+  private constructor(keys: readonly Key[], effects: readonly Effect[]) {
+    this.#keys = keys;
+    const isAddition = ({ verb, rest }: Effect): boolean => verb === 'alter' && rest[0]?.keyword === 'add';
+    this.#changed = new Set(effects.filter(effect => !isAddition(effect)).map(({ target }) => target));
+  }
+
+  /** Returns undefined if the schema has no foreign keys. */
+  static async of(
+    db: Statements,
+    statements: readonly Statement[],
+    call: CallOptions,
+  ): Promise<ReusedKeyCheck | undefined> {
+    const effects = statements.flatMap(({ text }) => effectsOf(text));
+    // SQLite cannot drop a column that a trigger uses.
+    const dropped = effects.flatMap(({ verb, rest }) =>
+      verb === 'alter' && rest[0]?.keyword === 'drop' ? rest.at(-1)!.name : [],
+    );
+    const keys = new Map<string, Key>();
+    for (const [json] of await db.query(FOREIGN_KEYS, [], { ...call, rows: 'array' })) {
+      const foreignKey = JSON.parse(String(json)) as ForeignKey;
+      const key = keyOf(foreignKey, dropped);
+      if (key === undefined) continue;
+      const id = JSON.stringify([key.table, key.columns]);
+      keys.set(id, { ...key, children: [...(keys.get(id)?.children ?? []), ...key.children] });
+    }
+    const successors = successorsOf(statements);
+    const rebuilt = [...keys.values()].flatMap(key => {
+      const successor = successors.get(fold(key.table));
+      return successor === undefined ? [] : { ...key, successor };
+    });
+    return keys.size === 0 ? undefined : new ReusedKeyCheck([...keys.values(), ...rebuilt], effects);
+  }
+
+  /** The statements that run before the migration's SQL. */
+  get before(): string {
+    const checks = this.#keys.flatMap((_, n) =>
+      REUSES.map(reuse => `CONSTRAINT "${STATE} ${reuse} ${n}" CHECK (found IS NOT '${reuse} ${n}')`),
+    );
+    return `CREATE TABLE ${STATE} (is_assigned, found, ${checks.join(', ')});
+      INSERT INTO ${STATE} VALUES (0, NULL);
+      ${this.#keys.map((key, n) => (key.successor ? formerTableOf(key, n, '1') : triggersOf(key, n))).join('\n')}`;
+  }
+
+  /** Returns the statements that run right after one of the migration's. */
+  following(statement: Statement): string[] {
+    return this.#keys.flatMap(({ successor }, n) =>
+      successor?.created?.statement === statement ? assignmentTriggersOf(successor.created.name, n) : [],
+    );
+  }
+
+  /** The statements that run after it. They fail if a key with child rows was reused, and otherwise leave no trace. */
+  get after(): string {
+    const checks = REUSES.flatMap(reuse => this.#keys.flatMap((key, n) => this.#checksOf(key, n, reuse)));
+    const drops = this.#keys.flatMap((_, n) => [
+      ...['delete', 'update', 'assign', 'insert'].map(event => `DROP TRIGGER IF EXISTS ${STATE}_${n}_${event};`),
+      `DROP TABLE ${STATE}_${n};`,
+    ]);
+    return [...checks, ...drops, `DROP TABLE ${STATE};`].join('\n');
+  }
+
+  /** Returns what the check has found, if it caused the error. */
+  findingOf(error: unknown): { readonly reuse: Reuse; readonly table: string } | undefined {
+    const match = error instanceof DqliteError && new RegExp(`failed: ${STATE} (\\w+) (\\d+)`).exec(error.message);
+    return match ? { reuse: match[1] as Reuse, table: this.#keys[Number(match[2])]!.table } : undefined;
+  }
+
+  #checksOf(key: Key, n: number, reuse: Reuse): string[] {
+    const { columns, children, successor } = key;
+    if (reuse !== 'chosen' && (reuse === 'rebuilt') !== (successor !== undefined)) return [];
+    const exists = (condition: string): string =>
+      successor ? existsInSuccessor(key, n, condition) : `EXISTS (SELECT 1 FROM ${STATE}_${n} WHERE ${condition})`;
+    const failIf = (condition: string): string =>
+      `UPDATE ${STATE} SET found = '${reuse} ${n}' WHERE ${exists(condition)};`;
+    return children.flatMap(child => {
+      if (this.#changed.has(fold(child.table))) return reuse === 'chosen' ? failIf('reuse IS NOT NULL') : [];
+      const referenced = `SELECT ${child.columns.map(quoteName).join()} FROM ${quoteName(child.table)}`;
+      return failIf(`reuse = '${reuse}' AND (${columns.map((_, i) => `k${i}`).join()}) IN (${referenced})`);
+    });
+  }
+}
+
+/** Returns undefined if the foreign key does not match its parent table, or the parent's rows cannot be compared. */
+function keyOf({ child, parent, pairs, columns }: ForeignKey, dropped: readonly string[]): Key | undefined {
+  const sorted = pairs.toSorted(([a], [b]) => a - b);
+  const key = sorted.flatMap(
+    ([seq, , to]) =>
+      columns.find(([name, position]) => (to === null ? position === seq + 1 : fold(name) === fold(to)))?.[0] ?? [],
+  );
+  const content = columns.flatMap(([name, , value]) =>
+    key.includes(name) || dropped.includes(fold(name)) || isComputed(value) ? [] : name,
+  );
+  if (key.length < sorted.length || content.length === 0) return undefined;
+  return { table: parent, columns: key, content, children: [{ table: child, columns: sorted.map(pair => pair[1]) }] };
+}
+
+/** A default such as the current time differs even if the same row is inserted again. */
+const isComputed = (defaultValue: string | null): boolean =>
+  wordsOf(defaultValue ?? '').some(({ keyword }) => keyword === '(' || keyword.startsWith('current_'));
+
+const each = (names: readonly string[], separator: string, text: (name: string, i: number) => string): string =>
+  names.map((name, i) => text(quoteName(name), i)).join(separator);
+
+/** Returns the statements that create a table with the parent's rows for which `condition` holds. */
+const formerTableOf = ({ table, columns, content }: Key, n: number, condition: string): string =>
+  `CREATE TABLE ${STATE}_${n} AS SELECT NULL AS reuse, ${each(columns, ', ', (name, i) => `${name} AS k${i}`)},
+    ${each(content, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
+  CREATE INDEX ${STATE}_${n}_key ON ${STATE}_${n} (${each(columns, ', ', (_, i) => `k${i}`)});`;
+
+/** The table keeps the first row that gave up each key. The triggers name no child table, which may be dropped. */
+function triggersOf(key: Key, n: number): string {
+  const { table, columns, content } = key;
+  const [parent, former] = [quoteName(table), `${STATE}_${n}`];
+  const hasKeyOf = (row: string): string => each(columns, ' AND ', (name, i) => `k${i} = ${row}.${name}`);
+  const keep = `INSERT INTO ${former} SELECT NULL, ${each([...columns, ...content], ', ', name => `OLD.${name}`)}
+    WHERE NOT EXISTS (SELECT 1 FROM ${former} WHERE ${hasKeyOf('OLD')});`;
+  const compare = (isAssigned: string): string => `UPDATE ${former} SET reuse = CASE
+    WHEN ${each(content, ' AND ', (name, i) => `c${i} IS NEW.${name}`)} THEN NULL
+    WHEN NOT ${isAssigned} THEN 'chosen'
+    WHEN ${each(content, ' OR ', (name, i) => `c${i} = NEW.${name}`)} THEN 'ambiguous'
+    ELSE 'unrelated' END WHERE ${hasKeyOf('NEW')};`;
+  // In a BEFORE trigger, a rowid that SQLite has yet to assign is -1.
+  return `${formerTableOf(key, n, '0')}
+    CREATE TRIGGER ${former}_delete AFTER DELETE ON ${parent} BEGIN ${keep} END;
+    CREATE TRIGGER ${former}_update AFTER UPDATE ON ${parent}
+      WHEN ${each(columns, ' OR ', name => `OLD.${name} IS NOT NEW.${name}`)} BEGIN ${keep} ${compare('0')} END;
+    CREATE TRIGGER ${former}_assign BEFORE INSERT ON ${parent}
+      BEGIN UPDATE ${STATE} SET is_assigned = NEW.${quoteName(columns[0]!)} IS -1; END;
+    CREATE TRIGGER ${former}_insert AFTER INSERT ON ${parent} BEGIN ${compare(`(SELECT is_assigned FROM ${STATE})`)} END;`;
+}
+
+/** Returns the tables that end up with the name of a table that the statements drop or rename, by folded name. */
+function successorsOf(statements: readonly Statement[]): Map<string, Successor> {
+  const tables = new Map<string, Successor>();
+  const freed = new Set<string>();
+  for (const statement of statements.filter(({ head }) => /^(?:CREATE|DROP|ALTER) TABLE\b/.test(head))) {
+    const { verb, target: name = '', rest } = effectsOf(statement.text)[0]!;
+    const isRename = rest[0]?.keyword === 'rename' && rest[1]?.keyword === 'to';
+    if (verb === 'create' && !tables.has(name)) {
+      const hasRowid = !rest.some(({ keyword }) => keyword === 'without');
+      tables.set(name, { created: hasRowid ? { statement, name } : undefined });
+    } else if (verb === 'drop' || isRename) {
+      if (isRename) tables.set(rest[2]?.name ?? '', tables.get(name) ?? { created: undefined });
+      tables.delete(name);
+      freed.add(name);
+    }
+  }
+  return new Map([...tables].filter(([name]) => freed.has(name)));
+}
+
+/** The triggers mark the former rows whose keys SQLite assigns again. They cannot rely on any column of the table. */
+const assignmentTriggersOf = (table: string, n: number): string =>
+  `CREATE TRIGGER ${STATE}_${n}_assign BEFORE INSERT ON ${quoteName(table)}
+    BEGIN UPDATE ${STATE} SET is_assigned = NEW._rowid_ IS -1; END;
+  CREATE TRIGGER ${STATE}_${n}_insert AFTER INSERT ON ${quoteName(table)}
+    BEGIN UPDATE ${STATE}_${n} SET reuse = (SELECT is_assigned FROM ${STATE}) WHERE k0 = +NEW._rowid_; END;`;
+
+/**
+ * Returns an expression that tests `condition` on the keys that both tables have. A rebuild often converts values, so
+ * a row whose key it has copied counts only if no value is left.
+ */
+function existsInSuccessor({ table, columns, content }: Key, n: number, condition: string): string {
+  const info = `pragma_table_xinfo(${quoteText(table)})`;
+  const has = (name: string, test = '1'): string =>
+    `EXISTS (SELECT 1 FROM ${info} WHERE name = ${quoteText(name)} COLLATE NOCASE AND ${test})`;
+  const hasKeyIndex = `EXISTS (SELECT 1 FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk')`;
+  const isAssigned = `f.reuse AND ${has(columns[0]!, 'pk')} AND NOT ${hasKeyIndex}`;
+  // The unary plus converts a former value to the type of the new column.
+  const differs = `(${each(content, ' OR ', (name, i) => `n.${name} IS NOT +f.c${i} AND ${has(content[i]!)}`)})`;
+  const pairs = `SELECT ${each(columns, ', ', (_, i) => `f.k${i}`)}, CASE
+      WHEN ${isAssigned} AND ${differs} THEN 'rebuilt'
+      WHEN ${each(content, ' OR ', (name, i) => `n.${name} = +f.c${i}`)} THEN NULL
+      WHEN ${isAssigned} OR ${differs} THEN 'chosen' END AS reuse
+    FROM ${quoteName(table)} AS n CROSS JOIN ${STATE}_${n} AS f
+    WHERE ${each(columns, ' AND ', (name, i) => `f.k${i} = +n.${name}`)}`;
+  // A column that the new table does not have resolves to the NULL of the outer query.
+  const nulls = each([...columns, ...content], ', ', name => `NULL AS ${name}`);
+  return `(SELECT EXISTS (SELECT 1 FROM (${pairs}) WHERE ${condition}) FROM (SELECT ${nulls}) AS n)`;
+}

@@ -1,0 +1,134 @@
+/** Turns the SQL of a migration into statements that can run in one transaction, together with its record. */
+
+import { foreignKeysSetting, pragmaOf, type Pragma } from '../../base/sql/pragma.ts';
+import { foldUpper } from '../../base/sql/quote.ts';
+import { stageAfter, type Stage } from '../../base/sql/statements.ts';
+import { tokenAt } from '../../base/sql/tokens.ts';
+import type { Refusal } from './migration.ts';
+
+export interface Statement {
+  /** Includes the semicolon. */
+  readonly text: string;
+  /** The first few tokens in upper case, separated by spaces. */
+  readonly head: string;
+}
+
+export interface Script {
+  readonly statements: readonly Statement[];
+  /** The setting that the script requests: `off` if any of its PRAGMAs turns foreign keys off. */
+  readonly foreignKeys: 'on' | 'off' | undefined;
+  /** Whether it may delete rows, which can trigger foreign key actions. */
+  readonly mayDelete: boolean;
+  readonly mayUpdate: boolean;
+  readonly mayInsert: boolean;
+  /** VACUUM cannot run in a transaction, so it runs after the commit. */
+  readonly vacuums: boolean;
+  /** The PRAGMAs that are left out. */
+  readonly omitted: readonly string[];
+  readonly refusal: Refusal | undefined;
+}
+
+const HEAD_TOKENS = 8;
+/** Markers that end a statement even without a semicolon. Drizzle's marker can be followed by SQL on the same line. */
+const SEPARATOR = /--> statement-breakpoint|--\s*\+(?:goose|migrate)\s+StatementEnd\b/iy;
+const BEGIN = /^BEGIN\b/;
+const COMMIT = /^(?:COMMIT|END)\b/;
+const VACUUM = /^VACUUM(?: MAIN)?$/;
+/** PRAGMAs that only return rows, even with an argument. */
+const REPORT = /_(?:check|x?info|list)$/;
+/** File-level settings, which the server rejects in a script. They affect neither the schema nor the data. */
+const FILE_SETTING =
+  /^(?:journal_\w+|secure_delete|incremental_vacuum|analysis_limit|synchronous|busy_timeout|locking_mode|page_size|cache_size|mmap_size|temp_store|wal_\w+)$/;
+
+const isOfMain = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
+
+/** Whether a statement is left out of the transaction, because it has no effect there or `apply` does its work. */
+function isHandled({ text, head }: Statement): boolean {
+  if (BEGIN.test(head) || COMMIT.test(head) || VACUUM.test(head)) return true;
+  const pragma = pragmaOf(text);
+  if (pragma === undefined) return false;
+  const { name, value } = pragma;
+  if (name === 'foreign_keys') return true;
+  return (
+    isOfMain(pragma) && (REPORT.test(name) || FILE_SETTING.test(name) || (value === undefined && name !== 'optimize'))
+  );
+}
+
+export function scriptOf(sql: string): Script {
+  const { all, isComplete, mayDelete } = split(sql);
+  const settings = all.flatMap(({ text }) => foreignKeysSetting(text) ?? []);
+  const pragmas = all.flatMap(({ text }) => pragmaOf(text) ?? []).filter(isOfMain);
+  const runs = (verb: RegExp): boolean => all.some(({ text, head }) => !head.startsWith('CREATE') && verb.test(text));
+  return {
+    statements: all.filter(statement => !isHandled(statement)),
+    foreignKeys: settings.includes(false) ? 'off' : settings.length > 0 ? 'on' : undefined,
+    mayDelete,
+    mayUpdate: runs(/\bUPDATE\b/i),
+    mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
+    vacuums: all.some(({ head }) => VACUUM.test(head)),
+    omitted: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
+    refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),
+  };
+}
+
+function split(sql: string): { all: Statement[]; isComplete: boolean; mayDelete: boolean } {
+  const all: Statement[] = [];
+  let stage: Stage = 'none';
+  let head: string[] = [];
+  let start = 0;
+  let end = 0;
+  let mayDelete = false;
+  const finish = (text: string): void => {
+    all.push({ text, head: head.join(' ') });
+    head = [];
+  };
+  for (let position = 0; position < sql.length;) {
+    const token = tokenAt(sql, position);
+    position = token.end;
+    if (token.open !== undefined) return { all, isComplete: false, mayDelete };
+    if (token.kind === 'comment') {
+      SEPARATOR.lastIndex = token.start;
+      if (!SEPARATOR.test(sql)) continue;
+      if (sql[token.start + 2] === '>') position = SEPARATOR.lastIndex;
+      if (stage === 'none' || isInTrigger(stage)) continue;
+      finish(`${sql.slice(start, end)};`);
+      stage = 'none';
+    } else if (token.kind !== 'space') {
+      if (stage === 'none') start = token.start;
+      end = token.end;
+      const next = stageAfter(stage, sql, token);
+      stage = next === 'end' ? 'none' : next;
+      if (next === 'end') finish(sql.slice(start, end));
+      if (stage === 'none') continue;
+      if (head.length < HEAD_TOKENS) head.push(foldUpper(sql.slice(token.start, end)));
+      if (token.kind === 'word' && head[0] !== 'CREATE') {
+        mayDelete ||= /^(?:DELETE|REPLACE)$/i.test(sql.slice(token.start, end)) || head.join(' ') === 'DROP TABLE';
+      }
+    }
+  }
+  if (stage !== 'none') finish(`${sql.slice(start, end)};`);
+  return { all, isComplete: !isInTrigger(stage), mayDelete };
+}
+
+function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
+  if (sql.includes('\0'))
+    return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
+  return isComplete
+    ? undefined
+    : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is truncated' };
+}
+
+const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 'trigger;';
+
+/**
+ * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do
+ * to escape the tool's transaction and turn foreign keys off.
+ */
+function controlRefusal(statements: readonly Statement[]): Refusal | undefined {
+  const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';
+  if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head))) return { reason: 'contains a ROLLBACK', hint };
+  const control = statements.flatMap(({ head }) => (BEGIN.test(head) ? 'BEGIN' : COMMIT.test(head) ? 'COMMIT' : []));
+  const unpaired =
+    control.find((verb, i) => verb === control[i - 1]) ?? (control.length % 2 === 1 ? control.at(-1) : undefined);
+  return unpaired && { reason: `contains an unmatched ${unpaired}`, hint };
+}

@@ -1,0 +1,161 @@
+/** Finds the up section in a file that may also contain a down section. */
+
+import { scanSql } from '../../base/sql/statements.ts';
+import { tokenAt, tokensOf } from '../../base/sql/tokens.ts';
+import { mayReverse } from './effects.ts';
+import type { Format, Refusal } from './migration.ts';
+
+export interface Sections {
+  /** Undefined if the file has no markers. */
+  readonly format: Format | undefined;
+  readonly sql: string;
+  readonly refusal?: Refusal | undefined;
+  readonly warning?: string | undefined;
+}
+
+/** A comment that is alone on its line. */
+interface Comment {
+  readonly text: string;
+  readonly start: number;
+  readonly end: number;
+}
+
+interface Markers {
+  readonly format: Format;
+  readonly up: RegExp;
+  readonly down: RegExp;
+}
+
+const MARKERS: readonly Markers[] = [
+  { format: 'goose', up: /^--+\s*\+goose\s+up\b/i, down: /^--+\s*\+goose\s+down\b/i },
+  { format: 'sql-migrate', up: /^--\s*\+migrate\s+up\b/i, down: /^--\s*\+migrate\s+down\b/i },
+  { format: 'dbmate', up: /^--\s*migrate:up\b/, down: /^--\s*migrate:down\b/ },
+];
+
+/** The npm package `sqlite` splits at the first comment that begins with "down". Only these forms are unambiguous. */
+const UP = /^--\s+up(?: migration)?$/i;
+const DOWN = /^--\s+down(?: migration)?$/i;
+const STARTS_WITH_DOWN = /^--\s+down\b/i;
+
+/** Markers of other tools (tern, MyBatis, Play) and homemade ones, with their punctuation removed. */
+const OTHER_DOWN =
+  /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
+const LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
+const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
+
+/** A file keeps its checksum when it is renamed, so this also works for a file that some databases have applied. */
+const RUN_WHOLE_FILE = 'rename the file to end in .up.sql, which runs all of it';
+
+/** Unsupported directives that would change which statements run. */
+const UNSUPPORTED: readonly (readonly [directive: RegExp, what: string])[] = [
+  [/^--+\s*\+goose\s+(?!(?:up|down|statementbegin|statementend|no transaction|envsub off)$)/i, 'goose'],
+  [/^--\s*atlas:(?:checkpoint|delimiter|txtar|import|assert)\b/, 'Atlas'],
+  [/^--\s*liquibase formatted sql\b/i, 'Liquibase'],
+];
+
+export function sectionsOf(text: string): Sections {
+  const comments = commentsOf(text);
+  const markers = MARKERS.find(({ up, down }) =>
+    comments.some(comment => up.test(comment.text) || down.test(comment.text)),
+  );
+  const sections = markers === undefined ? unmarked(text, comments) : marked(text, comments, markers);
+  for (const [directive, tool] of UNSUPPORTED) {
+    const comment = comments.find(({ text }) => directive.test(text));
+    if (comment === undefined) continue;
+    const reason = `has an unsupported ${tool} directive: ${quoted(text, comment)}`;
+    return { ...sections, refusal: { reason, hint: 'replace the directive with plain SQL' } };
+  }
+  return sections;
+}
+
+function marked(text: string, comments: readonly Comment[], { format, up, down }: Markers): Sections {
+  const markers = comments.filter(comment => up.test(comment.text) || down.test(comment.text));
+  const ups = markers.flatMap((marker, i) =>
+    up.test(marker.text) ? [text.slice(marker.end, markers[i + 1]?.start)] : [],
+  );
+  const sections = { format, sql: ups.join('\n;') };
+  const first = markers[0]!;
+  if (hasSql(text.slice(0, first.start))) {
+    const reason = `has SQL before its first marker, ${quoted(text, first)}`;
+    return { ...sections, refusal: { reason, hint: 'move that SQL into the up section, or remove it' } };
+  }
+  // sql-migrate accepts its sections in any order, and dbmate accepts several pairs.
+  const isValid = format === 'sql-migrate' || (up.test(first.text) && (format === 'dbmate' || ups.length === 1));
+  if (isValid) return sections;
+  const reason = `must begin with its ${format === 'goose' ? 'only ' : ''}up section, as ${format} requires`;
+  return { ...sections, refusal: { reason, hint: 'correct the markers in the file' } };
+}
+
+function unmarked(text: string, comments: readonly Comment[]): Sections {
+  const hasUp = comments.some(comment => UP.test(comment.text));
+  const first = comments.find(comment => STARTS_WITH_DOWN.test(comment.text));
+  const certain = comments.find(comment => DOWN.test(comment.text));
+  const cut = hasUp || certain !== undefined ? first : undefined;
+  const sql = text.slice(0, cut?.start);
+  const format = hasUp || cut !== undefined ? 'sqlite' : undefined;
+  const isUpBehindCut = cut !== undefined && comments.some(({ text, start }) => start > cut.start && UP.test(text));
+  const others = otherMarkers(sql, comments);
+  const isDownSection = ({ text, start }: Comment): boolean =>
+    OTHER_DOWN.test(withoutPunctuation(text)) || mayReverse(sql.slice(start), sql.slice(0, start));
+  const doubtful = isUpBehindCut || (certain !== undefined && cut !== certain) ? cut : others.find(isDownSection);
+  if (doubtful !== undefined) {
+    const reason = `may have a down section at ${quoted(text, doubtful)}`;
+    const remedy = certain === undefined ? RUN_WHOLE_FILE : 'reword it';
+    const hint = `put the down section last, after a "-- Down" line; if this is an ordinary comment, ${remedy}`;
+    return { format, sql, refusal: { reason, hint } };
+  }
+  if (cut !== undefined && isCutDoubtful(text, cut, hasUp)) {
+    const warning = `ends at ${quoted(text, cut)}, and the SQL after it is skipped as a down section. If this is an ordinary comment, put that SQL in a new migration`;
+    return { format, sql, warning };
+  }
+  const warning = others[0] && `continues after ${quoted(text, others[0])}, which is treated as an ordinary comment`;
+  return { format, sql, warning };
+}
+
+/** Returns whether SQL follows the cut, and the comment there may be prose instead of a marker. */
+function isCutDoubtful(text: string, cut: Comment, hasUp: boolean): boolean {
+  const isMarker = DOWN.test(cut.text);
+  if (isMarker && hasUp) return false;
+  const { statements } = scanSql(text.slice(cut.end));
+  return statements.some(({ verb }) => verb !== 'DROP' || !(isMarker || LABEL.test(cut.text)));
+}
+
+const withoutPunctuation = (text: string): string => text.replaceAll(/\W+/g, ' ').trim();
+
+/** Returns the comments that read like the start of a down section and are followed by statements that undo something. */
+function otherMarkers(sql: string, comments: readonly Comment[]): Comment[] {
+  const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
+  return comments.filter(({ text, start }) => {
+    const words = withoutPunctuation(text);
+    const isMarker = OTHER_DOWN.test(words) || LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
+    if (!isMarker || !hasSql(sql.slice(0, start))) return false;
+    const rest = sql.slice(start);
+    const verbs = scanSql(rest).statements.map(({ verb }) => verb);
+    // Comments that contain SQL only document how to undo the preceding statements.
+    const [next] = tokensOf(rest);
+    const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
+    // Accept any statement: if the up section drops or deletes, the down section may only create or insert.
+    if (!isDocumentation && hasLooseUp && OTHER_DOWN.test(words)) return verbs.length > 0;
+    return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDOES.test(verb));
+  });
+}
+
+function commentsOf(text: string): Comment[] {
+  const comments: Comment[] = [];
+  let isLineStart = true;
+  for (let position = 0; position < text.length;) {
+    const { kind, start, end } = tokenAt(text, position);
+    if (kind === 'comment' && isLineStart) comments.push({ text: text.slice(start, end).trimEnd(), start, end });
+    isLineStart = kind === 'space' && (isLineStart || text.slice(start, end).includes('\n'));
+    position = end;
+  }
+  return comments;
+}
+
+function hasSql(text: string): boolean {
+  const [first] = tokensOf(text);
+  return first !== undefined;
+}
+
+const quoted = (text: string, comment: Comment): string =>
+  `"${comment.text}" (line ${text.slice(0, comment.start).split('\n').length})`;

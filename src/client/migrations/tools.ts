@@ -1,0 +1,284 @@
+/** The history tables of other migration tools: how to recognize them, read them, and add to them. */
+
+import { quoteText } from '../../base/sql/quote.ts';
+import { crc32 } from 'node:zlib';
+import {
+  dieselVersion,
+  flywayVersion,
+  hashOf,
+  isRepeatable,
+  numberOf,
+  type Format,
+  type Migration,
+} from './migration.ts';
+
+export interface Table {
+  readonly name: string;
+  /** The name, quoted for SQL. */
+  readonly id: string;
+  readonly columns: readonly string[];
+}
+
+export interface Tool {
+  readonly name: string;
+  /** The default table name. Most tools make it configurable, so the tool is identified by its columns instead. */
+  readonly table: string;
+  /** The sorted names of the columns, separated by spaces. */
+  readonly columns: RegExp;
+  /** Selects `key`, `state` (applied, failed or baseline), `checksum` and `name`. */
+  select(table: Table): string;
+  /** Returns the key under which the tool records a migration; undefined if the tool would not run it. */
+  keyOf(migration: Migration): string | undefined;
+  /** The name of the key column. */
+  readonly key: string;
+  /** For tools that verify checksums. */
+  readonly checksum?: (text: string) => string;
+  /** For tools that never run a migration older than their newest record. */
+  readonly skipsOlder?: (migration: Migration) => boolean;
+  /** Returns the statements that record a migration and clear any earlier failure. */
+  record(table: Table, migration: Migration, key: string): string;
+  /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
+  readonly has?: (table: Table, migration: Migration, key: string) => string;
+  /** If set, dqlite-node creates the table when it applies migrations in this format. */
+  readonly creates?: { readonly format: Format; definition(migration: Migration): string };
+}
+
+const rows = (
+  table: Table,
+  key: string,
+  { state = "'applied'", checksum = 'NULL', name = 'NULL', where = 'true' } = {},
+): string =>
+  `SELECT ${key} AS key, ${state} AS state, ${checksum} AS checksum, ${name} AS name FROM ${table.id} WHERE ${where}`;
+
+const failedIf = (condition: string): string => `CASE WHEN ${condition} THEN 'failed' ELSE 'applied' END`;
+const isTrue = (column: string): string => `${column} IN (1, '1', 'true')`;
+
+/** For tools whose key is the leading number of a file. Code migrations have a number, but no format. */
+const numberFor =
+  (...formats: readonly Format[]) =>
+  ({ name, file, format, isForeign }: Migration): string | undefined =>
+    name === file && (formats.includes(format) || isForeign) ? numberOf(name)?.toString() : undefined;
+
+const prisma: Tool = {
+  name: 'Prisma',
+  table: '_prisma_migrations',
+  columns: /\bfinished_at .*migration_name rolled_back_at\b/,
+  key: 'migration_name',
+  select: table =>
+    rows(table, 'migration_name', { state: failedIf('finished_at IS NULL'), where: 'rolled_back_at IS NULL' }),
+  keyOf: ({ name, file }) => (file.endsWith('/migration.sql') ? name : undefined),
+  has: ({ id }, _, key) =>
+    `EXISTS (SELECT 1 FROM ${id} WHERE migration_name = ${quoteText(key)} AND finished_at IS NOT NULL AND rolled_back_at IS NULL)`,
+  record: ({ id }, { bytes }, key) => `
+    UPDATE ${id} SET rolled_back_at = unixepoch() * 1000 WHERE migration_name = ${quoteText(key)} AND finished_at IS NULL;
+    INSERT INTO ${id} (id, checksum, finished_at, migration_name, started_at, applied_steps_count)
+    VALUES (lower(hex(randomblob(16))), '${hashOf('sha256', bytes)}', unixepoch() * 1000, ${quoteText(key)}, unixepoch() * 1000, 1)`,
+  creates: {
+    format: 'Prisma',
+    definition: () => `id TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, finished_at DATETIME,
+      migration_name TEXT NOT NULL, logs TEXT, rolled_back_at DATETIME, started_at DATETIME NOT NULL DEFAULT current_timestamp,
+      applied_steps_count INTEGER UNSIGNED NOT NULL DEFAULT 0`,
+  },
+};
+
+/** Drizzle 0.x has a journal and files; 1.0 has a directory for each migration, and a column for its name. */
+const hasJournal = ({ file }: Migration): boolean => !file.endsWith('/migration.sql');
+
+export const drizzle: Tool = {
+  name: 'Drizzle',
+  table: '__drizzle_migrations',
+  columns: /^(?:applied_at )?created_at hash id(?: name)?$/,
+  key: 'created_at',
+  select: table =>
+    rows(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
+  keyOf: ({ when }) => when?.toString(),
+  skipsOlder: hasJournal,
+  has: ({ id }, { bytes }, key) =>
+    `EXISTS (SELECT 1 FROM ${id} WHERE created_at = ${key} AND hash = '${hashOf('sha256', bytes)}')`,
+  record({ id, columns }, migration, key) {
+    const values = `'${hashOf('sha256', migration.bytes)}', ${key}`;
+    if (hasJournal(migration) || !columns.includes('name'))
+      return `INSERT INTO ${id} (hash, created_at) VALUES (${values})`;
+    return `INSERT INTO ${id} (hash, created_at, name, applied_at)
+      VALUES (${values}, ${quoteText(migration.name)}, strftime('%Y-%m-%dT%H:%M:%fZ'))`;
+  },
+  creates: {
+    format: 'Drizzle',
+    definition: migration =>
+      hasJournal(migration)
+        ? 'id SERIAL PRIMARY KEY, hash text NOT NULL, created_at numeric'
+        : 'id INTEGER PRIMARY KEY, hash text NOT NULL, created_at numeric, name text, applied_at TEXT',
+  },
+};
+
+const dbmate: Tool = {
+  name: 'dbmate',
+  table: 'schema_migrations',
+  columns: /^version$/,
+  key: 'version',
+  select: table => rows(table, 'version'),
+  keyOf: ({ name, format }) => (format === 'dbmate' ? /^\d+/.exec(name)?.[0] : undefined),
+  record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
+};
+
+/** The table has a single row, which holds the current version. */
+const golangMigrate: Tool = {
+  name: 'golang-migrate',
+  table: 'schema_migrations',
+  columns: /^dirty version$/,
+  key: 'version',
+  select: ({ id }) => `SELECT version AS key, 'baseline' AS state, NULL AS checksum, NULL AS name FROM ${id}
+    UNION ALL SELECT version, ${failedIf(isTrue('dirty'))}, NULL, NULL FROM ${id}`,
+  keyOf: ({ name, format }) => (format === 'up/down' ? numberOf(name)?.toString() : undefined),
+  record: ({ id }, _, key) => `DELETE FROM ${id} WHERE version <= ${key};
+    INSERT INTO ${id} (version, dirty) SELECT ${key}, 0 WHERE NOT EXISTS (SELECT 1 FROM ${id})`,
+};
+
+/** Old goose releases add a row on rollback, so only the last row for each version is valid. */
+const gooseApplied = (id: string): string =>
+  `version_id > 0 AND ${isTrue('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
+
+const goose: Tool = {
+  name: 'goose',
+  table: 'goose_db_version',
+  columns: /^id is_applied (?:tstamp )?version_id$/,
+  key: 'version_id',
+  select: table => rows(table, 'version_id', { where: gooseApplied(table.id) }),
+  keyOf: numberFor('goose'),
+  has: ({ id }, _, key) => `EXISTS (SELECT 1 FROM ${id} WHERE version_id = ${key} AND ${gooseApplied(id)})`,
+  record: ({ id }, _, key) => `INSERT INTO ${id} (version_id, is_applied) VALUES (${key}, 1)`,
+};
+
+const sqlMigrate: Tool = {
+  name: 'sql-migrate',
+  table: 'gorp_migrations',
+  columns: /^applied_at id$/,
+  key: 'id',
+  select: table => rows(table, 'id'),
+  keyOf: ({ name, format }) => (format === 'sql-migrate' ? name : undefined),
+  record: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${quoteText(key)}, datetime())`,
+};
+
+const sqlx: Tool = {
+  name: 'sqlx',
+  table: '_sqlx_migrations',
+  columns: /^checksum description execution_time installed_on success version$/,
+  key: 'version',
+  select: table =>
+    rows(table, 'version', { state: failedIf(`NOT ${isTrue('success')}`), checksum: 'lower(hex(checksum))' }),
+  keyOf: numberFor('plain', 'up/down', 'sqlite'),
+  checksum: text => hashOf('sha384', text),
+  record({ id }, { name, bytes }, key) {
+    const description = name.replace(/^\d+_?|(?:\.up)?\.sql$/g, '').replaceAll('_', ' ');
+    return `REPLACE INTO ${id} (version, description, success, checksum, execution_time)
+      VALUES (${key}, ${quoteText(description)}, 1, x'${hashOf('sha384', bytes)}', 0)`;
+  },
+};
+
+/** wrangler also applies the files that Drizzle generates. */
+const wrangler: Tool = {
+  name: 'wrangler',
+  table: 'd1_migrations',
+  columns: /^applied_at id name$/,
+  key: 'name',
+  select: table => rows(table, 'name'),
+  keyOf: ({ file }) => file,
+  record: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${quoteText(key)}, datetime())`,
+};
+
+const diesel: Tool = {
+  name: 'Diesel',
+  table: '__diesel_schema_migrations',
+  columns: /^run_on version$/,
+  key: 'version',
+  select: table => rows(table, 'version'),
+  keyOf: ({ name, format }) => (format === 'Diesel' ? dieselVersion(name) : undefined),
+  record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
+};
+
+const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.[1] ?? '').replaceAll('_', ' ');
+const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[\r\n]/g, '')) | 0);
+/** A repeatable migration has no version. */
+const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
+/** Only the last row for each migration is valid, because it may record an undo, a deletion or a rerun. */
+const flywayCurrent = (
+  id: string,
+): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrue('success')})
+  AND installed_rank IN (SELECT max(installed_rank) FROM ${id} GROUP BY ${FLYWAY_KEY})`;
+
+const flyway: Tool = {
+  name: 'Flyway',
+  table: 'flyway_schema_history',
+  columns: /^checksum description execution_time installed_by installed_on installed_rank script success type version$/,
+  key: 'version',
+  select: table =>
+    rows(table, FLYWAY_KEY, {
+      state: `CASE WHEN NOT ${isTrue('success')} THEN 'failed' WHEN type LIKE '%BASELINE' THEN 'baseline' ELSE 'applied' END`,
+      checksum: 'checksum',
+      where: flywayCurrent(table.id),
+    }),
+  keyOf({ name, format }) {
+    return format === 'Flyway' ? (flywayVersion(name) ?? `R ${flywayDescription(name)}`) : undefined;
+  },
+  checksum: flywayChecksum,
+  has: ({ id }, { text }, key) => `EXISTS (SELECT 1 FROM ${id}
+    WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrent(id)})`,
+  record({ id }, migration, key) {
+    const { name, file, text } = migration;
+    const version = isRepeatable(migration) ? 'NULL' : quoteText(key);
+    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND NOT ${isTrue('success')};
+      INSERT INTO ${id} (installed_rank, version, description, type, script, checksum, installed_by, execution_time, success)
+      SELECT coalesce(max(installed_rank), 0) + 1, ${version}, ${quoteText(flywayDescription(name))},
+        '${name.startsWith('B') ? 'SQL_BASELINE' : 'SQL'}', ${quoteText(file)}, ${flywayChecksum(text)}, '', 0, 1 FROM ${id}`;
+  },
+};
+
+const postgrator: Tool = {
+  name: 'Postgrator',
+  table: 'schemaversion',
+  columns: /^md5 name run_at version$/,
+  key: 'version',
+  select: table => rows(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
+  keyOf: numberFor('Postgrator'),
+  checksum: text => hashOf('md5', text),
+  skipsOlder: () => true,
+  record: ({ id }, { name, bytes }, key) => `INSERT INTO ${id} (version, name, md5, run_at)
+    VALUES (${key}, ${quoteText(name.split('.').slice(2, -1)[0] ?? '')}, '${hashOf('md5', bytes)}', datetime())`,
+};
+
+const sqlite: Tool = {
+  name: 'the npm package sqlite',
+  table: 'migrations',
+  columns: /^down id name up$/,
+  key: 'id',
+  select: table => rows(table, 'id'),
+  keyOf: numberFor('sqlite', 'plain'),
+  skipsOlder: () => true,
+  record({ id }, { name, text, sql }, key) {
+    const down = text.slice(sql.length).replace(/^.*/, '');
+    const values = [name.replace(/^\d+.|\.sql$/g, ''), sql.trim(), down.trim()].map(quoteText);
+    return `INSERT INTO ${id} (id, name, up, down) VALUES (${key}, ${values.join(', ')})`;
+  },
+};
+
+export const TOOLS: readonly Tool[] = [
+  prisma,
+  drizzle,
+  dbmate,
+  golangMigrate,
+  goose,
+  sqlMigrate,
+  sqlx,
+  wrangler,
+  diesel,
+  flyway,
+  postgrator,
+  sqlite,
+];
+
+/** Only tables with matching names are checked against the tools above. */
+export const MAY_BE_HISTORY: RegExp = /migrat|goose|flyway|^(?:schema_?|db_?)?versions?$|schema_history$/i;
+
+/** History tables of unsupported tools, and common homemade ones. Their rows cannot be matched to files. */
+export const OTHER_HISTORY: RegExp =
+  /^(?:_*(?:(?:schema|db|knex|kysely|typeorm|mikro_orm|yoyo|django|seaql|applied)_)?migrations?(?:_history)?|schema_?versions?|SequelizeMeta|alembic_version|atlas_schema_revisions|DATABASECHANGELOG|__EFMigrationsHistory|refinery_schema_history)$/i;

@@ -1,0 +1,93 @@
+/**
+ * Names of the files in a data directory (raft and disk spec section 5.1). Only names that C dqlite itself would write
+ * are accepted. `parseFileName` and `formatFileName` are inverse to each other.
+ */
+
+import { unreachable } from '../../base/lib/assert.ts';
+
+export type FileName =
+  /** A closed segment with the entries `first` to `last`. */
+  | { readonly kind: 'closed'; readonly first: number; readonly last: number }
+  /** An open segment. */
+  | { readonly kind: 'open'; readonly counter: number }
+  | ({ readonly kind: 'snapshot' } & SnapshotName)
+  | ({ readonly kind: 'snapshotMeta' } & SnapshotName)
+  /** The rest of an interrupted write, which can be deleted. `of`: the final name that the file would have got. */
+  | { readonly kind: 'temporary'; readonly of: string };
+
+export interface SnapshotName {
+  readonly term: number;
+  /** The index of the last entry in the snapshot. */
+  readonly index: number;
+  /** Milliseconds since an arbitrary time. Only orders snapshots with the same index. */
+  readonly timestampMs: number;
+}
+
+const INDEX_DIGITS = 16;
+const CLOSED = /^(\d{16,})-(\d{16,})$/;
+const OPEN = /^open-(\d+)$/;
+const SNAPSHOT = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/;
+const TEMPORARY_PREFIX = 'tmp-';
+
+export function formatFileName(name: FileName): string {
+  switch (name.kind) {
+    case 'closed':
+      return `${paddedIndex(name.first)}-${paddedIndex(name.last)}`;
+    case 'open':
+      return `open-${name.counter}`;
+    case 'snapshot':
+      return snapshotStem(name);
+    case 'snapshotMeta':
+      return `${snapshotStem(name)}.meta`;
+    case 'temporary':
+      return `${TEMPORARY_PREFIX}${name.of}`;
+    default:
+      return unreachable(name);
+  }
+}
+
+/** Returns undefined for the names of other files. */
+export function parseFileName(text: string): FileName | undefined {
+  const name = readFileName(text);
+  // If the formatted name differs, the text has leading zeros or too large numbers.
+  return name !== undefined && formatFileName(name) === text ? name : undefined;
+}
+
+function readFileName(text: string): FileName | undefined {
+  if (text.startsWith(TEMPORARY_PREFIX)) return { kind: 'temporary', of: text.slice(TEMPORARY_PREFIX.length) };
+  const open = OPEN.exec(text);
+  if (open !== null) {
+    const counter = safeNumber(open[1]);
+    return counter >= 1 ? { kind: 'open', counter } : undefined;
+  }
+  const closed = CLOSED.exec(text);
+  if (closed !== null) {
+    const first = safeNumber(closed[1]);
+    const last = safeNumber(closed[2]);
+    return first >= 1 && first <= last ? { kind: 'closed', first, last } : undefined;
+  }
+  const snapshot = SNAPSHOT.exec(text);
+  if (snapshot !== null) {
+    return {
+      kind: snapshot[4] === undefined ? 'snapshot' : 'snapshotMeta',
+      term: safeNumber(snapshot[1]),
+      index: safeNumber(snapshot[2]),
+      timestampMs: safeNumber(snapshot[3]),
+    };
+  }
+  return undefined;
+}
+
+/** Returns NaN for numbers that a double cannot represent exactly. */
+function safeNumber(digits: string | undefined): number {
+  const value = Number(digits);
+  return Number.isSafeInteger(value) ? value : NaN;
+}
+
+function paddedIndex(index: number): string {
+  return String(index).padStart(INDEX_DIGITS, '0');
+}
+
+function snapshotStem({ term, index, timestampMs }: SnapshotName): string {
+  return `snapshot-${term}-${index}-${timestampMs}`;
+}

@@ -1,0 +1,54 @@
+/** Encodes and decodes data directory files and log commands (docs/internals/raft-and-disk-format.md). */
+
+export {
+  type Command,
+  FramesCommand,
+  MAX_UNWRITTEN_PAGES,
+  type PageImages,
+  type Part,
+  decodeCommand,
+  encodeFork,
+  framesSize,
+  isFork,
+  isPart,
+  writeFrames,
+} from './commands.ts';
+export { crc32 } from '../../base/lib/crc32.ts';
+export { formatFileName, parseFileName, type FileName, type SnapshotName } from './file-name.ts';
+export type { FileScan, ReadRequest } from './file-window.ts';
+export { isLz4Frame, lz4ContentSize, Lz4FrameDecoder, StoredFrameWriter } from './lz4.ts';
+export {
+  chooseMetadata,
+  decodeMetadata,
+  encodeMetadata,
+  metadataFile,
+  type Metadata,
+  type MetadataChoice,
+  type MetadataFile,
+} from './metadata.ts';
+export { receiptsSize, writeReceipts, type Receipt } from './receipts.ts';
+export {
+  batchHeaderSize,
+  encodeBatchHeader,
+  encodeSegmentHeader,
+  OPEN_SEGMENT_SIZE,
+  SEGMENT_HEADER_SIZE,
+  type EntryType,
+  type SegmentEntry,
+  type StoredEntry,
+} from './segment.ts';
+export { findLaterBatch, scanSegment, type Batch, type SegmentVerdict } from './segment-scan.ts';
+export {
+  encodeDatabaseHeader,
+  encodePageSources,
+  encodeSnapshotHeader,
+  isSharedContent,
+  pageSourcesSize,
+  snapshotContentSize,
+  SnapshotContentReader,
+  type DatabaseExtent,
+  type SnapshotSink,
+} from './snapshot-content.ts';
+export { decodeSnapshotMeta, encodeSnapshotMeta, type SnapshotMeta } from './snapshot-meta.ts';
+export { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader, type WalFrame } from './wal.ts';
+export { decodeRootFile, encodeRootFile, isRootFile } from './root-file.ts';

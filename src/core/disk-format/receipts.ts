@@ -1,0 +1,55 @@
+/**
+ * Receipts behind the pages of a FRAMES command (raft and disk spec section 4.6). A receipt records that a tagged request is
+ * part of this entry, and what its response was. C dqlite and earlier versions ignore bytes behind the pages.
+ */
+
+import { DecodeError, WORD_SIZE, Writer, type Reader } from '../../base/lib/bytes.ts';
+
+const MAGIC = 0x7374_7069_6563_6572n; // "receipts"
+
+export interface Receipt {
+  /** A random number that identifies a connection. */
+  readonly writer: bigint;
+  /** Identifies the request on that connection. */
+  readonly sequence: number;
+  /** The offset in the SQL string of the first statement that is not part of the entry; 0 if there is none. */
+  readonly tail: number;
+  /** Messages of the client protocol. */
+  readonly response: Uint8Array;
+}
+
+/** Returns how many bytes the receipts add to a command. */
+export function receiptsSize(receipts: readonly Receipt[]): number {
+  if (receipts.length === 0) return 0;
+  return receipts.reduce((size, { response }) => size + 4 * WORD_SIZE + response.length, WORD_SIZE);
+}
+
+/** Writes `receiptsSize` bytes into `target` at `offset`. */
+export function writeReceipts(target: Uint8Array, offset: number, receipts: readonly Receipt[]): void {
+  if (receipts.length === 0) return;
+  const writer = new Writer(receiptsSize(receipts));
+  writer.uint64(MAGIC);
+  for (const receipt of receipts) {
+    writer.uint64(receipt.writer);
+    writer.safeUint64(receipt.sequence);
+    writer.safeUint64(receipt.tail);
+    writer.safeUint64(receipt.response.length);
+    writer.raw(receipt.response);
+  }
+  target.set(writer.written(), offset);
+}
+
+/** Decodes the rest of a command. The result refers to the reader's bytes. Throws `DecodeError`. */
+export function decodeReceipts(reader: Reader): Receipt[] {
+  const receipts: Receipt[] = [];
+  if (reader.remaining < WORD_SIZE || reader.uint64('receipts') !== MAGIC) return receipts;
+  while (reader.remaining > 0) {
+    const writer = reader.uint64('writer');
+    const sequence = reader.safeUint64('sequence');
+    const tail = reader.safeUint64('tail');
+    const size = reader.safeUint64('response size');
+    if (size % WORD_SIZE !== 0) throw new DecodeError(`invalid response size ${size}`, reader.offset - WORD_SIZE);
+    receipts.push({ writer, sequence, tail, response: reader.slice(size, 'response') });
+  }
+  return receipts;
+}

@@ -1,0 +1,53 @@
+/**
+ * The data file of a snapshot whose pages are in the page file (raft and disk spec section 5.11). It has the name, size
+ * and table locations of each database.
+ */
+
+import { DecodeError, encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
+import { crc32 } from '../../base/lib/crc32.ts';
+
+/** Takes the place of the snapshot format, so that C dqlite and earlier versions reject the file. */
+const MAGIC = encodeUtf8('dqroot1\n');
+const CHECKSUM_SIZE = 8;
+/** The number of pages that one table describes. */
+const TABLE_PAGES = 512;
+
+export interface Root {
+  readonly name: Uint8Array;
+  /** The size in pages, and the slot and checksum of each table. */
+  readonly stored: { readonly size: number; readonly root: Int32Array };
+}
+
+export const isRootFile = (start: Uint8Array): boolean => MAGIC.every((byte, i) => start[i] === byte);
+
+export function encodeRootFile(databases: readonly Root[]): Uint8Array {
+  const writer = new Writer();
+  writer.raw(MAGIC);
+  writer.safeUint64(databases.length);
+  for (const { name, stored } of databases) {
+    writer.textBytes(name);
+    writer.safeUint64(stored.size);
+    for (const word of stored.root) writer.uint32(word >>> 0);
+  }
+  writer.safeUint64(crc32(writer.written()));
+  return writer.written();
+}
+
+/** Throws DecodeError. */
+export function decodeRootFile(bytes: Uint8Array): Root[] {
+  const content = bytes.subarray(0, -CHECKSUM_SIZE);
+  if (new Reader(bytes.subarray(content.length)).uint64('checksum') !== BigInt(crc32(content))) {
+    throw new DecodeError('the root file has a wrong checksum', content.length);
+  }
+  const reader = new Reader(content);
+  reader.slice(MAGIC.length, 'format');
+  const databases: Root[] = [];
+  for (let count = reader.safeUint64('database count'); count > 0; count--) {
+    const name = reader.textBytes('database name').slice();
+    const size = reader.safeUint64('database size');
+    const words = new Reader(reader.slice(8 * Math.ceil(size / TABLE_PAGES), 'table locations'));
+    const root = Int32Array.from({ length: words.remaining / 4 }, () => words.uint32('table location'));
+    databases.push({ name, stored: { size, root } });
+  }
+  return databases;
+}

@@ -1,0 +1,211 @@
+/**
+ * The content of a snapshot: all databases of the node (raft and disk spec section 5.9). InstallSnapshot carries it as
+ * it is. On disk it is inside an LZ4 frame. This node writes databases without a WAL, which every C node can read. It
+ * also reads databases with a WAL, as C nodes before 1.17 write them.
+ */
+
+import { DecodeError, pad8, Reader, textLength, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
+import { MAX_UNWRITTEN_PAGES, NAME_SIZE_MAX } from './commands.ts';
+import { PieceCutter } from './piece-cutter.ts';
+import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from './wal.ts';
+
+const FORMAT = 1n;
+/** Only in InstallSnapshot between dqlite-nodes: pages that an earlier database has too are left out. */
+const SHARED_FORMAT = 0xd7n;
+/** In that format, each group of this many pages begins with their sources. */
+const GROUP_PAGES = 512;
+const HEADER_SIZE = 16;
+/** After the name of a database: the size of its main file and of its WAL. */
+const SIZES_SIZE = 16;
+const PAGE_SIZE = 4096;
+const WAL_FRAME_SIZE = WAL_FRAME_HEADER_SIZE + PAGE_SIZE;
+/** SQLite's limit for the pages of a database. */
+const PAGES_MAX = 4_294_967_294;
+
+export interface DatabaseExtent {
+  readonly name: Uint8Array;
+  readonly pageCount: number;
+}
+
+/** Returns the bytes before the first database. */
+export function encodeSnapshotHeader(databaseCount: number, isShared = false): Uint8Array {
+  const writer = new Writer(HEADER_SIZE);
+  writer.uint64(isShared ? SHARED_FORMAT : FORMAT);
+  writer.safeUint64(databaseCount);
+  return writer.written();
+}
+
+/** Returns the bytes before the pages of a database. The pages must follow in order, from page 1 on. */
+export function encodeDatabaseHeader({ name, pageCount }: DatabaseExtent): Uint8Array {
+  const writer = new Writer();
+  writer.textBytes(name);
+  writer.safeUint64(pageCount * PAGE_SIZE);
+  writer.safeUint64(0);
+  return writer.written();
+}
+
+/** Returns whether content that begins with these bytes leaves out shared pages. */
+export function isSharedContent(start: Uint8Array): boolean {
+  return start[0] === Number(SHARED_FORMAT);
+}
+
+export const pageSourcesSize = (pageCount: number): number => pad8(4 * pageCount);
+
+/** A source is 0 if the page follows, or else the number, from 1, of an earlier database that has the same page. */
+export function encodePageSources(sources: Int32Array): Uint8Array {
+  const writer = new Writer(pageSourcesSize(sources.length));
+  for (const source of sources) writer.uint32(source);
+  if (sources.length % 2 === 1) writer.uint32(0);
+  return writer.written();
+}
+
+/** Returns the exact size of a snapshot of these databases. */
+export function snapshotContentSize(databases: readonly DatabaseExtent[]): number {
+  let size = HEADER_SIZE;
+  for (const { name, pageCount } of databases) {
+    size += pad8(name.length + 1) + SIZES_SIZE + pageCount * PAGE_SIZE;
+  }
+  return size;
+}
+
+/** Receives the databases of a snapshot. They are complete only when `SnapshotContentReader.finish` has returned. */
+export interface SnapshotSink {
+  /** `name` and all pages are views, which are valid only during the call. */
+  beginDatabase(name: Uint8Array, mainPages: number): void;
+  /**
+   * Called for pages 1 to `mainPages` in order, then for the pages of the WAL. Later images of a page replace earlier
+   * ones.
+   */
+  page(pageNumber: number, bytes: Uint8Array): void;
+  /** Called instead of `page` if an earlier database, counted from 0, has the same page. Without it, that is an error. */
+  sharedPage?(pageNumber: number, database: number): void;
+  /** The database has `pageCount` pages. Pages after them must be dropped. */
+  endDatabase(pageCount: number): void;
+}
+
+/** Yields the number of bytes that it needs next, at least 1, and is resumed with these bytes. */
+type Parser<Result> = Generator<number, Result, Uint8Array>;
+
+/**
+ * Reads a snapshot from chunks of any size, and holds at most one page. Throws DecodeError with the offset in the
+ * content. After an error it cannot be used any more.
+ */
+export class SnapshotContentReader {
+  readonly #sink: SnapshotSink;
+  readonly #parser: Parser<void>;
+  /** The size of the next piece is 0 when the snapshot is complete. */
+  readonly #pieces: PieceCutter;
+  /** The names of all databases so far, as byte strings. */
+  readonly #names = new Set<string>();
+  /** The sizes of all complete databases in pages; undefined unless shared pages are left out. */
+  #sizes: number[] | undefined = undefined;
+
+  constructor(sink: SnapshotSink) {
+    this.#sink = sink;
+    this.#parser = this.#content();
+    this.#pieces = new PieceCutter(this.#parser.next().value ?? 0, WAL_FRAME_SIZE, piece => this.#consume(piece));
+  }
+
+  push(chunk: Uint8Array): void {
+    this.#pieces.push(chunk);
+  }
+
+  #consume(piece: Uint8Array): void {
+    if (this.#pieces.wanted === 0) throw new DecodeError('unexpected bytes after the snapshot', this.#offset);
+    this.#pieces.wanted = this.#parser.next(piece).value ?? 0;
+  }
+
+  /** The offset in the content of the piece that the parser has. */
+  get #offset(): number {
+    return this.#pieces.offset;
+  }
+
+  /** Must be called after the last chunk. Throws DecodeError if the snapshot is not complete. */
+  finish(): void {
+    const { wanted, gathered } = this.#pieces;
+    if (wanted !== 0) throw new DecodeError('truncated snapshot', this.#offset + gathered);
+  }
+
+  *#content(): Parser<void> {
+    const header = new Reader(yield HEADER_SIZE);
+    const format = header.uint64('format');
+    if (format === SHARED_FORMAT && this.#sink.sharedPage !== undefined) this.#sizes = [];
+    else if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
+    const databaseCount = header.uint64('database count');
+    for (let i = 0n; i < databaseCount; i++) yield* this.#database();
+  }
+
+  *#database(): Parser<void> {
+    const name = yield* this.#name();
+    const key = String.fromCharCode(...name);
+    if (this.#names.has(key)) throw new DecodeError('duplicate database name', this.#offset);
+    this.#names.add(key);
+    const sizes = new Reader(yield SIZES_SIZE);
+    const mainSize = sizes.uint64('database file size');
+    const walSize = sizes.uint64('WAL size');
+    if (mainSize === 0n || mainSize % BigInt(PAGE_SIZE) !== 0n || mainSize > PAGES_MAX * PAGE_SIZE) {
+      throw new DecodeError(`invalid database size ${mainSize}`, this.#offset);
+    }
+    const framesSize = walSize - BigInt(WAL_HEADER_SIZE);
+    if (
+      walSize !== 0n &&
+      (this.#sizes !== undefined || framesSize < 0n || framesSize % BigInt(WAL_FRAME_SIZE) !== 0n)
+    ) {
+      throw new DecodeError(`invalid WAL size ${walSize}`, this.#offset + 8);
+    }
+
+    const mainPages = Number(mainSize) / PAGE_SIZE;
+    this.#sink.beginDatabase(name, mainPages);
+    if (this.#sizes !== undefined) yield* this.#sharedPages(mainPages, this.#sizes);
+    else for (let pageNumber = 1; pageNumber <= mainPages; pageNumber++) this.#sink.page(pageNumber, yield PAGE_SIZE);
+    this.#sink.endDatabase(
+      walSize === 0n ? mainPages : yield* this.#wal(Number(framesSize) / WAL_FRAME_SIZE, mainPages),
+    );
+  }
+
+  *#sharedPages(pageCount: number, sizes: number[]): Parser<void> {
+    for (let before = 0; before < pageCount; before += GROUP_PAGES) {
+      const length = Math.min(GROUP_PAGES, pageCount - before);
+      const reader = new Reader(yield pageSourcesSize(length));
+      const sources = Array.from({ length }, () => reader.uint32('page source'));
+      for (const [position, source] of sources.entries()) {
+        const pageNumber = before + position + 1;
+        if (source === 0) this.#sink.page(pageNumber, yield PAGE_SIZE);
+        else if (pageNumber <= (sizes[source - 1] ?? 0)) this.#sink.sharedPage!(pageNumber, source - 1);
+        else throw new DecodeError(`database ${source} has no page ${pageNumber} to share`, this.#offset);
+      }
+    }
+    sizes.push(pageCount);
+  }
+
+  *#name(): Parser<Uint8Array> {
+    const text = new Uint8Array(NAME_SIZE_MAX + 1);
+    for (let size = 0; size < text.length; size += WORD_SIZE) {
+      text.set(yield WORD_SIZE, size);
+      const length = textLength(text, size, size + WORD_SIZE);
+      if (length >= 0) return text.subarray(0, size + length);
+    }
+    throw new DecodeError(`database name is longer than ${NAME_SIZE_MAX} bytes`, this.#offset);
+  }
+
+  /** Passes the pages of the WAL to the sink. Returns the size of the database in pages. */
+  *#wal(frameCount: number, mainPages: number): Parser<number> {
+    const wal = new WalReader(yield WAL_HEADER_SIZE, PAGE_SIZE, this.#offset);
+    let pageCount = mainPages;
+    let isInTransaction = false;
+    const maxPages = mainPages + frameCount + MAX_UNWRITTEN_PAGES;
+    for (let i = 0; i < frameCount; i++) {
+      const { pageNumber, commitPages, page } = wal.frame(yield WAL_FRAME_SIZE, this.#offset);
+      if (Math.max(pageNumber, commitPages) > maxPages) {
+        throw new DecodeError('WAL page number is too far beyond the end of the database', this.#offset);
+      }
+      this.#sink.page(pageNumber, page);
+      isInTransaction = commitPages === 0;
+      if (!isInTransaction) pageCount = commitPages;
+    }
+    // SQLite would ignore such frames. But C nodes write only whole transactions into snapshots, so some frames are
+    // missing.
+    if (isInTransaction) throw new DecodeError('WAL ends with an incomplete transaction', this.#offset);
+    return pageCount;
+  }
+}

@@ -1,0 +1,123 @@
+/**
+ * What clients do at this moment, for operators who ask why others wait. Nothing is recorded for it: a look goes through
+ * the open sessions.
+ */
+
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import type { Engine } from './engine.ts';
+import type { WriteReport } from './runners/write-meter.ts';
+import { LongWrite } from './session/long-write.ts';
+import { Session } from './session/session.ts';
+import { keyBytes } from './text/sql-text.ts';
+
+/** Only work that takes longer than this is listed, and transactions that are open for longer. */
+const LONG_MS = 100;
+/** The maximum number of clients in one report. The longest-running work is listed first. */
+const MAX_CLIENTS = 200;
+const MAX_SQL_BYTES = 2000;
+
+export interface Activity {
+  /** Databases whose write lock somebody holds or waits for. */
+  readonly locks: readonly LockActivity[];
+  readonly clients: readonly ClientActivity[];
+}
+
+interface LockActivity {
+  readonly database: string;
+  /** Who holds the write lock, and for how long, in words. Undefined if it is free, but not granted yet. */
+  readonly holder: string | undefined;
+  /** How many requests wait for it. */
+  readonly waiting: number;
+}
+
+interface ClientActivity {
+  /** Names this work, and no later work of the same client. */
+  readonly id: string;
+  readonly database: string;
+  /** The address of the client, if it is known. */
+  readonly client: string | undefined;
+  /** The beginning of the running text; undefined between two requests. */
+  readonly sql: string | undefined;
+  readonly runsForMs: number | undefined;
+  readonly transactionForMs: number | undefined;
+  /** Whether others wait for this client before they can write. */
+  readonly holdsLock: boolean;
+  readonly waitsForLock: boolean;
+  /** Set while a runner executes the client's write. */
+  readonly progress: WriteReport | undefined;
+  /** The write has finished and is being replicated, so it cannot be canceled. */
+  readonly isCommitting: boolean;
+}
+
+export class Activities {
+  readonly #engine: Engine;
+  /** Sessions get a number when they are first listed. */
+  readonly #numbers = new WeakMap<Session, number>();
+  #lastNumber = 0;
+  /** Tells the ids of this process from those of others. */
+  readonly #origin: string;
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+    this.#origin = Math.floor(engine.clock.wallMs()).toString(36);
+  }
+
+  list(): Activity {
+    const databases = [...this.#engine.databases.values()];
+    const locks = databases.flatMap(({ key, lock }) =>
+      lock.owner === undefined && lock.waiting === 0
+        ? []
+        : { database: nameOf(key), holder: lock.describeOwner(), waiting: lock.waiting },
+    );
+    const clients = this.#busy().map(({ session, key, ageMs }) => ({ ageMs, client: this.#describe(session, key) }));
+    clients.sort((a, b) => b.ageMs - a.ageMs);
+    return { locks, clients: clients.slice(0, MAX_CLIENTS).map(({ client }) => client) };
+  }
+
+  /** Ends work that `list` has named. Returns `ended`, or why that is impossible. */
+  end(id: string, cause: string): 'ended' | 'finished' | 'committing' {
+    const found = this.#busy().find(({ session }) => this.#idOf(session) === id);
+    if (found === undefined) return 'finished';
+    if (found.session.isCommitting) return 'committing';
+    found.session.endWork(cause);
+    return 'ended';
+  }
+
+  #busy(): { readonly session: Session; readonly key: string; readonly ageMs: number }[] {
+    const nowMs = this.#engine.clock.monotonicMs();
+    return [...this.#engine.databases.values()].flatMap(({ key, sessions }) =>
+      [...sessions].flatMap(session => {
+        if (!(session instanceof Session)) return [];
+        const ageMs = nowMs - (session.workSinceMs ?? nowMs);
+        return ageMs > LONG_MS ? { session, key, ageMs } : [];
+      }),
+    );
+  }
+
+  #describe(session: Session, key: string): ClientActivity {
+    const { peer, running } = session;
+    const { transactionSinceMs, database } = session.client;
+    const { owner } = database.lock;
+    const nowMs = this.#engine.clock.monotonicMs();
+    return {
+      id: this.#idOf(session),
+      database: nameOf(key),
+      client: peer,
+      sql: running && decodeUtf8(running.sql.subarray(0, MAX_SQL_BYTES)),
+      runsForMs: running && nowMs - running.startMs,
+      transactionForMs: transactionSinceMs && nowMs - transactionSinceMs,
+      holdsLock: session.keepsLock,
+      waitsForLock: session.waitsForLock,
+      progress: session.keepsLock && owner instanceof LongWrite ? owner.report() : session.client.long?.report(),
+      isCommitting: session.isCommitting,
+    };
+  }
+
+  #idOf(session: Session): string {
+    let number = this.#numbers.get(session);
+    if (number === undefined) this.#numbers.set(session, (number = ++this.#lastNumber));
+    return `${this.#origin}-${number}-${Math.round(session.workSinceMs ?? 0)}`;
+  }
+}
+
+const nameOf = (key: string): string => decodeUtf8(keyBytes(key));

@@ -1,0 +1,112 @@
+/** The pages of a database at a held version, as in a database file. */
+
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { Flush, PAGE_SIZE, plainFirstPage, withStatedSize } from '../../pages/index.ts';
+import type { Hold, SharedVersion, StoredVersion, WriteSet } from '../../pages/index.ts';
+import { pageFileError, SqliteError } from '../../sqlite/index.ts';
+import type { OldReader, StreamEngine } from '../interfaces.ts';
+import type { ReplicatedDatabase } from './database.ts';
+
+/** `release` must be called. */
+export class DatabaseImage implements OldReader {
+  readonly #database: ReplicatedDatabase;
+  /** Set if the image may be ended because old versions take too much memory. */
+  readonly #engine: StreamEngine | undefined;
+  readonly readsSinceMs: number | undefined;
+  readonly heapBytes = 0;
+  readonly #hold: Hold;
+  readonly pageCount: number;
+  #isReleased = false;
+  #terminated: SqliteError | undefined = undefined;
+  readonly #refusal: () => SqliteError | undefined;
+
+  /**
+   * Holds the committed version, or an older one that is pinned. `refusal` returns the error if the reader has lost its
+   * permission.
+   */
+  constructor(
+    database: ReplicatedDatabase,
+    engine?: StreamEngine,
+    version: number = database.store.committed,
+    refusal: () => SqliteError | undefined = () => undefined,
+  ) {
+    this.#refusal = refusal;
+    this.#database = database;
+    this.#engine = engine;
+    this.readsSinceMs = engine?.clock.monotonicMs();
+    engine?.streams.add(this);
+    this.#hold = database.store.hold(version);
+    database.use();
+    this.pageCount = database.store.sizeAt(version);
+  }
+
+  get name(): Uint8Array {
+    return this.#database.name;
+  }
+
+  /** In bytes. */
+  get size(): number {
+    return this.pageCount * PAGE_SIZE;
+  }
+
+  /** Returns the pages for another thread, which may read them until `release`. See `Hold.share`. */
+  shared(changes?: WriteSet): SharedVersion {
+    return this.#hold.share(changes);
+  }
+
+  /** Returns the pages in order, as in a plain SQLite file. Throws like `page`. */
+  *plainPages(): Generator<Uint8Array> {
+    yield plainFirstPage(this.page(1), this.pageCount);
+    for (let page = 2; page <= this.pageCount; page++) yield this.page(page);
+  }
+
+  /** Returns the pages in order, as C dqlite stores them. Throws like `page`. */
+  *pages(): Generator<Uint8Array> {
+    yield withStatedSize(this.page(1), this.pageCount);
+    for (let page = 2; page <= this.pageCount; page++) yield this.page(page);
+  }
+
+  /** Returns a page, which is valid until `release`. Throws SqliteError if it is unreadable or the image was ended. */
+  page(page: number): Uint8Array {
+    const error = this.#terminated ?? this.#refusal();
+    if (error !== undefined) throw error;
+    try {
+      return this.#database.store.page(page, this.#hold.version);
+    } catch (cause) {
+      throw pageFileError(cause);
+    }
+  }
+
+  /**
+   * Writes the pages that are only in memory to the page file, and evicts them. The cold pages in `moved` get new slots.
+   * `write` must run the steps of the flush. Only one flush of a database may run at a time. The result stays intact
+   * until `release`. Rejects like `PageFile`.
+   */
+  async flush(write: (flush: Flush) => Promise<void>, moved: readonly number[] = []): Promise<StoredVersion> {
+    const { store, changes } = this.#database;
+    const { version } = this.#hold;
+    if (moved.length > 0 || store.storedAt(version) === undefined) {
+      const flush = new Flush(store.pool, store.pagesAt(version), moved);
+      try {
+        await write(flush);
+        changes.evict(version, flush.finish());
+      } finally {
+        flush.close();
+      }
+    }
+    return this.#hold.retainBase();
+  }
+
+  endRead(cause: string): void {
+    this.#terminated = new SqliteError(SQLITE_ERROR, cause);
+    this.release();
+  }
+
+  release(): void {
+    if (this.#isReleased) return;
+    this.#isReleased = true;
+    this.#engine?.streams.delete(this);
+    this.#hold.release();
+    this.#database.unuse();
+  }
+}

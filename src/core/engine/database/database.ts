@@ -1,0 +1,545 @@
+/**
+ * One replicated database on this node: its pages, its write lock, the answers that wait for a commit, and the batches
+ * on their way to the log.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { DecodeError } from '../../../base/lib/bytes.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import {
+  LOCK_BYTE_PAGE,
+  PAGE_SIZE,
+  PageStore,
+  sizeField,
+  statedSize,
+  writeDeletion,
+  type Batch,
+  type StoredChange,
+  type VersionPages,
+  type WriteSet,
+} from '../../pages/index.ts';
+import type { Sqlite, SqliteError } from '../../sqlite/index.ts';
+import {
+  framesSize,
+  receiptsSize,
+  writeFrames,
+  writeReceipts,
+  type FramesCommand,
+  type PageImages,
+} from '../../disk-format/index.ts';
+import type {
+  Callback,
+  DatabaseEngine,
+  DatabaseUser,
+  GroupDatabase,
+  Obstacle,
+  RestingDatabase,
+} from '../interfaces.ts';
+import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
+import { LongTexts } from '../text/long-texts.ts';
+import { Changes } from './changes.ts';
+import { LockBarrier } from './lock-barrier.ts';
+import { inPartOrder, isLast, isPartial, obstacleOf, type Piece } from './pieces.ts';
+import { Readers } from './readers.ts';
+import { PendingReceipts } from './receipts.ts';
+import { SchemaSize } from './schema-size.ts';
+import { Shadow } from './shadow.ts';
+import { SharedReaders } from './shared-readers.ts';
+import { keyBytes } from '../text/sql-text.ts';
+import { WriteGroup } from './write-group.ts';
+import { WriteLock } from './write-lock.ts';
+
+/** An answer that waits until a version is committed. */
+interface WaitingAnswer {
+  readonly version: number;
+  /** The request created the version, so its commit also confirms leadership. */
+  readonly isOwn: boolean;
+  readonly callback: Callback;
+}
+
+/** This many queued transactions keep the lock busy for about as long as a commit takes. */
+const QUEUE_RESERVE = 4;
+
+/** Receives a cold page on its way into a log entry. */
+const scratch = new Uint8Array(PAGE_SIZE);
+
+export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
+  /** The name as a byte string, one character per byte. */
+  readonly key: string;
+  readonly name: Uint8Array;
+  readonly store: PageStore;
+  readonly changes: Changes;
+  readonly sharedReaders: SharedReaders;
+  readonly lock: WriteLock;
+  readonly barrier: LockBarrier;
+  /** Reads the version of `barrier`. */
+  readonly barrierShadow: Shadow;
+  /** Repeats the lock holder's statements on the committed version. */
+  readonly committedShadow: Shadow;
+  readonly schemaSize: SchemaSize = new SchemaSize();
+  readonly longTexts: LongTexts = new LongTexts();
+  readonly receipts: PendingReceipts = new PendingReceipts();
+  readonly sessions: Set<DatabaseUser> = new Set();
+  readonly #engine: DatabaseEngine<ReplicatedDatabase>;
+  /** In the order of their versions. */
+  readonly #waitingAnswers = new Queue<WaitingAnswer>();
+  /** Batches that are full, and wait until the log has room. */
+  readonly #sealed = new Queue<Batch>();
+  #sealedBytes = 0;
+  /** The batch that is being proposed in parts, and the number of its pages that were proposed. */
+  #divided: { readonly batch: Batch; readonly from: number } | undefined = undefined;
+  /** The newest committed part of the oldest batch in flight. */
+  #committedPart: Piece | undefined = undefined;
+  /** The pages of a transaction whose last part is not applied yet. This node has not executed it. */
+  #parts: WriteSet | undefined = undefined;
+  #readers: Readers | undefined = undefined;
+  #readersSqlite: Sqlite | undefined = undefined;
+  #group: WriteGroup | undefined = undefined;
+  /** The newest version that was handed to raft. */
+  proposedVersion = 0;
+  /** The newest version that this node has proposed and then committed as the leader. */
+  acknowledgedVersion = 0;
+  unusedSinceMs: number | undefined;
+  /** No committed log entry after this one has changed the database. Set by the engine. */
+  changedIndex = 0;
+  /** How often uncommitted versions were dropped. */
+  undoCount = 0;
+  /** Whether the last lock holder that found uncommitted versions was answered early, instead of waiting for them. */
+  answersEarly = false;
+  /** The newest version that a request waits for although it did not create it. */
+  #awaitedVersion = 0;
+  /** The number of open images and uploads. */
+  #uses = 0;
+
+  constructor(key: string, engine: DatabaseEngine<ReplicatedDatabase>) {
+    this.key = key;
+    this.name = keyBytes(key);
+    this.#engine = engine;
+    this.store = new PageStore(engine.pool);
+    this.changes = new Changes(this.store);
+    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedMoved() });
+    this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
+    this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
+    this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#hurry(version));
+    this.barrierShadow = new Shadow(this.store, this.barrier);
+    this.committedShadow = new Shadow(this.store, 'committed');
+  }
+
+  /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
+  readers(sqlite: Sqlite): Readers {
+    this.#engine.databaseUsed(this);
+    if (this.#readers === undefined || this.#readersSqlite !== sqlite) {
+      this.#readersSqlite = sqlite;
+      this.#readers = new Readers(sqlite, this.store, this.#engine.options.maxRowBytes);
+    }
+    return this.#readers;
+  }
+
+  /** Returns the write group of all clients, whose connection is opened at first use. Throws SqliteError. */
+  group(sqlite: Sqlite): WriteGroup {
+    this.#group ??= new WriteGroup(this, sqlite, this.#engine.options);
+    return this.#group;
+  }
+
+  /** Commits the open write group. Must be called before anything that needs the lock or the newest version. */
+  closeGroup(): void {
+    this.#group?.close();
+  }
+
+  groupBegan(): void {
+    this.#engine.proposer.add(this);
+  }
+
+  /** Whether any executed change is not committed yet. */
+  get hasUncommitted(): boolean {
+    return this.store.newest !== this.store.committed || this.hasGroup;
+  }
+
+  /** Whether large changes are waiting for the log, so that the newest version may not be committed soon. */
+  get hasBacklog(): boolean {
+    return this.#divided !== undefined || this.#sealed.length > 0;
+  }
+
+  /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
+  get expectsMore(): boolean {
+    const isBusy = this.answersEarly && this.lock.waiting > QUEUE_RESERVE;
+    return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
+  }
+
+  /** Proposes a version without waiting for more transactions. */
+  #hurry(version: number): void {
+    if (version <= this.#awaitedVersion || version <= this.proposedVersion) return;
+    this.#awaitedVersion = version;
+    this.#engine.proposer.add(this);
+  }
+
+  /** Whether an uncommitted version has the schema of the committed one. */
+  hasCommittedSchema(version: number): boolean {
+    const { store } = this;
+    return store.schemaCookieAt(version) === store.schemaCookieAt(store.committed);
+  }
+
+  /** Whether a write group is open. */
+  get hasGroup(): boolean {
+    return this.#group?.isOpen === true;
+  }
+
+  get hasBatch(): boolean {
+    return this.#divided !== undefined || this.#sealed.length > 0 || this.store.hasOpenBatch;
+  }
+
+  /** Whether some parts of a batch were proposed, but not the last one. */
+  get isDivided(): boolean {
+    return this.#divided !== undefined;
+  }
+
+  /** Whether the next piece to be proposed is a part of a batch. */
+  get hasPart(): boolean {
+    if (this.#divided !== undefined) return true;
+    if (!this.hasBatch) return false;
+    const pages = this.#sealed.peek()?.pages.length ?? this.store.openBatchPages;
+    const { maxWholePages } = this.store.limits;
+    return pages > (maxWholePages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxWholePages);
+  }
+
+  /** The size of the database in pages, with the parts of a transaction that are applied so far. */
+  get growingSize(): number {
+    return this.#parts?.size ?? this.store.size;
+  }
+
+  /** Whether nothing was ever written, or the database was deleted (wire spec section 5.12). */
+  get isEmpty(): boolean {
+    return !this.hasUncommitted && this.committedBytes === 0;
+  }
+
+  /** The committed size in bytes; 0 if nothing was ever written, or the database was deleted. */
+  get committedBytes(): number {
+    return this.#bytesAt(this.store.committed);
+  }
+
+  /** Whether a write that creates or deletes the database is not committed yet. */
+  get isExistenceUncertain(): boolean {
+    return (this.committedBytes === 0) !== (this.#bytesAt(this.store.newest) === 0);
+  }
+
+  #bytesAt(version: number): number {
+    const { store } = this;
+    // Version 1 is the template of a database that was only opened.
+    if (version === 1) return 0;
+    const pages = store.sizeAt(version);
+    if (pages !== 1) return pages * PAGE_SIZE;
+    return sizeField(store.firstPage(version)) === 0 ? 0 : PAGE_SIZE;
+  }
+
+  /** Whether nothing reads or writes the database, or has it open. */
+  get isIdle(): boolean {
+    const hasUsers = this.sessions.size + this.#uses + this.sharedReaders.size > 0;
+    return !hasUsers && this.#parts === undefined && !this.hasUncommitted;
+  }
+
+  addSession(session: DatabaseUser): void {
+    this.sessions.add(session);
+    this.unusedSinceMs = undefined;
+  }
+
+  closeShared(): void {
+    const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen;
+    const isOpen = hasShadow || (this.#readers ?? this.#group) !== undefined;
+    if (isOpen && !this.hasGroup) this.#retireShared();
+  }
+
+  /** Keeps this object in the engine until `unuse`. */
+  use(): void {
+    this.#uses++;
+  }
+
+  unuse(): void {
+    this.#uses--;
+    this.#engine.dropIfUnused(this);
+  }
+
+  removeSession(session: DatabaseUser): void {
+    this.sessions.delete(session);
+    if (this.sessions.size === 0) this.unusedSinceMs = this.#engine.clock.monotonicMs();
+    this.#engine.dropIfUnused(this);
+  }
+
+  /** Schedules a proposal of the newest version. */
+  #proposeLater(): void {
+    if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) {
+      const batch = this.store.seal();
+      this.#sealed.push(batch);
+      this.#sealedBytes += batch.pages.length * PAGE_SIZE;
+      if (this.#sealedBytes > MAX_SEALED_BYTES) this.lock.pause('backlog');
+    }
+    this.#engine.proposer.add(this);
+  }
+
+  /**
+   * Calls back, possibly synchronously, when a response that could have seen `version` may be sent (design rules, "When
+   * a response may leave"). `isOwn` is true if the request created that version.
+   */
+  whenSendable(version: number, isOwn: boolean, callback: Callback): void {
+    if (version <= this.store.committed) return this.#engine.whenSendable(callback);
+    this.#waitingAnswers.push({ version, isOwn, callback });
+    if (!isOwn) this.#hurry(version);
+  }
+
+  /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
+  whenAllCommitted(callback: Callback): void {
+    this.whenCommitted(this.store.newest, callback);
+  }
+
+  /** Calls back, possibly synchronously, when `version` is committed or has failed. */
+  whenCommitted(version: number, callback: Callback): void {
+    if (version <= this.store.committed) return callback(undefined);
+    this.whenSendable(version, true, callback);
+    this.#hurry(version);
+  }
+
+  /** Takes what is to be proposed next: a batch or, if `hasPart`, up to `partPages` pages of it. */
+  takeNext(partPages: number): Piece {
+    const isPart = this.hasPart;
+    const divided = this.#divided;
+    const taken = divided?.batch ?? this.#takeBatch();
+    const batch = isPart && divided === undefined ? inPartOrder(taken) : taken;
+    const from = divided?.from ?? 0;
+    const to = isPart ? Math.min(from + partPages, batch.pages.length) : batch.pages.length;
+    this.#divided = to < batch.pages.length ? { batch, from: to } : undefined;
+    this.proposedVersion = batch.version;
+    const receipts = this.#divided === undefined ? this.receipts.takeUpTo(batch.version) : [];
+    return { batch, from, to, receipts, size: framesSize(this.name, to - from) + receiptsSize(receipts) };
+  }
+
+  #takeBatch(): Batch {
+    const sealed = this.#sealed.shift();
+    if (sealed === undefined) return this.store.seal();
+    this.#sealedBytes -= sealed.pages.length * PAGE_SIZE;
+    if (this.#sealedBytes <= MAX_SEALED_BYTES) this.lock.resume('backlog');
+    return sealed;
+  }
+
+  /** Writes the command of a piece into `target`. Throws if the page file cannot be read. */
+  encode(piece: Piece, target: Uint8Array): void {
+    const { batch, from, to } = piece;
+    const pages: PageImages = {
+      count: to - from,
+      pageNumber: index => batch.pages[from + index]!,
+      pageData: index => this.store.page(batch.pages[from + index]!, batch.version, scratch),
+    };
+    const part = isPartial(piece) ? { pagesBefore: from, isLast: isLast(piece) } : undefined;
+    writeFrames(target, 0, this.name, pages, part);
+    writeReceipts(target, framesSize(this.name, pages.count), piece.receipts);
+  }
+
+  /**
+   * Commits a piece of the oldest proposed batch. The last piece commits the batch in the page store and releases the
+   * responses to its writes in the same event loop turn (design rules, "Order of a commit"). Other responses that
+   * waited for the batch also need a leadership check. Returns why some members could not apply the piece, or
+   * undefined.
+   */
+  committed(piece: Piece): Obstacle | undefined {
+    if (!isLast(piece)) {
+      this.#committedPart = piece;
+      this.#engine.unfinished.add(this);
+      return 'part';
+    }
+    const { shrinks } = this.changes.commit();
+    this.#committedPart = undefined;
+    this.dropParts();
+    const { committed } = this.store;
+    this.acknowledgedVersion = committed;
+    const answers = this.#waitingAnswers;
+    for (let answer = answers.peek(); answer !== undefined && answer.version <= committed; answer = answers.peek()) {
+      answers.shift();
+      this.#engine.proposer.answerWaitedForCommit();
+      if (answer.isOwn) answer.callback(undefined);
+      else this.#engine.whenSendable(answer.callback);
+    }
+    this.barrier.committed();
+    return obstacleOf(shrinks, isPartial(piece));
+  }
+
+  /**
+   * Applies a committed transaction that this node has not executed (raft and disk spec section 4.4). A split
+   * transaction has no effect until its last part. Returns why some members could not apply the command, or undefined.
+   * Throws DecodeError if earlier parts are missing.
+   */
+  apply(command: FramesCommand): Obstacle | undefined {
+    const { store } = this;
+    const { part } = command;
+    assert(!this.hasUncommitted, 'an entry from elsewhere on top of uncommitted versions');
+    if (part === undefined || part.pagesBefore === 0) this.dropParts();
+    const set = this.#parts ?? store.begin();
+    if (part !== undefined && set.pageCount !== part.pagesBefore) {
+      throw new DecodeError(
+        `a transaction part starts after ${part.pagesBefore} pages, but ${set.pageCount} were received`,
+        0,
+      );
+    }
+    for (let i = 0; i < command.count; i++) {
+      const page = command.pageNumber(i);
+      // SQLite never reads the lock-byte page.
+      if (page !== LOCK_BYTE_PAGE) set.write(page, command.pageData(i));
+    }
+    if (part?.isLast === false) {
+      this.#parts = set;
+      this.#engine.unfinished.add(this);
+      return 'part';
+    }
+    this.#parts = undefined;
+    this.dropParts();
+    const bytes = set.firstPage;
+    if (bytes !== undefined) {
+      // A size field of 0 in a single page 1 deletes the database.
+      const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
+      // The author of the command may have dropped the deleted database, and restarted its schema cookie at 0.
+      if (isDeletion || store.size === 1) this.#dropShared();
+      set.truncate(isDeletion ? 1 : (statedSize(bytes) ?? set.size));
+    }
+    const { shrinks } = this.changes.apply(set);
+    return obstacleOf(shrinks, part !== undefined);
+  }
+
+  dropParts(): void {
+    this.#parts?.discard();
+    this.#parts = undefined;
+    this.#engine.unfinished.delete(this);
+  }
+
+  /** Replaces all content by that of a snapshot. */
+  replace(content: WriteSet | StoredChange): void {
+    assert(!this.hasUncommitted, 'a snapshot on top of uncommitted versions');
+    this.dropParts();
+    this.#dropShared();
+    this.changes.apply(content);
+  }
+
+  /** Like `replace`, for a fork. */
+  replaceByCopy(source: VersionPages, firstPage: Uint8Array): Obstacle {
+    this.dropParts();
+    this.#dropShared();
+    return this.changes.applyCopy(source, firstPage).shrinks ? 'shrink' : 'fork';
+  }
+
+  /**
+   * Deletes all content. Called when a snapshot lacks this database, because entries that this node did not receive
+   * have deleted it.
+   */
+  empty(): void {
+    this.dropParts();
+    if (!this.isEmpty) this.replace(this.#deletion());
+  }
+
+  /**
+   * Drops the shared connections, and makes all others parse the next version's schema, even if they know its cookie
+   * (design rules, "Deleted databases").
+   */
+  #dropShared(): void {
+    this.changes.forgetSchema();
+    this.#retireShared();
+  }
+
+  #retireShared(): void {
+    const readers = this.#readers;
+    const group = this.#group;
+    this.#readers = undefined;
+    this.#readersSqlite = undefined;
+    this.#group = undefined;
+    this.#engine.guard(() => {
+      readers?.retire();
+      group?.dispose();
+      this.#closeShadows();
+    });
+  }
+
+  #closeShadows(): void {
+    this.barrierShadow.close();
+    this.committedShadow.close();
+  }
+
+  #committedMoved(): void {
+    const readers = this.#readers;
+    if (readers !== undefined) this.#engine.guard(() => readers.committedMoved());
+    this.#engine.flusher.consider();
+  }
+
+  /**
+   * Publishes a deletion: one page whose size field is 0. The caller owns the write lock. Returns the version.
+   */
+  deleteContent(): number {
+    this.changes.publish(this.#deletion());
+    for (const session of this.sessions) session.databaseDeleted();
+    return this.store.newest;
+  }
+
+  #deletion(): WriteSet {
+    const { store } = this;
+    const set = store.begin();
+    set.truncate(1);
+    const page = new Uint8Array(PAGE_SIZE);
+    writeDeletion(page, 0, store.schemaCookieAt(store.newest));
+    set.write(1, page);
+    return set;
+  }
+
+  /**
+   * Drops all uncommitted versions and the connections that could have seen them. Shared read connections stay open,
+   * because they see only committed versions. Pending responses fail with `proposed` if their version was proposed to
+   * raft, and otherwise with `executed`. `keepsParts` is true if a partly committed split transaction may still
+   * complete.
+   */
+  undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
+    this.undoCount++;
+    // Empty the queue for the lock before the sessions lose their connections. Otherwise one session would pass the
+    // lock to the next, whose write would run.
+    const waiters = this.lock.reset();
+    this.lock.resume('backlog');
+    for (const session of this.sessions) session.connectionLost(proposed());
+    this.receipts.drain();
+    this.#sealed.drain();
+    this.#sealedBytes = 0;
+    const members = this.#group?.dispose() ?? [];
+    this.#group = undefined;
+    this.#engine.guard(() => this.#closeShadows());
+    this.barrier.lower();
+    this.#undoVersions(keepsParts ? this.#committedPart : undefined);
+    for (const member of members) member.groupLost(executed());
+    for (const { version, callback } of this.#waitingAnswers.drain()) {
+      callback(version <= this.proposedVersion ? proposed() : executed());
+    }
+    for (const waiter of waiters) waiter.expired();
+    this.barrier.undone();
+  }
+
+  /** Keeps the pages up to and including the `committed` part, as if this node had applied them as a follower. */
+  #undoVersions(committed: Piece | undefined): void {
+    const { store } = this;
+    const parts = committed && store.beginWith(committed.batch.pages.slice(0, committed.to), committed.batch.version);
+    store.undo();
+    this.#divided = undefined;
+    this.#committedPart = undefined;
+    this.dropParts();
+    if (parts === undefined) return;
+    this.#parts = parts;
+    this.#engine.unfinished.add(this);
+  }
+
+  /** Drops the shared connections of a broken SQLite instance. Writes in the open group fail with `error`. */
+  instanceLost(error: SqliteError): void {
+    this.#readers = undefined;
+    const members = this.#group?.dispose() ?? [];
+    this.#group = undefined;
+    for (const member of members) member.groupLost(error);
+  }
+
+  /** Closes the shared connections. */
+  close(): void {
+    this.sharedReaders.close();
+    this.#closeShadows();
+    this.#readers?.close();
+    this.#readers = undefined;
+    this.#group?.dispose();
+    this.#group = undefined;
+  }
+}

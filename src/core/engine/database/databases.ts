@@ -1,0 +1,210 @@
+/**
+ * All databases of a node, by name. A database that is unused and completely in the page file is *dormant*: it is only a
+ * name and a stored version, until something needs it again.
+ */
+
+import { DamagedSlot, PAGE_SIZE, type PagePool, type StoredChange, type StoredDatabase } from '../../pages/index.ts';
+import type { StoredVersion, VersionPages } from '../../pages/index.ts';
+import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
+import type { FramesCommand } from '../../disk-format/index.ts';
+import { pageFileError, SqliteError } from '../../sqlite/index.ts';
+import type { DividedDatabase, Obstacle } from '../interfaces.ts';
+import { bytesKey } from '../text/sql-text.ts';
+import type { ReplicatedDatabase } from './database.ts';
+import { DormantWrite } from './dormant-write.ts';
+import { obstacleOf } from './pieces.ts';
+
+interface Dormant extends StoredDatabase {
+  changedIndex: number;
+  /** The transaction that `applyDormant` is collecting. */
+  pending?: DividedDatabase & { readonly write: DormantWrite };
+}
+
+export interface DatabaseSize {
+  readonly key: string;
+  readonly name: Uint8Array;
+  /** The committed size; 0 if nothing was ever written, or the database was deleted. */
+  readonly bytes: number;
+}
+
+export class Databases {
+  readonly #pool: PagePool;
+  readonly #create: (key: string) => ReplicatedDatabase;
+  /** Whether a database must never be dormant. */
+  readonly #isEssential: (key: string) => boolean;
+  readonly #active = new Map<string, ReplicatedDatabase>();
+  readonly #dormant = new Map<string, Dormant>();
+
+  constructor(pool: PagePool, create: (key: string) => ReplicatedDatabase, isEssential: (key: string) => boolean) {
+    this.#pool = pool;
+    this.#create = create;
+    this.#isEssential = isEssential;
+  }
+
+  get active(): ReadonlyMap<string, ReplicatedDatabase> {
+    return this.#active;
+  }
+
+  get dormant(): StoredDatabase[] {
+    return [...this.#dormant.values()];
+  }
+
+  get count(): number {
+    return this.#active.size + this.#dormant.size;
+  }
+
+  sizes(): DatabaseSize[] {
+    return [
+      ...Array.from(this.#active.values(), ({ key, name, committedBytes }) => ({ key, name, bytes: committedBytes })),
+      ...Array.from(this.#dormant, ([key, { name, stored }]) => ({ key, name, bytes: stored.size * PAGE_SIZE })),
+    ];
+  }
+
+  /** Whether a database has committed content. Does not wake it. */
+  exists(key: string): boolean {
+    return (this.#active.get(key)?.committedBytes ?? this.#dormant.get(key)?.stored.size ?? 0) > 0;
+  }
+
+  /** Returns the size in pages, with the parts of a transaction that are applied so far; 0 if there is no database. */
+  growingSizeOf(key: string): number {
+    const dormant = this.#dormant.get(key);
+    return this.#active.get(key)?.growingSize ?? (dormant?.pending?.write ?? dormant?.stored)?.size ?? 0;
+  }
+
+  /** Returns the stored version that has the cold pages of each database. */
+  bases(): [key: string, base: StoredVersion][] {
+    const bases: [string, StoredVersion][] = [];
+    for (const [key, { store }] of this.#active) bases.push([key, store.baseAt(store.committed)]);
+    for (const [key, { stored }] of this.#dormant) bases.push([key, stored]);
+    return bases;
+  }
+
+  /** Returns where the committed pages of a database are, without waking it; undefined if there is no database. */
+  pagesOf(key: string): VersionPages | undefined {
+    const store = this.#active.get(key)?.store;
+    const stored = this.#dormant.get(key)?.stored;
+    return store?.pagesAt(store.committed) ?? (stored && { size: stored.size, images: new Map(), stored });
+  }
+
+  /** Returns a database, or undefined if it does not exist. Throws SqliteError if the page file cannot be read. */
+  find(key: string): ReplicatedDatabase | undefined {
+    return this.#active.get(key) ?? (this.#dormant.has(key) ? this.open(key) : undefined);
+  }
+
+  /** Like `find`, but creates the database if it does not exist. */
+  open(key: string): ReplicatedDatabase {
+    let database = this.#active.get(key);
+    if (database !== undefined) return database;
+    const dormant = this.#dormant.get(key);
+    if (dormant?.pending !== undefined)
+      throw new SqliteError(SQLITE_IOERR_READ, 'page 1 of the database is unreadable');
+    let content: StoredChange | undefined;
+    try {
+      content = dormant && this.#changeTo(dormant.stored, Int32Array.of(1));
+    } catch (error) {
+      throw pageFileError(error);
+    }
+    database = this.#create(key);
+    this.#active.set(key, database);
+    if (content === undefined) return database;
+    database.store.apply(content);
+    database.changedIndex = dormant!.changedIndex;
+    this.dropDormant(key);
+    return database;
+  }
+
+  /** Like `open`, but returns undefined if page 1 is unreadable. */
+  tryOpen(key: string): ReplicatedDatabase | undefined {
+    try {
+      return this.open(key);
+    } catch (error) {
+      if (error instanceof SqliteError) return undefined;
+      throw error;
+    }
+  }
+
+  /** Like `ReplicatedDatabase.apply`, for a database that `tryOpen` cannot open. Throws like `DormantWrite.add`. */
+  applyDormant(index: number, command: FramesCommand, unfinished: Set<DividedDatabase>): Obstacle | undefined {
+    const key = bytesKey(command.name);
+    const dormant = this.#dormant.get(key)!;
+    if ((command.part?.pagesBefore ?? 0) === 0) dormant.pending?.dropParts();
+    const pending = (dormant.pending ??= {
+      write: new DormantWrite(this.#pool.file!, dormant.stored),
+      dropParts: () => {
+        pending.write.close();
+        unfinished.delete(pending);
+        delete dormant.pending;
+      },
+    });
+    unfinished.add(pending);
+    const stored = pending.write.add(command);
+    if (stored === undefined) return 'part';
+    this.dropDormant(key);
+    this.#addDormant(key, { name: dormant.name, stored }, index);
+    return obstacleOf(stored.size < dormant.stored.size || stored.size === 1, command.part !== undefined);
+  }
+
+  #changeTo(stored: StoredVersion, pages: Int32Array): StoredChange {
+    const firstPage = new Uint8Array(PAGE_SIZE);
+    this.#pool.file!.read(stored, 1, firstPage, 0);
+    return { stored, firstPage, pages };
+  }
+
+  /** Replaces the content of a database by a version in the page file. Throws like `PageFile`. */
+  adopt({ name, stored }: StoredDatabase): void {
+    const key = bytesKey(name);
+    this.dropDormant(key);
+    if (!this.#active.has(key) && this.#mayBeDormant(key, stored)) return this.#addDormant(key, { name, stored }, 0);
+    const allPages = new Int32Array(stored.size).map((_, i) => i + 1);
+    let content: StoredChange;
+    try {
+      content = this.#changeTo(stored, allPages);
+    } catch (error) {
+      if (!(error instanceof DamagedSlot) || this.#active.has(key) || this.#isEssential(key)) throw error;
+      return this.#addDormant(key, { name, stored }, 0);
+    }
+    return this.open(key).replace(content);
+  }
+
+  /** A single page may stand for a deleted database. */
+  #mayBeDormant(key: string, stored: StoredVersion): boolean {
+    return stored.size > 1 && !this.#isEssential(key);
+  }
+
+  /** Makes a database dormant if nothing uses it, and all its pages are in the page file. */
+  putToSleep(database: ReplicatedDatabase): boolean {
+    const { key, name, store, changedIndex } = database;
+    const stored = store.storedAt(store.committed);
+    if (stored === undefined || !database.isIdle || !this.#mayBeDormant(key, stored)) return false;
+    this.#addDormant(key, { name, stored }, changedIndex);
+    this.remove(database);
+    return true;
+  }
+
+  #addDormant(key: string, { name, stored }: StoredDatabase, changedIndex: number): void {
+    this.#dormant.set(key, { name, stored, changedIndex });
+    this.#pool.file!.slots.retain(stored);
+    this.#pool.databasePages += stored.size;
+  }
+
+  dropDormant(key: string): void {
+    const { stored, pending } = this.#dormant.get(key) ?? {};
+    if (stored === undefined) return;
+    pending?.dropParts();
+    this.#dormant.delete(key);
+    this.#pool.file!.slots.release(stored);
+    this.#pool.databasePages -= stored.size;
+  }
+
+  remove(database: ReplicatedDatabase): void {
+    database.close();
+    this.#active.delete(database.key);
+    database.store.destroy();
+  }
+
+  /** Records that all databases have the content of a snapshot that ends with this entry. */
+  restored(index: number): void {
+    for (const database of [...this.#active.values(), ...this.#dormant.values()]) database.changedIndex = index;
+    for (const { changes } of this.#active.values()) changes.restored(index);
+  }
+}

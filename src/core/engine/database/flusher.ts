@@ -1,0 +1,144 @@
+/**
+ * Moves changed pages from memory to the page file (design rules, "The page file"). Snapshots normally do that. If too
+ * many pages pile up without one, for example between the parts of a large transaction, it flushes by itself.
+ */
+
+import type { Clock } from '../../../base/host/types.ts';
+import { PAGE_SIZE, pagesBeyond, type Flush, type PagePool, type StoredVersion } from '../../pages/index.ts';
+import { bufferBytesOf, type EngineOptions } from '../options.ts';
+import { DatabaseImage } from './database-image.ts';
+import type { Databases } from './databases.ts';
+
+/** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
+const STEP_PAGES = 256;
+/** The file is synced after this many pages, because one large sync would delay the writes of the log. */
+const SYNC_PAGES = 1024;
+/** Pages in memory may exceed `flushBytes` by this factor while a snapshot is on its way. */
+const SLACK = 1.25;
+/** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
+const MIN_BYTES = 32 * 2 ** 20;
+/** The number of tables that `relocate` examines in one turn of the event loop. */
+const STEP_TABLES = 64;
+
+interface FlusherEngine {
+  readonly clock: Clock;
+  readonly options: EngineOptions;
+  readonly pool: PagePool;
+  readonly catalog: Databases;
+  defect(what: string, error: unknown): void;
+}
+
+export class Flusher {
+  readonly #engine: FlusherEngine;
+  /** Makes the page file durable. */
+  sync: () => Promise<void> = () => Promise.resolve();
+  /** Flushes run one at a time. */
+  #queue: Promise<unknown> = Promise.resolve();
+  #isFlushingAll = false;
+  #isStopped = false;
+  /** The fewest images in use since the last flush of all databases. */
+  #floor = 0;
+  /** The images in use at the end of the last step. */
+  #usedBefore = Infinity;
+  #pagesInTurn = 0;
+  #unsyncedPages = 0;
+
+  constructor(engine: FlusherEngine) {
+    this.#engine = engine;
+  }
+
+  /** How much memory changed pages may take before they are flushed. */
+  get maxBytes(): number {
+    const { options } = this.#engine;
+    // A small cache means that memory is scarce.
+    return Math.min(SLACK * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
+  }
+
+  /** Must be called after each commit. */
+  consider(): void {
+    const { maxBytes } = this;
+    const { pool, options } = this.#engine;
+    const { used } = pool.slabs;
+    this.#floor = Math.min(this.#floor, used);
+    if (Math.min(used - this.#floor, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
+    if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_BYTES, SLACK * options.flushBytes)) return;
+    if (!this.#isFlushingAll && pool.file !== undefined) void this.#flushAll();
+  }
+
+  async #flushAll(): Promise<void> {
+    const { catalog, clock, pool } = this.#engine;
+    this.#isFlushingAll = true;
+    try {
+      await new Promise<void>(resolve => clock.defer(resolve));
+      for (const database of [...catalog.active.values()]) {
+        if (catalog.active.get(database.key) === database) await this.#flushAndRelease(new DatabaseImage(database));
+      }
+    } catch (error) {
+      if (!this.#isStopped) this.#engine.defect('changed pages stay in memory because the page file failed', error);
+    }
+    this.#floor = pool.slabs.used;
+    this.#isFlushingAll = false;
+  }
+
+  #flushAndRelease(image: DatabaseImage, moved?: readonly number[]): Promise<StoredVersion> {
+    return this.flush(image, moved).finally(() => image.release());
+  }
+
+  /** Does what `DatabaseImage.flush` does, after all earlier flushes. */
+  flush(image: DatabaseImage, moved?: readonly number[]): Promise<StoredVersion> {
+    const flushed = this.#queue.then(() => image.flush(flush => this.#write(flush), moved));
+    this.#queue = flushed.catch(() => {});
+    return flushed;
+  }
+
+  async #write(flush: Flush): Promise<void> {
+    const { slabs } = this.#engine.pool;
+    this.#usedBefore = slabs.used;
+    while (flush.remainingPages > 0) {
+      // Write twice as fast as new changes arrive, so that their memory stays bounded.
+      const count = Math.min(flush.remainingPages, STEP_PAGES + 2 * Math.max(0, slabs.used - this.#usedBefore));
+      flush.step(count);
+      this.#usedBefore = slabs.used;
+      this.#pagesInTurn += count;
+      this.#unsyncedPages += count;
+      if (this.#pagesInTurn >= Math.min(STEP_PAGES, this.#engine.options.flushBytes / PAGE_SIZE)) await this.#pause();
+    }
+  }
+
+  async #pause(): Promise<void> {
+    this.#pagesInTurn = 0;
+    if (this.#unsyncedPages < SYNC_PAGES) {
+      await new Promise<void>(resolve => this.#engine.clock.defer(resolve));
+    } else {
+      this.#unsyncedPages = 0;
+      await this.sync();
+    }
+    if (this.#isStopped) throw new Error('the node has stopped');
+  }
+
+  /**
+   * Moves up to about `most` pages from slots at or after `limit` to the lowest free ones, so that the file can shrink.
+   * Returns their number. No sweep may run meanwhile. Rejects like `PageFile`.
+   */
+  async relocate(limit: number, most: number): Promise<number> {
+    const { catalog, pool } = this.#engine;
+    let count = 0;
+    let tables = 0;
+    for (const [key, base] of catalog.bases()) {
+      const moved: number[] = [];
+      for (let table = 0; 2 * table < base.root.length && count + moved.length < most; table++) {
+        moved.push(...pagesBeyond(pool.file!, base, table, limit).slice(0, most - count - moved.length));
+        if (++tables % STEP_TABLES === 0) await this.#pause();
+      }
+      const database = moved.length === 0 ? undefined : catalog.find(key);
+      if (database === undefined) continue;
+      await this.#flushAndRelease(new DatabaseImage(database), moved);
+      count += moved.length;
+    }
+    return count;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+  }
+}

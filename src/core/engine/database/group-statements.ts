@@ -1,0 +1,147 @@
+/**
+ * Runs single autocommit statements in a write group (`write-group.ts`). Each has the same outcome as if it ran alone:
+ * a constraint violation undoes only that statement, and the counters are read as soon as it ends. Where SQLite does
+ * not guarantee this, the statement must run alone:
+ * - after every error that is not in `SELF_UNDOING` (`run-statement.ts`): inside a transaction SQLite may keep the rows
+ *   that a failed statement has changed;
+ * - after a constraint violation under FAIL, which keeps earlier changes: only a separate commit shows if any exist;
+ * - if it is slow, so that it can move to another thread (`long-write.ts`).
+ */
+
+import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
+import {
+  HARMLESS_FACTS,
+  SqliteError,
+  type ClientCounters,
+  type Connection,
+  type Statement,
+} from '../../sqlite/index.ts';
+import type { GroupDatabase } from '../interfaces.ts';
+import type { EngineOptions } from '../options.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { runRequest, undoesItself, type RequestClient } from '../rows/run-statement.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
+import { compile, type CompiledSql } from '../text/compile.ts';
+import { StatementCache } from '../text/statement-cache.ts';
+
+/** The client's counters after a member of a group, and its error. */
+export interface GroupOutcome extends ClientCounters {
+  readonly error: SqliteError | undefined;
+  /** The outcome might differ if the member ran alone. */
+  readonly isDoubtful: boolean;
+}
+
+/** Finds `ON CONFLICT FAIL` in tables, `OR FAIL` and `RAISE(FAIL, ...)` in triggers. */
+const FAIL_PROBE = "SELECT 1 FROM sqlite_schema WHERE upper(sql) GLOB '*[^A-Z0-9_$]FAIL[^A-Z0-9_$]*'";
+
+export class GroupStatements {
+  readonly connection: Connection;
+  readonly #database: GroupDatabase;
+  readonly #options: EngineOptions;
+  readonly #cache = new StatementCache<Statement>(statement => statement.finalize());
+  /** Caches the statements of optimistic transactions, which may also be reads or have a RETURNING clause. */
+  readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
+  /** Schema cookie of the version that the group works on. */
+  #cookie = 0;
+  /** Returns a row if the schema has a FAIL clause. */
+  #failProbe: Statement | undefined = undefined;
+  #schemaHasFail = false;
+  /** The schema cookie that `#schemaHasFail` applies to. */
+  #failCookie = -1;
+
+  constructor(connection: Connection, database: GroupDatabase, options: EngineOptions) {
+    this.connection = connection;
+    this.#database = database;
+    this.#options = options;
+  }
+
+  /** Must be called when a group begins. */
+  groupBegins(): void {
+    const { store } = this.#database;
+    this.#cookie = store.schemaCookieAt(store.newest);
+  }
+
+  /**
+   * Runs a statement. Returns undefined, without changing anything, if it cannot run in a group. `mayMove` is true if a
+   * slow statement can restart on a runner.
+   */
+  run(
+    request: ExecutionRequest,
+    client: RequestClient,
+    mayMove: boolean,
+    meter: StatementMeter,
+  ): GroupOutcome | undefined {
+    const statement = this.#compileAlone(request);
+    if (statement === undefined) return undefined;
+    const connection = this.connection;
+    const { sqlite } = connection;
+    const { maxStepMs, maxSpoolBytes, maxFastWriteMs } = this.#options;
+    const { error } = runRequest(statement, request, undefined, client, {
+      kind: 'change',
+      // A member needs no savepoint: if its outcome is in doubt, the whole group is rolled back.
+      inTransaction: false,
+      maxSpoolBytes,
+      maxStepMs,
+      grantedMs: mayMove ? maxFastWriteMs : maxStepMs,
+      refusal: mayMove ? 'pages' : undefined,
+    });
+    const { lastInsertId, changes, totalChanges } = connection;
+    meter.ran(statement, request.key);
+    statement.finish(this.#cache.accepts(request.key));
+    const isLong = sqlite.wasLate;
+    if (isLong) this.#database.longTexts.add(request.key);
+    const isDoubtful = isLong || (error !== undefined && (!undoesItself(error) || this.#mayKeepRows(request)));
+    return { error, lastInsertId, changes, totalChanges, isDoubtful };
+  }
+
+  /** Compiles a statement of an optimistic transaction. Returns undefined if there is none. Throws SqliteError. */
+  compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
+    const { key } = request;
+    const isCached = offset === 0 && this.#transactionCache.accepts(key);
+    const cached = isCached ? this.#transactionCache.get(key, this.#cookie) : undefined;
+    if (cached !== undefined) return cached;
+    const { statement, tail } = compile(this.connection, request, offset, isCached);
+    if (statement === undefined) return undefined;
+    const own = { statement, tail, cookie: this.#cookie };
+    if (isCached) this.#transactionCache.set(key, own);
+    return own;
+  }
+
+  /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
+  finish(key: string, own: CompiledSql): void {
+    own.statement.finish(this.#transactionCache.holds(key, own));
+  }
+
+  /** Returns undefined if the statement cannot run in a group. */
+  #compileAlone(request: ExecutionRequest): Statement | undefined {
+    const { key } = request;
+    const cached = this.#cache.get(key, this.#cookie);
+    if (cached !== undefined) return cached;
+    let statement: Statement | undefined;
+    try {
+      ({ statement } = compile(this.connection, request, 0, true));
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return undefined;
+    }
+    if (statement === undefined) return undefined;
+    if (statement.isReadOnly || statement.columnCount > 0 || (statement.facts & ~HARMLESS_FACTS) !== 0) {
+      statement.finalize();
+      return undefined;
+    }
+    if (this.#cache.accepts(key)) this.#cache.set(key, statement);
+    return statement;
+  }
+
+  /** Whether the statement or the schema has a FAIL clause. A different cookie means that the schema has changed. */
+  #mayKeepRows({ key }: ExecutionRequest): boolean {
+    if (/\bFAIL\b/i.test(key)) return true;
+    if (this.#failCookie !== this.#cookie) {
+      this.#failProbe ??= this.connection.prepareOwn(FAIL_PROBE);
+      this.#schemaHasFail = this.#failProbe.step() !== SQLITE_DONE;
+      this.#failProbe.reset();
+      this.#failCookie = this.#cookie;
+    }
+    return this.#schemaHasFail;
+  }
+}

@@ -1,0 +1,66 @@
+/**
+ * A pause after each long step on the node's own thread (design rules, "Pauses"). Statements on clients' own
+ * connections wait for its end. Meanwhile heartbeats leave, and all other requests are served.
+ */
+
+import type { Clock, Timer } from '../../../base/host/types.ts';
+
+const LONG_STEP_MS = 100;
+/** Longer than a commit takes. */
+const PAUSE_MS = 250;
+
+export class Pause {
+  readonly #clock: Clock;
+  #timer: Timer | undefined = undefined;
+  #waiting: (() => void)[] = [];
+  #longMs = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  get isOn(): boolean {
+    return this.#timer !== undefined;
+  }
+
+  /** Notes the end of a step that began at `startMs` on the monotonic clock. Begins a pause if it was long. */
+  stepped(startMs: number): void {
+    const tookMs = this.#clock.monotonicMs() - startMs;
+    if (tookMs < LONG_STEP_MS) return;
+    this.#longMs += tookMs;
+    this.#timer?.cancel();
+    const endSoon = (): void => {
+      // If this timer is late, the one for heartbeats may be due in the same turn. Its tick comes two turns later
+      // (design rules, "Late ticks").
+      const clock = this.#clock;
+      clock.defer(() => clock.defer(() => clock.defer(() => this.#end(timer))));
+    };
+    // The timer must keep the process alive, because a historical query has no socket to do so.
+    const timer = this.#clock.setTimer(Math.min(tookMs, PAUSE_MS), endSoon, true);
+    this.#timer = timer;
+  }
+
+  /** Calls back in a later turn of the event loop, when no pause is on. */
+  whenOver(callback: () => void): void {
+    if (this.isOn) this.#waiting.push(callback);
+    else this.#clock.defer(callback);
+  }
+
+  /** Returns how long the long steps since the last call took together. */
+  takeLongMs(): number {
+    const longMs = this.#longMs;
+    this.#longMs = 0;
+    return longMs;
+  }
+
+  #end(timer: Timer): void {
+    // Another long step may have begun a new pause.
+    if (timer !== this.#timer) return;
+    this.#timer = undefined;
+    const waiting = this.#waiting;
+    this.#waiting = [];
+    // The first may take long again: then the next pause is on, and the others must wait for its end.
+    while (waiting.length > 0 && !this.isOn) waiting.shift()!();
+    this.#waiting.unshift(...waiting);
+  }
+}

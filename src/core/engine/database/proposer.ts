@@ -1,0 +1,271 @@
+/**
+ * Turns executed transactions into log entries. One append is under way at a time. It has one FRAMES command for each
+ * database with an open batch (design rules, "One append for all databases"). A part of a large transaction has an
+ * append of its own.
+ *
+ * Remembers which entries this leader has executed itself: they need no work when they are committed. All others are
+ * applied as pages (design rules, "When a leader may execute").
+ */
+
+import type { Timer } from '../../../base/host/types.ts';
+import { assert } from '../../../base/lib/assert.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import type { ReplicatedDatabase } from './database.ts';
+import type { Command, ProposerEngine, Replicator } from '../interfaces.ts';
+import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import { Pace } from './pace.ts';
+import { isLast, isPartial, type Piece } from './pieces.ts';
+
+/** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
+const PART_SHARE = 0.49;
+/** The longest time that an append waits for more lock holders (design rules, "Shared commits"). */
+const MAX_HOLD_MS = 4;
+
+interface Proposal {
+  readonly index: number;
+  readonly database: ReplicatedDatabase;
+  readonly piece: Piece;
+  /** When it was proposed, on the monotonic clock. */
+  readonly startMs: number;
+  /** The append was small, and no part of a transaction was in flight. */
+  readonly isQuick: boolean;
+}
+
+export class Proposer {
+  replicator: Replicator | undefined = undefined;
+  readonly #engine: ProposerEngine;
+  /** Databases with something to propose, the longest waiting first. */
+  readonly #waiting = new Set<ReplicatedDatabase>();
+  /** Proposals of this leadership that are not committed. */
+  readonly #proposals = new Queue<Proposal>();
+  /** An append is under way. */
+  #isAppending = false;
+  #lastAppendBytes = 0;
+  /** A proposal is due within two turns of the loop, or is being made. */
+  #isProposing = false;
+  /** Answers since the last proposal that did not wait for a commit: to reads, and inside transactions. */
+  #otherAnswers = 0;
+  #lastAnswered: object | undefined = undefined;
+  /** Whether answers have gone to different sessions since the last proposal. Otherwise its writer is the only client. */
+  #hasSeveralClients = false;
+  /** Whether every client served before the last proposal is waiting for its commit. */
+  allWait = false;
+  readonly #pace: Pace;
+  /** A part of a transaction is not committed yet. The next one waits for that. */
+  #isPartOnWay = false;
+  /** The last append was a part. */
+  #wasPart = false;
+  /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
+  #othersUntilMs = 0;
+  #timer: Timer | undefined = undefined;
+  /** Set from when the next append begins to wait for more lock holders, and `over` once it has waited long enough. */
+  #hold: Timer | 'over' | undefined = undefined;
+
+  constructor(engine: ProposerEngine) {
+    this.#engine = engine;
+    this.#pace = new Pace(Math.max(1, Math.floor((engine.options.divideBytes * PART_SHARE) / PAGE_SIZE)));
+  }
+
+  /** Notes that a database has something to propose. If no append is under way, proposes it soon. */
+  add(database: ReplicatedDatabase): void {
+    this.#waiting.add(database);
+    if (!this.#isAppending && !this.#holds()) this.#proposeSoon();
+  }
+
+  /** Returns whether the next append waits, because every database in it expects more transactions. */
+  #holds(): boolean {
+    if (this.#hold === 'over') return false;
+    for (const database of this.#waiting) if (!database.expectsMore) return false;
+    this.#hold ??= this.#engine.clock.setTimer(MAX_HOLD_MS, () => {
+      this.#hold = 'over';
+      this.resume();
+    });
+    return true;
+  }
+
+  #endHold(): void {
+    if (this.#hold !== 'over') this.#hold?.cancel();
+    this.#hold = undefined;
+  }
+
+  remove(database: ReplicatedDatabase): void {
+    this.#waiting.delete(database);
+  }
+
+  /**
+   * Proposes what has waited for the log to store the last append. The clients that are being answered now will send
+   * their next requests at once. After a small append, gives these requests two turns of the event loop to arrive,
+   * because one append is cheaper than two. After a large one, proposes at once to keep the disk busy.
+   */
+  appendStored(): void {
+    this.#isAppending = false;
+    if (this.#waiting.size === 0 || this.#holds()) return;
+    if (this.#lastAppendBytes < SMALL_APPEND_BYTES) this.#proposeSoon();
+    else this.#propose();
+  }
+
+  /** Proposes what has waited for the end of a disk failure or of a failed handover. */
+  resume(): void {
+    if (this.#waiting.size > 0 && !this.#isAppending) this.#proposeSoon();
+  }
+
+  /** Forgets everything that is not committed: it is being undone. */
+  clear(): void {
+    this.#isAppending = false;
+    this.#waiting.clear();
+    this.#proposals.drain();
+    this.#isPartOnWay = false;
+    this.#endHold();
+    this.#timer?.cancel();
+    this.#timer = undefined;
+  }
+
+  /** Records that an entry is committed. Returns its proposal if this leader executed it. */
+  entryCommitted(index: number): Proposal | undefined {
+    const own = this.#proposals.peek();
+    if (own === undefined) return undefined;
+    assert(own.index === index, `entry ${index} is committed before own entry ${own.index}`);
+    this.#proposals.shift();
+    const { observer, clock } = this.#engine;
+    const nowMs = clock.monotonicMs();
+    const ms = nowMs - own.startMs;
+    observer?.entryCommitted(ms);
+    if (own.isQuick) this.#pace.quickCommitted(ms);
+    if (isPartial(own.piece)) {
+      this.#pace.partCommitted(ms);
+      this.#isPartOnWay = false;
+      this.#othersUntilMs = nowMs + ms;
+      this.resume();
+    }
+    return own;
+  }
+
+  /** Returns the version that a database will have when all proposed entries are committed. */
+  proposedVersionOf(database: ReplicatedDatabase): number {
+    let version = database.store.committed;
+    for (const proposal of this.#proposals) {
+      if (proposal.database === database && isLast(proposal.piece)) version = proposal.piece.batch.version;
+    }
+    return version;
+  }
+
+  answerSent(session: object): void {
+    this.#otherAnswers++;
+    if (session === this.#lastAnswered) return;
+    this.#lastAnswered = session;
+    this.#hasSeveralClients = true;
+  }
+
+  /**
+   * Must be called before `answerSent` for an answer that has waited for a commit, so that `#otherAnswers` does not
+   * count it.
+   */
+  answerWaitedForCommit(): void {
+    this.#otherAnswers--;
+  }
+
+  /**
+   * Waits two event loop turns, so that pending requests and those from just-answered clients share an append. A single
+   * client has no such requests, so one turn is enough.
+   */
+  #proposeSoon(): void {
+    if (this.#isProposing) return;
+    this.#isProposing = true;
+    const { clock } = this.#engine;
+    const propose = (): void => {
+      this.#isProposing = false;
+      this.#propose();
+    };
+    clock.defer(() => (this.#hasSeveralClients ? clock.defer(propose) : propose()));
+  }
+
+  /** Whether a client waits for rows that this thread produces or passes on. */
+  get #hasRowsToSend(): boolean {
+    for (const { waitsForRunner } of this.#engine.streams) if (waitsForRunner !== true) return true;
+    return false;
+  }
+
+  /** Seals the open batches and proposes them, one for each database, up to the size of one append. */
+  #propose(): void {
+    const replicator = this.replicator!;
+    const { isLeading } = this.#engine;
+    if (this.#isAppending || !isLeading || !replicator.canPropose || this.#waiting.size === 0) return;
+    this.#isProposing = true;
+    this.#engine.guard(() => {
+      for (const database of [...this.#waiting]) database.closeGroup();
+    });
+    this.#isProposing = false;
+    const commands: Command[] = [];
+    const pieces: { readonly database: ReplicatedDatabase; readonly piece: Piece }[] = [];
+    const later: ReplicatedDatabase[] = [];
+    let bytes = 0;
+    const part = this.#nextPart();
+    for (const database of part === undefined ? this.#waiting : [part]) {
+      if (bytes >= APPEND_BYTES) break;
+      if (part === undefined && database.hasPart) continue;
+      this.#waiting.delete(database);
+      if (!database.hasBatch) {
+        if (database.hasGroup) later.push(database);
+        continue;
+      }
+      const piece = database.takeNext(this.#pace.pages);
+      const data = this.#engine.entryBuffers.take(piece.size);
+      try {
+        database.encode(piece, data);
+      } catch (error) {
+        // The transaction was executed but cannot be replicated, and later ones may depend on it.
+        this.#isAppending = true;
+        return replicator.fail(error);
+      }
+      commands.push({ data, shrinks: isLast(piece) && piece.batch.shrinks });
+      pieces.push({ database, piece });
+      bytes += piece.size;
+      if (database.hasBatch || database.hasGroup) later.push(database);
+    }
+    // Each append takes one batch per database, and the next batch queues behind the other databases. A group that
+    // opened while the previous one was closing also waits: it holds new requests from clients that were just answered.
+    for (const database of later) this.#waiting.add(database);
+    if (commands.length === 0) {
+      if (later.length > 0) this.#proposeSoon();
+      return;
+    }
+    this.#isAppending = true;
+    this.#endHold();
+    this.#wasPart = pieces.some(({ piece }) => isPartial(piece));
+    this.#lastAppendBytes = bytes;
+    this.allWait = (this.#otherAnswers === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
+    this.#otherAnswers = 0;
+    this.#hasSeveralClients = false;
+    const startMs = this.#engine.clock.monotonicMs();
+    const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartOnWay && !this.#wasPart;
+    if (this.#wasPart) this.#isPartOnWay = true;
+    const first = replicator.propose(commands);
+    for (const [position, proposed] of pieces.entries()) {
+      this.#proposals.push({ index: first + position, ...proposed, startMs, isQuick });
+    }
+  }
+
+  /**
+   * Returns the database whose next part should be proposed now, if any. Only one part is in flight at a time. Other
+   * entries are proposed between parts, so they wait for at most one part, and get as much time as that part took.
+   */
+  #nextPart(): ReplicatedDatabase | undefined {
+    if (this.#isPartOnWay) return undefined;
+    let next: ReplicatedDatabase | undefined;
+    let isOtherWaiting = false;
+    for (const database of this.#waiting) {
+      if (!database.hasPart) isOtherWaiting ||= database.hasBatch;
+      else if (next === undefined || database.isDivided) next = database;
+    }
+    if (next === undefined || this.#wasPart) return isOtherWaiting ? undefined : next;
+    const { clock } = this.#engine;
+    const leftMs = this.#othersUntilMs - clock.monotonicMs();
+    if (leftMs <= 0) return next;
+    this.#timer ??= clock.setTimer(Math.ceil(leftMs), () => {
+      this.#timer = undefined;
+      this.resume();
+    });
+    return undefined;
+  }
+}

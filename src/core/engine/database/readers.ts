@@ -1,0 +1,229 @@
+/**
+ * Connections for autocommit reads, shared by all clients of a database. They see only committed versions (design
+ * rules, "What a statement sees"). A read transaction stays open until the committed version changes. Until then SQLite
+ * can read cached pages without calling the VFS. All clients share the statements, which are cached by their text.
+ *
+ * A reader produces one result at a time. Most results are complete at once. A reader whose client still reads rows
+ * keeps its version and serves no other client, so that an error of one client, such as out of memory, ends no other
+ * result.
+ */
+
+import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import type { PageStore } from '../../pages/index.ts';
+import {
+  FACT_CHECK,
+  FACT_LONG,
+  FACT_SESSION,
+  SqliteError,
+  Connection,
+  type Sqlite,
+  type Statement,
+} from '../../sqlite/index.ts';
+import { compile } from '../text/compile.ts';
+import { maxValueOf } from '../rows/quick-read.ts';
+import { RowEncoder } from '../rows/row-encoder.ts';
+import { hasStatement, statementKind, type SqlText } from '../text/sql-text.ts';
+import { StatementCache } from '../text/statement-cache.ts';
+
+/** The number of idle readers that stay open. */
+const IDLE_READERS = 2;
+
+/** After one step this statement is still active, which keeps the read transaction open. */
+const KEEPER = 'SELECT 1 UNION ALL SELECT 1 FROM sqlite_schema';
+
+export interface ReadStatement {
+  readonly reader: ReadConnection;
+  readonly statement: Statement;
+  readonly encoder: RowEncoder;
+  readonly key: string;
+  /** Offset in the text after the statement. */
+  readonly tail: number;
+  readonly cached: boolean;
+  /** The statement was slow last time, so it starts directly on a runner. */
+  isLong: boolean;
+  /**
+   * The statement reads a full-text table, or checks the whole database. It always runs on a runner, because nothing can
+   * stop a search for many words.
+   */
+  readonly isAlwaysLong: boolean;
+  /** Limits the values that the statement can touch on this thread, in bytes. */
+  readonly maxValueBytes: number;
+}
+
+export type Compiled =
+  | { readonly kind: 'read'; readonly read: ReadStatement }
+  /**
+   * A write. `mayJoin` is true if the SQL is one INSERT, UPDATE or DELETE without RETURNING, which can run in a group.
+   */
+  | { readonly kind: 'write'; readonly parameterCount: number; readonly tail: number; readonly mayJoin: boolean }
+  /** A statement that needs the client's dedicated connection. */
+  | { readonly kind: 'session' }
+  /** An SQL string that contains no statement. */
+  | { readonly kind: 'empty' }
+  | { readonly kind: 'error'; readonly error: SqliteError };
+
+export class ReadConnection {
+  readonly connection: Connection;
+  readonly #keeper: Statement;
+  readonly #maxRowBytes: number;
+  /** The version that the open transaction reads, 0 if none is open. */
+  version = 0;
+  /** A statement runs, or its rows are being sent. */
+  busy = false;
+  /** To be closed when its result has ended. */
+  isRetired = false;
+  readonly #cache = new StatementCache<ReadStatement>(read => read.statement.finalize());
+  /** The schema cookie of `version`. */
+  #cookie = -1;
+
+  constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
+    this.connection = new Connection(sqlite, store, 'shared');
+    this.#maxRowBytes = maxRowBytes;
+    this.#keeper = this.connection.prepareOwn(KEEPER);
+  }
+
+  /** Moves on to the newest committed version. No result may be open. Throws SqliteError. */
+  renew(): void {
+    const { store } = this.connection.file;
+    if (this.version === store.committed) return;
+    this.release();
+    const code = this.#keeper.step();
+    if (code !== SQLITE_ROW) {
+      this.#keeper.reset();
+      throw this.connection.error(code);
+    }
+    this.version = store.committed;
+    this.#cookie = store.schemaCookieAt(this.version);
+  }
+
+  /** Ends the read transaction, so that its version can be recycled. */
+  release(): void {
+    if (this.version === 0) return;
+    this.#keeper.reset();
+    this.version = 0;
+  }
+
+  compile(text: SqlText): Compiled {
+    const present = this.#cache.get(text.key, this.#cookie);
+    if (present !== undefined) return { kind: 'read', read: present };
+    try {
+      return this.#compile(text);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return (this.connection.facts & FACT_SESSION) !== 0 ? { kind: 'session' } : { kind: 'error', error };
+    }
+  }
+
+  #compile(text: SqlText): Compiled {
+    const { sql, key } = text;
+    const { statement, tail } = compile(this.connection, text, 0, true);
+    if (statement === undefined) return { kind: 'empty' };
+    if (!statement.isReadOnly) {
+      const { parameterCount, columnCount } = statement;
+      statement.finalize();
+      const mayJoin = columnCount === 0 && !hasStatement(sql, tail) && statementKind(sql) === 'change';
+      return { kind: 'write', parameterCount, tail, mayJoin };
+    }
+    const cached = this.#cache.accepts(key) && (statement.facts & FACT_CHECK) === 0;
+    const encoder = new RowEncoder(statement, this.#maxRowBytes);
+    const isAlwaysLong = (statement.facts & FACT_LONG) !== 0;
+    const how = { isLong: isAlwaysLong, isAlwaysLong, maxValueBytes: maxValueOf(statement) };
+    const read: ReadStatement = { reader: this, statement, encoder, key, tail, cached, ...how };
+    if (cached) this.#cache.set(key, read);
+    return { kind: 'read', read };
+  }
+
+  /** Frees a compiled statement that will not run. */
+  abandon({ cached, statement }: ReadStatement): void {
+    if (!cached) statement.finalize();
+  }
+
+  /** Resets a statement after its execution, and frees it unless it is cached. */
+  finish(read: ReadStatement, failed: boolean): void {
+    this.busy = false;
+    if (this.isRetired) {
+      this.connection.close();
+      return;
+    }
+    read.statement.finish(read.cached);
+    // An error may have ended the read transaction. An old version would keep its pages in memory. In both cases begin
+    // a new transaction next time.
+    if (failed || this.version !== this.connection.file.store.committed) this.release();
+  }
+}
+
+export class Readers {
+  readonly #sqlite: Sqlite;
+  readonly #store: PageStore;
+  readonly #maxRowBytes: number;
+  readonly #readers: ReadConnection[] = [];
+  /** Caches the kinds of statements that cannot run as shared reads. */
+  readonly #others = new StatementCache<Compiled>(() => {});
+
+  constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
+    this.#sqlite = sqlite;
+    this.#store = store;
+    this.#maxRowBytes = maxRowBytes;
+  }
+
+  /**
+   * Classifies a statement at the committed version. A read is returned compiled, and invalid SQL as `error`. Throws
+   * SqliteError only if no reader can be opened or moved to that version.
+   */
+  compile(text: SqlText): Compiled {
+    const { key } = text;
+    const other = this.#others.get(key, this.#store.schemaCookieAt(this.#store.committed));
+    if (other !== undefined) return other;
+    const compiled = this.acquire().compile(text);
+    const isKnown = compiled.kind === 'write' || compiled.kind === 'session';
+    if (isKnown && this.#others.accepts(key)) this.#others.set(key, compiled);
+    return compiled;
+  }
+
+  /** Returns a reader at the committed version, without a result. Throws SqliteError. */
+  acquire(): ReadConnection {
+    let idle: ReadConnection | undefined;
+    for (const reader of this.#readers) {
+      if (reader.busy) continue;
+      if (reader.version === this.#store.committed) return reader;
+      idle = reader;
+    }
+    if (idle === undefined) {
+      idle = new ReadConnection(this.#sqlite, this.#store, this.#maxRowBytes);
+      this.#readers.push(idle);
+    }
+    idle.renew();
+    return idle;
+  }
+
+  /**
+   * Releases the old version after a commit, and closes readers that are not needed. A reader with a result keeps its
+   * version.
+   */
+  committedMoved(): void {
+    let idle = 0;
+    for (let i = this.#readers.length - 1; i >= 0; i--) {
+      const reader = this.#readers[i]!;
+      if (reader.busy) continue;
+      reader.release();
+      if (++idle > IDLE_READERS) {
+        reader.connection.close();
+        this.#readers.splice(i, 1);
+      }
+    }
+  }
+
+  /** Closes all connections. A busy connection closes when its result ends. */
+  retire(): void {
+    for (const reader of this.#readers) {
+      if (reader.busy) reader.isRetired = true;
+      else reader.connection.close();
+    }
+    this.#readers.length = 0;
+  }
+
+  close(): void {
+    for (const reader of this.#readers) reader.connection.close();
+    this.#readers.length = 0;
+  }
+}

@@ -1,0 +1,124 @@
+/**
+ * Receipts let a client find out whether a request was committed after its response was lost (design rules, "Receipts").
+ * They travel in the log entry that has the request's changes, and every node keeps the latest one of each writer.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import { writeFailure, writeResult } from '../../../protocol/wire/index.ts';
+import type { Receipt } from '../../disk-format/index.ts';
+import type { ClientCounters, SqliteError } from '../../sqlite/index.ts';
+
+/** The limit for the rows of RETURNING in one receipt. */
+const MAX_ROW_BYTES = 2 ** 20;
+/** The limit for all receipts that a node keeps. */
+const MAX_BYTES = 16 * 2 ** 20;
+/** About what a kept receipt takes in memory without its response. */
+const OVERHEAD_BYTES = 400;
+const ROWS_LOST =
+  'the statement was committed, but its response was lost, and a result larger than 1 MiB cannot be recovered. Do not run it again';
+
+/** Identifies a request. */
+export type Tag = Pick<Receipt, 'writer' | 'sequence'>;
+
+/** The receipt of a statement that has made a version which is not proposed yet. */
+export class PendingReceipt {
+  readonly version: number;
+  readonly #tag: Tag;
+  readonly #tail: number;
+  readonly #response = new Writer(32);
+
+  constructor(tag: Tag, version: number, tail: number, { lastInsertId, changes }: ClientCounters) {
+    this.#tag = tag;
+    this.version = version;
+    this.#tail = tail;
+    writeResult(this.#response, lastInsertId, changes);
+  }
+
+  /** This and `failed` must be called in the turn of the event loop in which the version was made. */
+  returned(rows: Uint8Array): void {
+    if (rows.length <= MAX_ROW_BYTES) this.#response.raw(rows);
+    else writeFailure(this.#response, SQLITE_TOOBIG, ROWS_LOST, true);
+  }
+
+  failed({ code, message, keptRows }: SqliteError): void {
+    writeFailure(this.#response, code, message, keptRows);
+  }
+
+  get receipt(): Receipt {
+    const { writer, sequence } = this.#tag;
+    return { writer, sequence, tail: this.#tail, response: this.#response.written() };
+  }
+}
+
+/** The pending receipts of one database, in the order of their versions. */
+export class PendingReceipts extends Queue<PendingReceipt> {
+  /** Takes the latest receipt of each writer up to a version. */
+  takeUpTo(version: number): Receipt[] {
+    if (this.length === 0) return [];
+    const latest = new Map<bigint, Receipt>();
+    while ((this.peek()?.version ?? Infinity) <= version) {
+      const { receipt } = this.shift()!;
+      latest.set(receipt.writer, receipt);
+    }
+    return [...latest.values()];
+  }
+}
+
+interface KeptReceipt extends Receipt {
+  readonly database: string;
+  /** The log entry that has it. */
+  readonly index: number;
+}
+
+/** The latest committed receipt of each writer, for all databases of a node. */
+export class CommittedReceipts {
+  /** The oldest first. */
+  readonly #kept = new Map<bigint, KeptReceipt>();
+  readonly #maxBytes: number;
+  #bytes = 0;
+  /** Receipts of entries up to this one may be missing. */
+  #horizon = 0;
+
+  constructor(maxBytes: number = MAX_BYTES) {
+    this.#maxBytes = maxBytes;
+  }
+
+  add(database: string, index: number, receipts: readonly Receipt[]): void {
+    for (const { writer, sequence, tail, response } of receipts) {
+      this.#remove(writer);
+      // A view would keep the whole entry in memory.
+      this.#kept.set(writer, { writer, sequence, tail, response: new Uint8Array(response), database, index });
+      this.#bytes += OVERHEAD_BYTES + response.length;
+    }
+    while (this.#bytes > this.#maxBytes) {
+      const [oldest] = this.#kept.values();
+      this.#horizon = oldest!.index;
+      this.#remove(oldest!.writer);
+    }
+  }
+
+  #remove(writer: bigint): void {
+    const kept = this.#kept.get(writer);
+    if (kept === undefined) return;
+    this.#kept.delete(writer);
+    this.#bytes -= OVERHEAD_BYTES + kept.response.length;
+  }
+
+  /** Must be called when a snapshot has replaced the entries up to `index`. Snapshots have no receipts. */
+  restored(index: number): void {
+    // The snapshot may cover later statements of a script whose first ones have a receipt here.
+    this.#kept.clear();
+    this.#bytes = 0;
+    this.#horizon = index;
+  }
+
+  /** Looks up a request that was sent after the entry `since` was committed. */
+  find(database: string, { writer, sequence }: Tag, since: number): Receipt | 'absent' | 'forgotten' {
+    const kept = this.#kept.get(writer);
+    if (kept?.database !== database) return since >= this.#horizon ? 'absent' : 'forgotten';
+    if (kept.sequence === sequence) return kept;
+    return kept.sequence < sequence ? 'absent' : 'forgotten';
+  }
+}

@@ -1,0 +1,31 @@
+/**
+ * Limits the size of a database's schema. Each connection reads all of it before its first statement and after each
+ * change, while all clients wait.
+ */
+
+import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError, type Connection } from '../../sqlite/index.ts';
+
+/** SQLite needs at most about this many bytes for each byte of a definition. */
+const BYTES_PER_CHARACTER = 8;
+
+export class SchemaSize {
+  #bytes = 0;
+  /**
+   * Measuring takes as long as creating a table. So the schema is measured again only after new definitions of this
+   * many bytes in total.
+   */
+  #unmeasured = 0;
+
+  /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */
+  refusal(connection: Connection, length: number, maxBytes: number): SqliteError | undefined {
+    this.#unmeasured -= length;
+    if (this.#unmeasured <= 0) {
+      this.#bytes = connection.schemaBytes;
+      this.#unmeasured = (maxBytes - this.#bytes) / BYTES_PER_CHARACTER;
+    }
+    if (this.#bytes <= maxBytes) return undefined;
+    const message = `the database schema uses more than ${maxBytes} bytes of memory (maxSchemaBytes): drop unused schema objects, or split the database`;
+    return new SqliteError(SQLITE_TOOBIG, message);
+  }
+}

@@ -1,0 +1,172 @@
+/**
+ * A shadow connection runs a client's statement a second time, on another version of the database. Equal responses
+ * prove that the client need not wait for a commit (design rules, "Lock barrier" and "Early answers"). Every failure
+ * counts as a difference.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import type { PageStore } from '../../pages/index.ts';
+import {
+  Connection,
+  SqliteError,
+  type ClientCounters,
+  type Sqlite,
+  type Statement,
+  type View,
+} from '../../sqlite/index.ts';
+import type { EngineOptions } from '../options.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { maxValueOf, readAtOnce } from '../rows/quick-read.ts';
+import { rowWriter } from '../rows/row-writer.ts';
+import { countersOf, runRequest, type RequestClient } from '../rows/run-statement.ts';
+import { compile } from '../text/compile.ts';
+import { StatementCache } from '../text/statement-cache.ts';
+
+/** A comparison that takes longer than a commit gains nothing. */
+const COMPARISON_MS = 2;
+/** Longer SQL strings can take long to compile, and SQLite cannot be interrupted while it plans a query. */
+const MAX_SQL_BYTES = 4096;
+const CACHED_STATEMENTS = 64;
+
+export interface ShadowClient extends RequestClient {
+  readonly engine: { readonly sqlite: Sqlite; readonly options: EngineOptions };
+}
+
+export interface ShadowWrite extends ClientCounters {
+  readonly rows: Writer | undefined;
+}
+
+export const sameRows = (a: Writer | undefined, b: Writer | undefined): boolean =>
+  a === undefined || b === undefined ? a === b : Buffer.compare(a.written(), b.written()) === 0;
+
+/**
+ * Returns all rows of a read, or undefined if it is too slow or too large. By default, a slow read can end the
+ * connection's transaction. The caller must reset the statement. Throws SqliteError.
+ */
+export function readForComparison(
+  statement: Statement,
+  request: ExecutionRequest,
+  { engine, storedValues }: ShadowClient,
+  { maxMs = COMPARISON_MS, keepsTransaction = false }: { maxMs?: number; keepsTransaction?: boolean } = {},
+): Writer | undefined {
+  const { maxRowBytes, maxStepMs, maxFastMs } = engine.options;
+  bindParameters(statement, request);
+  const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
+  const rows = new Writer(256);
+  const limits = { maxMs: Math.min(maxFastMs, maxMs), maxValueBytes: maxValueOf(statement), keepsTransaction };
+  return readAtOnce(cursor, rows, limits) ? rows : undefined;
+}
+
+export class Shadow {
+  readonly #store: PageStore;
+  readonly #view: View;
+  /** Opened at first use. */
+  #connection: Connection | undefined = undefined;
+  #cache = newCache();
+
+  /** The schema of `view` must be the committed one whenever a statement runs. */
+  constructor(store: PageStore, view: View) {
+    this.#store = store;
+    this.#view = view;
+  }
+
+  /** Returns whether a read has these rows here too. */
+  reads(rows: Writer, request: ExecutionRequest, client: ShadowClient): boolean {
+    const ours = this.#run(request, client, statement => readForComparison(statement, request, client));
+    return ours !== undefined && sameRows(rows, ours);
+  }
+
+  /** Begins a transaction whose writes stay on private pages. `inTransaction` shows whether that has succeeded. */
+  begin(sqlite: Sqlite, counters: ClientCounters): void {
+    try {
+      const connection = this.#open(sqlite);
+      connection.file.isPrivate = true;
+      connection.execute('BEGIN');
+      connection.continueCounting(counters);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      this.close();
+    }
+  }
+
+  get inTransaction(): boolean {
+    return this.isOpen && !this.#connection!.autocommit;
+  }
+
+  /** Runs a write in the open transaction. If it fails or is slow, rolls the transaction back and returns undefined. */
+  write(request: ExecutionRequest, client: ShadowClient): ShadowWrite | undefined {
+    if (!this.inTransaction) return undefined;
+    const { sqlite, options } = client.engine;
+    const { maxStepMs, maxSpoolBytes } = options;
+    // A failure ends the whole transaction, so the statement needs no savepoint.
+    const rules = {
+      kind: 'change',
+      inTransaction: false,
+      maxSpoolBytes,
+      maxStepMs,
+      grantedMs: COMPARISON_MS,
+      refusal: 'pages',
+    } as const;
+    const written = this.#run(request, client, statement => {
+      const { connection } = statement;
+      connection.limitValues(maxValueOf(statement));
+      const before = { ...countersOf(connection), storedValues: client.storedValues };
+      const { result, error } = runRequest(statement, request, undefined, before, rules);
+      connection.limitValues();
+      return error === undefined && !sqlite.wasLate ? { ...countersOf(connection), rows: result } : undefined;
+    });
+    if (written === undefined) this.rollBack();
+    return written;
+  }
+
+  rollBack(): void {
+    if (this.inTransaction) this.#connection!.rollBack();
+    if (this.inTransaction) this.close();
+  }
+
+  #run<T>(request: ExecutionRequest, { engine }: ShadowClient, work: (statement: Statement) => T): T | undefined {
+    if (request.sql.length > MAX_SQL_BYTES || !this.#cache.accepts(request.key)) return undefined;
+    let statement: Statement | undefined;
+    let result: T | undefined;
+    try {
+      statement = this.#compile(this.#open(engine.sqlite), request);
+      if (statement !== undefined) result = work(statement);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+    }
+    statement?.finish(true);
+    return result;
+  }
+
+  /** Throws SqliteError. */
+  #open(sqlite: Sqlite): Connection {
+    if (this.isOpen) return this.#connection!;
+    this.#cache = newCache();
+    this.#connection = new Connection(sqlite, this.#store, 'shared');
+    this.#connection.lookAt(this.#view);
+    return this.#connection;
+  }
+
+  /** Throws SqliteError. */
+  #compile(connection: Connection, request: ExecutionRequest): Statement | undefined {
+    const cached = this.#cache.get(request.key, connection.file.schemaCookie);
+    if (cached !== undefined) return cached;
+    const { statement } = compile(connection, request, 0, true);
+    if (statement !== undefined) this.#cache.set(request.key, statement);
+    return statement;
+  }
+
+  get isOpen(): boolean {
+    return this.#connection?.closed === false && this.#connection.sqlite.broken === undefined;
+  }
+
+  close(): void {
+    if (this.isOpen) this.#connection!.close();
+    this.#connection = undefined;
+  }
+}
+
+const newCache = (): StatementCache<Statement> =>
+  new StatementCache(statement => statement.finalize(), CACHED_STATEMENTS);

@@ -1,0 +1,68 @@
+/**
+ * Tracks the threads of this process that read a database directly (`src/core/in-process`). While any exist, a page table in
+ * shared memory is kept up to date (`core/pages/shared-table.ts`).
+ */
+
+import { SharedTable, type HeldVersion, type PageStore } from '../../pages/index.ts';
+import type { ReaderPort } from '../interfaces.ts';
+import type { ChangeListener, Changes } from './changes.ts';
+
+export class SharedReaders {
+  readonly #store: PageStore;
+  readonly #changes: Changes;
+  readonly #left: () => void;
+  readonly #ports = new Set<ReaderPort>();
+  #table: SharedTable | undefined = undefined;
+  readonly #listener: ChangeListener = {
+    committed: ({ batch }) => this.#table!.committed(batch),
+    evicted: pages => this.#table!.evicted(pages),
+    schemaForgotten: () => this.#table!.forgetSchema(),
+  };
+
+  /** `left` is called when the last reader disconnects. */
+  constructor(store: PageStore, changes: Changes, left: () => void) {
+    this.#store = store;
+    this.#changes = changes;
+    this.#left = left;
+  }
+
+  get size(): number {
+    return this.#ports.size;
+  }
+
+  add(port: ReaderPort): void {
+    if (this.#table === undefined) {
+      this.#table = new SharedTable(this.#store, notice => {
+        for (const port of this.#ports) port.post(notice);
+      });
+      this.#changes.listen(this.#listener);
+    }
+    port.post(this.#table.notice);
+    this.#ports.add(port);
+  }
+
+  /** The newest committed version, as the readers know it; undefined if there are none. */
+  get newest(): HeldVersion | undefined {
+    return this.#table?.newest;
+  }
+
+  remove(port: ReaderPort): void {
+    if (!this.#ports.delete(port) || this.#ports.size > 0) return;
+    this.#stop();
+    this.#left();
+  }
+
+  #stop(): void {
+    this.#changes.ignore(this.#listener);
+    this.#table = undefined;
+  }
+
+  /** Ends all reads, because the node is closing. */
+  close(): void {
+    if (this.#table === undefined) return;
+    this.#table.close();
+    this.#stop();
+    for (const port of this.#ports) port.close();
+    this.#ports.clear();
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * The content of a raft snapshot: all databases at one applied index (raft and disk spec section 5.9). Their versions
+ * are held, so that writes can continue while the snapshot is read.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, withStatedSize, WriteSet } from '../../pages/index.ts';
+import type { PagePool, StoredDatabase } from '../../pages/index.ts';
+import {
+  encodeDatabaseHeader,
+  encodeSnapshotHeader,
+  snapshotContentSize,
+  type SnapshotSink,
+} from '../../disk-format/index.ts';
+import { bytesKey } from '../text/sql-text.ts';
+import { DatabaseImage } from './database-image.ts';
+import type { Databases } from './databases.ts';
+import type { Flusher } from './flusher.ts';
+
+export class EngineSnapshot {
+  readonly #pool: PagePool;
+  readonly #flusher: Flusher;
+  readonly #images: readonly DatabaseImage[];
+  readonly #dormant: StoredDatabase[];
+  /** In bytes. */
+  readonly size: number;
+
+  constructor(pool: PagePool, databases: Databases, flusher: Flusher) {
+    this.#pool = pool;
+    this.#flusher = flusher;
+    // A deleted database that is still open would come back as an empty one.
+    const written = [...databases.active.values()].filter(({ committedBytes }) => committedBytes > 0);
+    this.#images = written.map(database => new DatabaseImage(database));
+    this.#dormant = databases.dormant;
+    for (const { stored } of this.#dormant) pool.file!.slots.retain(stored);
+    const dormant = this.#dormant.map(({ name, stored }) => ({ name, pageCount: stored.size }));
+    this.size = snapshotContentSize([...this.#images, ...dormant]);
+  }
+
+  /** Returns the content in pieces, which are valid until `release`. Throws if the page file cannot be read. */
+  *pieces(): Generator<Uint8Array> {
+    yield encodeSnapshotHeader(this.#images.length + this.#dormant.length);
+    for (const image of this.#images) {
+      yield encodeDatabaseHeader(image);
+      yield* image.pages();
+    }
+    for (const { name, stored } of this.#dormant) {
+      yield encodeDatabaseHeader({ name, pageCount: stored.size });
+      yield withStatedSize(this.#pool.coldPage(stored, 1), stored.size);
+      for (let page = 2; page <= stored.size; page++) yield this.#pool.coldPage(stored, page);
+    }
+  }
+
+  /** Writes all databases to the page file, without a final sync. They stay intact there until `release`. */
+  async store(): Promise<StoredDatabase[]> {
+    const databases = [...this.#dormant];
+    for (const image of this.#images) databases.push({ name: image.name, stored: await this.#flusher.flush(image) });
+    return databases;
+  }
+
+  release(): void {
+    for (const image of this.#images) image.release();
+    for (const { stored } of this.#dormant.splice(0)) this.#pool.file!.slots.release(stored);
+  }
+}
+
+/** Fills databases from a snapshot. */
+export class SnapshotRestorer implements SnapshotSink {
+  readonly #pool: PagePool;
+  readonly #databases: Databases;
+  /** Databases stay in memory while all together have at most this many pages. */
+  readonly #residentPages: number;
+  #restoredPages = 0;
+  /** Names of the databases in the snapshot. */
+  readonly keys: Set<string> = new Set();
+  #current: { readonly key: string; readonly set: WriteSet } | undefined = undefined;
+
+  constructor(pool: PagePool, databases: Databases, residentBytes: number) {
+    this.#pool = pool;
+    this.#databases = databases;
+    this.#residentPages = residentBytes / PAGE_SIZE;
+  }
+
+  adopt(database: StoredDatabase): void {
+    this.keys.add(bytesKey(database.name));
+    this.#databases.adopt(database);
+  }
+
+  beginDatabase(name: Uint8Array, mainPages: number): void {
+    this.#current = { key: bytesKey(name), set: new WriteSet(this.#pool) };
+    this.#restoredPages += mainPages;
+    if (this.#restoredPages <= this.#residentPages) this.#current.set.keepInMemory();
+  }
+
+  page(pageNumber: number, bytes: Uint8Array): void {
+    assert(this.#current !== undefined && bytes.length === PAGE_SIZE, 'a page of a database');
+    // The lock-byte page is only a gap in the file.
+    if (pageNumber !== LOCK_BYTE_PAGE) this.#current.set.write(pageNumber, bytes);
+  }
+
+  endDatabase(pageCount: number): void {
+    assert(this.#current !== undefined, 'a database was begun');
+    const { key, set } = this.#current;
+    this.#current = undefined;
+    this.keys.add(key);
+    set.truncate(pageCount);
+    this.#databases.dropDormant(key);
+    this.#databases.open(key).replace(set);
+  }
+
+  /** Removes all databases, which must be unused, so that their slots in the page file become free. */
+  abandon(): void {
+    this.#current?.set.discard();
+    for (const database of this.#databases.active.values()) this.#databases.remove(database);
+    for (const key of this.keys) this.#databases.dropDormant(key);
+  }
+}

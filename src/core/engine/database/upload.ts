@@ -1,0 +1,347 @@
+/**
+ * Writes an SQLite file into a database, without SQL. The file arrives in chunks. SQLite checks the whole file before
+ * any client sees it.
+ *
+ * - In an empty database, each chunk is written in a separate transaction, so the file can be any size. Until the last
+ *   chunk is written, the schema is empty and the pages are on SQLite's free list. The database therefore stays valid,
+ *   even if the upload is interrupted.
+ * - With `replaces`, the pages are staged in a write set. After the last chunk, one transaction replaces the database's contents with
+ *   them. Until then, other clients read and write the old contents.
+ */
+
+import type { Clock } from '../../../base/host/types.ts';
+import {
+  SQLITE_BUSY,
+  SQLITE_CONSTRAINT,
+  SQLITE_FULL,
+  SQLITE_NOTADB,
+  SQLITE_TOOBIG,
+} from '../../../base/lib/sqlite-codes.ts';
+import {
+  headerDefect,
+  isSchemaEmpty,
+  isUtf16,
+  isWalMode,
+  LOCK_BYTE_PAGE,
+  PAGE_SIZE,
+  restate,
+  setFreePages,
+  setSchemaCookie,
+  statedSize,
+  toStored,
+  writeFreeTrunk,
+  writeTemplate,
+  shareVersion,
+  WriteSet,
+  type PagePool,
+  type PageStore,
+  type SharedVersion,
+} from '../../pages/index.ts';
+import { databasesFull, pageFileError, sizeRefusal, SqliteError } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from './database.ts';
+import { cannotShrink, clientLeft, databaseLocked } from '../failure.ts';
+import { checkContent } from './file-check.ts';
+import type { Callback } from '../interfaces.ts';
+import type { LongReads } from '../runners/remote-read.ts';
+import { DatabaseImage } from './database-image.ts';
+import type { LockOwner, Waiter } from './write-lock.ts';
+
+/** The number of pages in a chunk. One page of SQLite's free list holds 1016 page numbers. */
+const PIECE_PAGES = 1000;
+/** All chunks but the last have this size. */
+export const UPLOAD_PIECE_BYTES: number = PIECE_PAGES * PAGE_SIZE;
+
+export interface UploadOptions {
+  /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
+  readonly replaces: boolean;
+  /** Returns the database, which is created if it does not exist. */
+  readonly database: () => ReplicatedDatabase;
+  readonly pool: PagePool;
+  /** Undefined if this node has no worker threads. The file then cannot be checked. */
+  readonly runners: LongReads | undefined;
+  readonly clock: Clock;
+  /** Returns why nothing can be written now, or undefined. */
+  readonly refusal: () => SqliteError | undefined;
+  /** Returns the error if the client has lost its permission to write the file, or undefined. */
+  readonly rightRefusal: () => SqliteError | undefined;
+  /** The maximum size of one transaction, in bytes. */
+  readonly maxBytes: number;
+}
+
+export class Upload implements LockOwner {
+  readonly idleSince = undefined;
+  readonly isUsual = false;
+  readonly #options: UploadOptions;
+  /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
+  readonly #held = new Map<number, Uint8Array>();
+  /** The last transaction. With `replaces`, it has the whole file. */
+  #staged: WriteSet | undefined = undefined;
+  /** The version that the last transaction builds on, unless it has the whole file. */
+  #base: DatabaseImage | undefined = undefined;
+  #isWhole = false;
+  /** The number of pages that have arrived, and the total that the file header specifies. */
+  #size = 0;
+  #statedSize = 0;
+  /** The newest page of the free list, and the number of free pages. */
+  #trunk = 0;
+  #free = 0;
+  /** The database, and its version after the piece that was written last. */
+  #left: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
+  #isBusy = false;
+  #isClosed = false;
+  /** The file is in WAL mode: its newest pages may be in another file. */
+  isWalMode = false;
+
+  constructor(options: UploadOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Writes the next chunk. Calls back when it is committed or staged, or with an error. After an error, the database
+   * keeps its previous contents.
+   */
+  add(piece: Uint8Array, isLast: boolean, finished: Callback): void {
+    this.#isBusy = true;
+    const done: Callback = error => {
+      this.#isBusy = false;
+      if (this.#isClosed) this.#clean();
+      finished(error);
+    };
+    let next = (): void => done(undefined);
+    try {
+      const database = this.#options.database();
+      const refusal = this.#defectOf(piece, isLast) ?? this.#refusal(database, this.#size + piece.length / PAGE_SIZE);
+      if (refusal !== undefined) throw refusal;
+      if (isLast || this.#options.replaces) this.#stage(database, piece);
+      const file = isLast ? this.#complete() : undefined;
+      if (file !== undefined) next = () => this.#check(file, done);
+      else if (!this.#options.replaces) next = () => this.#publishFree(piece, done);
+    } catch (error) {
+      return done(clientErrorOf(error));
+    }
+    return next();
+  }
+
+  /** Ends the upload. If it is incomplete and no other client has written since, deletes its pages. */
+  close(): void {
+    this.#isClosed = true;
+    if (!this.#isBusy) this.#clean();
+  }
+
+  #clean(): void {
+    this.#held.clear();
+    this.#staged?.discard();
+    this.#base?.release();
+    if (this.#left === undefined) return;
+    const { database, version } = this.#left;
+    const { lock, store } = database;
+    this.#left = undefined;
+    if (this.#isWhole) return database.unuse();
+    const remove = (): void => {
+      if (version === store.newest && store.mayShrink && this.#options.refusal() === undefined) {
+        database.deleteContent();
+      }
+      lock.release(this);
+      database.unuse();
+    };
+    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.unuse() })) remove();
+  }
+
+  /** An upload has the lock only while it takes over the pages of one piece. */
+  abort(): void {}
+
+  describe(): string {
+    return 'a file upload has been running';
+  }
+
+  // --- Refusals -------------------------------------------------------------------------------------------------
+
+  /** Returns why the file cannot be stored, or undefined. */
+  #defectOf(piece: Uint8Array, isLast: boolean): SqliteError | undefined {
+    const refused = (reason: string): SqliteError => new SqliteError(SQLITE_NOTADB, reason);
+    if (this.#size === 0) {
+      if (piece.length < PAGE_SIZE) return refused('the file is not an SQLite database: it is shorter than one page');
+      const defect = headerDefect(piece);
+      if (defect !== undefined) {
+        return refused(`the file cannot be used: ${defect}. Use "dqlite-node import" for other page sizes`);
+      }
+      if (isUtf16(piece))
+        return refused('the database file is encoded in UTF-16: convert it with "dqlite-node import"');
+      this.isWalMode = isWalMode(piece);
+    }
+    const size = this.#size + piece.length / PAGE_SIZE;
+    const stated = statedSize(this.#held.get(1) ?? this.#staged?.firstPage ?? piece) ?? size;
+    if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
+      const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
+      return refused(
+        `the file size does not match its header: ${present}, but the header specifies ${stated} pages of ${PAGE_SIZE} bytes`,
+      );
+    }
+    this.#statedSize = stated;
+    const { maxBytes, replaces } = this.#options;
+    if (replaces && stated * PAGE_SIZE > maxBytes) {
+      const large = `the file is ${stated * PAGE_SIZE} bytes, but the limit for replacing a database is ${maxBytes}`;
+      return new SqliteError(SQLITE_TOOBIG, `${large}: load it into a new database, which can be any size`);
+    }
+    if (replaces || !isLast || this.#held.size * PAGE_SIZE + piece.length <= maxBytes) return undefined;
+    const message = `the file is too large: its last transaction would exceed ${maxBytes} bytes. Use "dqlite-node import"`;
+    return new SqliteError(SQLITE_TOOBIG, message);
+  }
+
+  /** Returns why the database cannot have the first `size` pages of the file now, or undefined. */
+  #refusal(database: ReplicatedDatabase, size: number): SqliteError | undefined {
+    const { store } = database;
+    const { replaces } = this.#options;
+    if (this.#isClosed) return clientLeft();
+    const refusal = this.#options.refusal() ?? this.#options.rightRefusal();
+    if (refusal !== undefined) return refusal;
+    if (!store.mayHave(this.#statedSize)) return new SqliteError(SQLITE_FULL, databasesFull(store));
+    if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
+    if (replaces) return undefined;
+    if (this.#left !== undefined) {
+      if (this.#left.database === database && this.#left.version === store.newest) return undefined;
+      return new SqliteError(SQLITE_BUSY, 'another client wrote to the database during the upload');
+    }
+    if (isSchemaEmpty(store.firstPage(store.newest))) return undefined;
+    return new SqliteError(
+      SQLITE_CONSTRAINT,
+      'the database is not empty: choose a new name, or overwrite it with "import --replace" ("?replace" over HTTP)',
+    );
+  }
+
+  // --- Pages ----------------------------------------------------------------------------------------------------
+
+  /** Adds a chunk to the last transaction. Throws SqliteError. */
+  #stage(database: ReplicatedDatabase, piece: Uint8Array): void {
+    const { pool } = this.#options;
+    if (this.#left !== undefined) this.#base = new DatabaseImage(database);
+    const set = (this.#staged ??= this.#base === undefined ? new WriteSet(pool) : database.store.begin());
+    for (const [page, content] of [...this.#held, ...this.#pagesOf(piece)]) {
+      const refusal = sizeRefusal(set, pool.limits, Infinity);
+      if (refusal !== undefined) throw new SqliteError(SQLITE_FULL, refusal);
+      set.write(page, content);
+    }
+    this.#size += piece.length / PAGE_SIZE;
+  }
+
+  /** Returns the complete file, for the runner that checks it. Throws if the page file fails. */
+  #complete(): SharedVersion {
+    const set = this.#staged!;
+    set.truncate(this.#size);
+    toStored(set.firstPage!, 0);
+    restate(set.firstPage!, this.#size);
+    return this.#base?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
+  }
+
+  *#pagesOf(piece: Uint8Array): Generator<[page: number, content: Uint8Array]> {
+    for (let offset = 0; offset < piece.length; offset += PAGE_SIZE) {
+      const page = this.#size + offset / PAGE_SIZE + 1;
+      if (page !== LOCK_BYTE_PAGE) yield [page, piece.subarray(offset, offset + PAGE_SIZE)];
+    }
+  }
+
+  /** Checks the integrity of the complete file, and then publishes it. */
+  #check(file: SharedVersion, done: Callback): void {
+    const { runners, clock } = this.#options;
+    if (runners?.isAvailable !== true) return this.#publishAll(done);
+    const checked: Callback = error => (error === undefined ? this.#publishAll(done) : done(error));
+    checkContent(runners, file, clock.wallMs(), checked);
+  }
+
+  // --- Transactions ---------------------------------------------------------------------------------------------
+
+  /** Calls `write` under the write lock, and calls back when the version that it publishes is committed. */
+  #whenLocked(size: number, done: Callback, write: (database: ReplicatedDatabase) => void): void {
+    // If the database was empty and unused, it may have been dropped in the meantime.
+    let database: ReplicatedDatabase;
+    try {
+      database = this.#options.database();
+    } catch (error) {
+      return done(clientErrorOf(error));
+    }
+    const { lock } = database;
+    const granted = (): void => {
+      try {
+        const refusal = this.#refusal(database, size);
+        if (refusal !== undefined) throw refusal;
+        write(database);
+      } catch (error) {
+        lock.release(this);
+        return done(clientErrorOf(error));
+      }
+      return this.#published(database, done);
+    };
+    const waiter: Waiter = {
+      owner: this,
+      deadlineMs: 0,
+      granted,
+      expired: () => done(databaseLocked(lock.describeOwner())),
+    };
+    database.closeGroup();
+    if (lock.request(waiter)) granted();
+  }
+
+  #published(database: ReplicatedDatabase, done: Callback): void {
+    const version = database.store.newest;
+    if (this.#left === undefined) database.use();
+    this.#left = { database, version };
+    database.lock.release(this);
+    database.whenSendable(version, true, done);
+  }
+
+  /** Publishes all pages that were held back. Then the file is the content of the database. */
+  #publishAll(done: Callback): void {
+    this.#whenLocked(this.#size, done, database => {
+      const { store, changes } = database;
+      // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
+      setSchemaCookie(this.#staged!.firstPage!, store.schemaCookieAt(store.newest) + 1);
+      changes.publish(this.#staged!);
+      this.#isWhole = true;
+    });
+  }
+
+  #publishFree(piece: Uint8Array, done: Callback): void {
+    this.#whenLocked(this.#size + PIECE_PAGES, done, database => {
+      const { store } = database;
+      const set = store.begin();
+      set.keepInMemory();
+      this.#writeFree(set, store, piece);
+      set.truncate(this.#size);
+      database.changes.publish(set);
+    });
+  }
+
+  /** Writes a piece as free pages. Holds back the pages that the free list needs. */
+  #writeFree(set: WriteSet, store: PageStore, piece: Uint8Array): void {
+    let trunk: number | undefined;
+    const free: number[] = [];
+    for (const [page, content] of this.#pagesOf(piece)) {
+      if (page === 1 || trunk === undefined) {
+        this.#held.set(page, new Uint8Array(content));
+        if (page > 1) trunk = page;
+      } else {
+        set.write(page, content);
+        free.push(page);
+      }
+    }
+    const previous = this.#trunk;
+    this.#trunk = trunk!;
+    this.#free += free.length + 1;
+    this.#size += PIECE_PAGES;
+    const content = new Uint8Array(PAGE_SIZE);
+    writeFreeTrunk(content, previous, free);
+    set.write(this.#trunk, content);
+    set.write(1, content);
+    const first = set.firstPage!;
+    writeTemplate(first, 0);
+    setSchemaCookie(first, store.schemaCookieAt(store.newest));
+    setFreePages(first, this.#trunk, this.#free);
+    restate(first, this.#size);
+  }
+}
+
+function clientErrorOf(error: unknown): SqliteError {
+  const failure = pageFileError(error);
+  if (failure instanceof SqliteError) return failure;
+  throw error;
+}

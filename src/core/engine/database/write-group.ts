@@ -1,0 +1,166 @@
+/**
+ * Runs writes from many clients in one SQLite transaction. Writes that arrive while the log is busy are replicated and
+ * answered together anyway. In one transaction they also share BEGIN, the page cache, and the cost of writing pages
+ * that several of them change.
+ *
+ * Any of the following rolls back the group before any response is sent, and its members then rerun one by one:
+ * - a member whose outcome might differ if it ran alone (`group-statements.ts`);
+ * - an error that ends the whole transaction (OR ROLLBACK, out of space);
+ * - a deferred foreign key violation, which would have failed the statement's own commit;
+ * - a COMMIT that fails.
+ *
+ * A group holds the write lock from its first statement until `close`. Requests that need the lock or the newest
+ * version close it first, so they never wait for a group.
+ */
+
+import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE } from '../../pages/index.ts';
+import { Connection, type Sqlite, type SqliteError, type Statement } from '../../sqlite/index.ts';
+import type { GroupDatabase } from '../interfaces.ts';
+import { BATCH_BYTES, type EngineOptions } from '../options.ts';
+import { GroupStatements, type GroupOutcome } from './group-statements.ts';
+import type { LockOwner } from './write-lock.ts';
+
+/** A member of a group, such as an autocommit write. Exactly one of the last three methods is called, once. */
+export interface GroupMember {
+  /** Runs in the open transaction of the group. Returns undefined if it must run alone, and has changed nothing. */
+  run(statements: GroupStatements): GroupOutcome | undefined;
+  /**
+   * Called after the commit. `version` is the newest version that the group saw. `isOwn` is true if the group created
+   * it, and false if the group changed nothing.
+   */
+  groupCommitted(outcome: GroupOutcome, version: number, isOwn: boolean): void;
+  /** The member must run again, alone. */
+  groupRolledBack(): void;
+  /** The member is lost, by an undo or because the SQLite instance broke. It does not run again. */
+  groupLost(error: SqliteError): void;
+}
+
+interface Ran {
+  readonly member: GroupMember;
+  readonly outcome: GroupOutcome;
+}
+
+/** A larger group would grow the journal and delay responses. */
+const MAX_MEMBERS = 1000;
+
+export class WriteGroup implements LockOwner {
+  readonly idleSince = undefined;
+  readonly isUsual = true;
+  readonly #database: GroupDatabase;
+  readonly #sqlite: Sqlite;
+  readonly #options: EngineOptions;
+  readonly #connection: Connection;
+  readonly #begin: Statement;
+  readonly #commit: Statement;
+  readonly #rollback: Statement;
+  readonly #statements: GroupStatements;
+  #ran: Ran[] = [];
+  /** Newest version when the group began. */
+  #base = 0;
+  isOpen = false;
+
+  /** Throws SqliteError. */
+  constructor(database: GroupDatabase, sqlite: Sqlite, options: EngineOptions) {
+    this.#database = database;
+    this.#sqlite = sqlite;
+    this.#options = options;
+    this.#connection = new Connection(sqlite, database.store, 'shared');
+    this.#connection.lookAt('newest');
+    this.#begin = this.#connection.prepareOwn('BEGIN IMMEDIATE');
+    this.#commit = this.#connection.prepareOwn('COMMIT');
+    this.#rollback = this.#connection.prepareOwn('ROLLBACK');
+    this.#statements = new GroupStatements(this.#connection, database, options);
+  }
+
+  /**
+   * Runs a member. Returns false if it must run alone. Otherwise the member gets its outcome when the group ends, perhaps
+   * before this returns.
+   */
+  run(member: GroupMember): boolean {
+    if (!this.isOpen && !this.#open()) return false;
+    const connection = this.#connection;
+    const outcome = member.run(this.#statements);
+    if (outcome === undefined) return false;
+    this.#ran.push({ member, outcome });
+    if (this.#ran.length === 1) this.#database.groupBegan();
+    const { set } = connection.file;
+    const isFull = this.#ran.length >= MAX_MEMBERS || (set !== undefined && set.pageCount * PAGE_SIZE >= BATCH_BYTES);
+    if (outcome.isDoubtful || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
+    else if (isFull) this.close();
+    return true;
+  }
+
+  /**
+   * Commits the transaction, which makes one version if it has changed something, and gives the members their outcomes.
+   */
+  close(): void {
+    if (!this.isOpen) return;
+    const { file } = this.#connection;
+    file.published = 0;
+    // Reset the time limit, because a read that ran after the last member may have exceeded it.
+    const code = this.#sqlite.limited(this.#options, () => this.#commit.step());
+    this.#commit.reset();
+    if (code !== SQLITE_DONE) {
+      this.#rollBack();
+      return;
+    }
+    const isOwn = file.published > 0;
+    const version = isOwn ? file.published : this.#base;
+    const ran = this.#end();
+    if (isOwn) this.#database.changes.published();
+    for (const { member, outcome } of ran) member.groupCommitted(outcome, version, isOwn);
+    this.#database.lock.release(this);
+  }
+
+  /** Closes the connection, which loses the open group. Returns its members: the caller must call their `groupLost`. */
+  dispose(): GroupMember[] {
+    const members = this.#end().map(({ member }) => member);
+    if (this.#sqlite.broken === undefined) this.#connection.close();
+    this.#database.lock.release(this);
+    return members;
+  }
+
+  /** A group ends within two turns of the event loop. */
+  abort(): void {}
+
+  describe(): string {
+    return 'writes from several clients have been running';
+  }
+
+  #open(): boolean {
+    const { lock, store } = this.#database;
+    if (!lock.take(this)) return false;
+    this.#base = store.newest;
+    this.#statements.groupBegins();
+    this.#connection.file.ticket = true;
+    const code = this.#begin.step();
+    this.#begin.reset();
+    if (code !== SQLITE_DONE) {
+      this.#connection.file.ticket = false;
+      lock.release(this);
+      return false;
+    }
+    this.isOpen = true;
+    return true;
+  }
+
+  #rollBack(): void {
+    if (!this.#connection.autocommit) {
+      this.#rollback.step();
+      this.#rollback.reset();
+    }
+    this.#connection.letGo();
+    const ran = this.#end();
+    this.#database.lock.release(this);
+    for (const { member } of ran) member.groupRolledBack();
+  }
+
+  #end(): Ran[] {
+    const ran = this.#ran;
+    this.#ran = [];
+    this.isOpen = false;
+    this.#connection.file.ticket = false;
+    return ran;
+  }
+}

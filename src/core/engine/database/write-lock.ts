@@ -1,0 +1,232 @@
+/**
+ * The write lock of one database: one owner at a time, first come first served, each waiter with a deadline. Autocommit
+ * writes hold it only while they execute, and a write group ends as soon as another request needs the lock. So requests
+ * queue only behind explicit transactions, and while the lock is paused.
+ */
+
+import type { Clock, Timer } from '../../../base/host/types.ts';
+import { assert } from '../../../base/lib/assert.ts';
+import type { Observer } from '../../../base/lib/observer.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import type { Pause } from './pause.ts';
+
+/** A holder of the write lock. */
+export interface LockOwner {
+  /**
+   * The monotonic time when the owner began waiting for its client to send a request or read rows. Undefined while it
+   * is working.
+   */
+  readonly idleSince: number | undefined;
+  /** The owner is a client transaction or is similarly short-lived. These are the only kinds of owner in C dqlite. */
+  readonly isUsual: boolean;
+  /** The owner may stay idle indefinitely unless another writer wants the lock. */
+  readonly keepsIdleLock?: boolean;
+  /** Makes the owner release the lock. Owners that soon do so by themselves do nothing. */
+  abort(cause: SqliteError): void;
+  /** Describes the owner's activity, in a phrase that can be followed by "for 5 s". */
+  describe(): string;
+}
+
+/** A request for the lock, while it is in the queue. */
+export interface Waiter {
+  /** Gets the lock, and must release it. */
+  readonly owner: LockOwner;
+  /** Set by the lock. */
+  deadlineMs: number;
+  granted(): void;
+  /** The waiter will not get the lock: its deadline has passed, or the lock was reset. */
+  expired(): void;
+}
+
+/** `backlog`: too many bytes are waiting for the log. `handover`: leadership is being transferred. */
+export type PauseReason = 'backlog' | 'handover';
+
+export class WriteLock {
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
+  readonly #pause: Pause;
+  readonly #queue = new Queue<Waiter>();
+  #owner: LockOwner | undefined = undefined;
+  /** When the owner got the lock, on the monotonic clock. */
+  #sinceMs = 0;
+  /** How often the lock has gone to a waiter. */
+  grants = 0;
+  #isGranting = false;
+  /** Granting the lock is postponed until the pause after a long step is over. */
+  #isPutOff = false;
+  #timer: Timer | undefined = undefined;
+  /** The lock is not granted while this set has entries. */
+  readonly #pauseReasons = new Set<PauseReason>();
+
+  readonly #observer: () => Observer | undefined;
+
+  constructor(clock: Clock, timeoutMs: number, pause: Pause, observer: () => Observer | undefined) {
+    this.#observer = observer;
+    this.#clock = clock;
+    this.#timeoutMs = timeoutMs;
+    this.#pause = pause;
+  }
+
+  get owner(): LockOwner | undefined {
+    return this.#owner;
+  }
+
+  /** Describes who holds the lock and for how long, for the waiters' error messages. */
+  describeOwner(): string | undefined {
+    const owner = this.#owner;
+    if (owner === undefined) return undefined;
+    const nowMs = this.#clock.monotonicMs();
+    const seconds = (sinceMs: number): string => `for ${Math.round((nowMs - sinceMs) / 1000)} s`;
+    const { idleSince } = owner;
+    const silence = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
+    return `${owner.describe()} ${seconds(this.#sinceMs)}${silence}`;
+  }
+
+  /**
+   * Describes why a waiter has not got the lock. It joined the queue at `sinceMs`, when `grants` had that value. One
+   * holder is to blame if it has had the lock for most of the wait.
+   */
+  describeWait(sinceMs: number, grants: number): string | undefined {
+    const nowMs = this.#clock.monotonicMs();
+    const waitedMs = nowMs - sinceMs;
+    const isOneHolder = this.#owner !== undefined && nowMs - this.#sinceMs >= waitedMs / 2;
+    if (isOneHolder || this.grants === grants) return this.describeOwner();
+    const wait = waitedMs < 1000 ? `${Math.round(waitedMs)} ms` : `${Math.round(waitedMs / 1000)} s`;
+    const others = `${this.grants - grants + 1} writers ahead of it held the lock in turn`;
+    return `this write waited ${wait} in a queue, while ${others} (${this.#queue.length} more waiting)`;
+  }
+
+  #setOwner(owner: LockOwner): void {
+    this.#owner = owner;
+    this.#sinceMs = this.#clock.monotonicMs();
+  }
+
+  get waiting(): number {
+    return this.#queue.length;
+  }
+
+  /** Takes the lock, or puts the waiter into the queue. Returns whether its owner has the lock now. */
+  request(waiter: Waiter): boolean {
+    if (this.#owner === waiter.owner || this.take(waiter.owner)) return true;
+    waiter.deadlineMs = this.#clock.monotonicMs() + this.#timeoutMs;
+    this.#queue.push(waiter);
+    this.#arm();
+    return false;
+  }
+
+  /** Takes the lock if it is free and the queue is empty. Returns whether it did. */
+  take(owner: LockOwner): boolean {
+    if (this.#owner !== undefined || this.#queue.length > 0 || this.#pauseReasons.size > 0) return false;
+    this.#setOwner(owner);
+    return true;
+  }
+
+  /**
+   * Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy` is about to request the lock.
+   */
+  endIdleOwner(limitMs: number, wantedBy?: LockOwner): void {
+    const owner = this.#owner;
+    if (limitMs === 0 || owner === wantedBy || owner?.idleSince === undefined) return;
+    if (owner.keepsIdleLock === true && wantedBy === undefined && this.#queue.length === 0) return;
+    if (this.#clock.monotonicMs() - owner.idleSince <= limitMs) return;
+    const cause = `the client was idle for more than ${limitMs} ms inside a write transaction`;
+    owner.abort(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
+  }
+
+  /** Takes a waiter out of the queue. */
+  withdraw(waiter: Waiter): void {
+    this.#queue.remove(waiter);
+  }
+
+  release(owner: LockOwner): void {
+    if (this.#owner !== owner) return;
+    this.#owner = undefined;
+    this.#grant();
+  }
+
+  /** Gives the lock to another owner, bypassing the queue. */
+  pass(from: LockOwner, to: LockOwner): void {
+    assert(this.#owner === from, 'the lock is passed on by its owner');
+    this.#setOwner(to);
+  }
+
+  pause(reason: PauseReason): void {
+    this.#pauseReasons.add(reason);
+  }
+
+  resume(reason: PauseReason): void {
+    this.#pauseReasons.delete(reason);
+    this.#grant();
+  }
+
+  /**
+   * Empties the queue and frees the lock, when the owner's transaction is undone. Returns the waiters: the caller must
+   * call their `expired`.
+   */
+  reset(): Waiter[] {
+    this.#owner = undefined;
+    this.#timer?.cancel();
+    this.#timer = undefined;
+    return this.#queue.drain();
+  }
+
+  /**
+   * Grants the lock to the first waiter. A loop, not a recursion: a waiter may release the lock within `granted`. After a
+   * long step the next waiter gets the lock when the pause is over (design rules, "Pauses").
+   */
+  #grant(): void {
+    if (this.#isGranting) return;
+    this.#isGranting = true;
+    try {
+      while (this.#owner === undefined && this.#pauseReasons.size === 0 && this.#queue.length > 0) {
+        if (this.#pause.isOn) {
+          this.#putOff();
+          break;
+        }
+        const waiter = this.#queue.shift()!;
+        this.#setOwner(waiter.owner);
+        this.grants++;
+        this.#waited(waiter);
+        waiter.granted();
+      }
+    } finally {
+      this.#isGranting = false;
+    }
+  }
+
+  /** Reports how long a waiter was in the queue, even if it did not get the lock. */
+  #waited({ deadlineMs }: Waiter): void {
+    this.#observer()?.lockWaited(this.#clock.monotonicMs() - deadlineMs + this.#timeoutMs);
+  }
+
+  #putOff(): void {
+    if (this.#isPutOff) return;
+    this.#isPutOff = true;
+    this.#pause.whenOver(() => {
+      this.#isPutOff = false;
+      this.#grant();
+    });
+  }
+
+  /** Sets the timer for the first waiter. One timer is enough, because the queue is ordered by deadline. */
+  #arm(): void {
+    const first = this.#queue.peek();
+    if (first === undefined || this.#timer !== undefined) return;
+    this.#timer = this.#clock.setTimer(Math.max(1, first.deadlineMs - this.#clock.monotonicMs()), () => {
+      this.#timer = undefined;
+      const nowMs = this.#clock.monotonicMs();
+      for (
+        let waiter = this.#queue.peek();
+        waiter !== undefined && waiter.deadlineMs <= nowMs;
+        waiter = this.#queue.peek()
+      ) {
+        this.#queue.shift();
+        this.#waited(waiter);
+        waiter.expired();
+      }
+      this.#arm();
+    });
+  }
+}

@@ -1,0 +1,607 @@
+/**
+ * The replicated databases of one node. Executes SQL immediately on the newest version, gathers the changes into
+ * batches, proposes them to raft one append at a time, and applies committed entries (docs/internals/architecture.md).
+ *
+ * The replica must commit entries in the order they were proposed, and call `apply` once for each. The engine
+ * guarantees that no client sees a change before it is committed, and that no committed change is undone.
+ */
+
+import type { Clock, Logger, Threads } from '../../base/host/types.ts';
+import type { Epoch } from '../../protocol/lease/index.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import type { Observer } from '../../base/lib/observer.ts';
+import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
+import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
+import { decodeCommand, isFork, type FramesCommand } from '../disk-format/index.ts';
+import { ReplicatedDatabase } from './database/database.ts';
+import { ChangeIndex } from './database/change-index.ts';
+import { DatabaseImage } from './database/database-image.ts';
+import { Databases, type DatabaseSize } from './database/databases.ts';
+import { Flusher } from './database/flusher.ts';
+import { Forks } from './database/forks.ts';
+import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
+import { EntryBuffers } from './database/entry-buffers.ts';
+import { notLeader } from './failure.ts';
+import { HeapRoom } from './upkeep/heap-room.ts';
+import type {
+  Callback,
+  DatabaseEngine,
+  MaintenanceEngine,
+  Obstacle,
+  OldReader,
+  ProposerEngine,
+  Replicator,
+  RestingDatabase,
+  SessionEngine,
+} from './interfaces.ts';
+import { LiveQueries } from './live/live-queries.ts';
+import { Maintenance } from './maintenance.ts';
+import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
+import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
+import type { HeldSpace } from './old-reads.ts';
+import { Pause } from './database/pause.ts';
+import { isLast, Unfinished } from './database/pieces.ts';
+import type { SharedReaders } from './database/shared-readers.ts';
+import { Proposer } from './database/proposer.ts';
+import { CommittedReceipts } from './database/receipts.ts';
+import { isSystemDatabase, Rights, RIGHTS_DATABASE } from './rights.ts';
+import { Epochs } from './epochs.ts';
+import { EPOCHS_DATABASE } from './system-database.ts';
+import { ReadRunners } from './runners/read-runners.ts';
+import { WriteRunners } from './runners/write-runners.ts';
+import { Session, type Dialect } from './session/session.ts';
+import { StatisticsStore } from './statistics/store.ts';
+import { bytesKey } from './text/sql-text.ts';
+import { UnreadAnswers } from './unread.ts';
+import { Upload } from './database/upload.ts';
+import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
+
+const DRAIN_POLL_MS = 2;
+
+export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine, ProposerEngine, MaintenanceEngine {
+  readonly clock: Clock;
+  /** Receives the durations of statements, commits and lock waits. If undefined, they are not measured. */
+  observer: Observer | undefined = undefined;
+  readonly statistics: StatisticsStore;
+  preparedBytes = 0;
+  concurrentBytes = 0;
+  recordedBytes = 0;
+  readonly options: EngineOptions;
+  readonly pool: PagePool = new PagePool();
+  readonly catalog: Databases = new Databases(this.pool, key => this.#newDatabase(key), isSystemDatabase);
+  readonly changeIndex: ChangeIndex = new ChangeIndex(this.catalog);
+  readonly flusher: Flusher = new Flusher(this);
+  readonly forks: Forks = new Forks(this);
+  readonly live: LiveQueries = new LiveQueries(this);
+  readonly unread: UnreadAnswers;
+  readonly heapRoom: HeapRoom;
+  readonly pause: Pause;
+  /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
+  readonly entryBuffers: EntryBuffers;
+  readonly #environment: Environment;
+  readonly #logger: Logger;
+  /** Replaced when it breaks, or when it is idle and its heap has grown. */
+  sqlite: Sqlite;
+  #replicator: Replicator | undefined = undefined;
+  readonly proposer: Proposer;
+  #state: 'following' | 'starting' | 'leading' = 'following';
+  #isRestarting = false;
+  #isReplacing = false;
+  #isHandingOver = false;
+  /** Requests that wait for the end of an election or of a restart of SQLite. */
+  #waiting: (() => void)[] = [];
+  /** Returns the error for writes while the log cannot be written; undefined if it can. */
+  #diskRefusal: (() => SqliteError) | undefined = undefined;
+  readonly streams: Set<OldReader> = new Set();
+  readonly connections: DedicatedConnections = new DedicatedConnections(this);
+  readonly #maintenance: Maintenance;
+  readRunners: ReadRunners | undefined = undefined;
+  writeRunners: WriteRunners | undefined = undefined;
+  #mayShrink = true;
+  #isPaged = true;
+  /** The last command that was applied, or the last entry of the snapshot that was restored. */
+  #appliedIndex = 0;
+  /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
+  isInstalling = false;
+  readonly rights: Rights = new Rights(this);
+  readonly epochs: Epochs = new Epochs(this);
+  readonly receipts: CommittedReceipts = new CommittedReceipts();
+  readonly unfinished: Unfinished = new Unfinished();
+  readonly lockBarriers: Set<LockBarrier> = new Set();
+
+  /** Long statements run on the calling thread until `useThreads`. */
+  static async create(options: EngineOptions, clock: Clock, environment: Environment, logger: Logger): Promise<Engine> {
+    return new Engine(options, clock, environment, logger, await Sqlite.create(environment, options.sqlite));
+  }
+
+  private constructor(options: EngineOptions, clock: Clock, environment: Environment, logger: Logger, sqlite: Sqlite) {
+    this.options = options;
+    const { limits } = this.pool;
+    if (options.maxDatabaseBytes > 0) limits.maxDatabasePages = Math.floor(options.maxDatabaseBytes / PAGE_SIZE);
+    limits.spillPages = Math.max(1, Math.floor(options.spillBytes / PAGE_SIZE));
+    this.entryBuffers = new EntryBuffers(2 * bufferBytesOf(options));
+    this.clock = clock;
+    this.pause = new Pause(clock);
+    this.statistics = new StatisticsStore(clock, key => this.catalog.growingSizeOf(key) > 1);
+    this.#environment = environment;
+    this.#logger = logger;
+    this.sqlite = sqlite;
+    this.proposer = new Proposer(this);
+    this.unread = new UnreadAnswers(options.maxUnreadBytes, clock, logger);
+    this.heapRoom = new HeapRoom(this, logger);
+    this.#maintenance = new Maintenance(this, logger);
+  }
+
+  /** Enables worker threads for long statements. Their large temporary files spill to `directory`. */
+  useThreads(threads: Threads, directory?: string): void {
+    this.readRunners = new ReadRunners(threads, this.clock, this.options, this.#logger, this.unread);
+    this.writeRunners = new WriteRunners(threads, this.clock, this.options, this.#logger);
+    if (directory === undefined) return;
+    this.readRunners.spill = this.writeRunners.spill = { directory, afterBytes: this.options.tempSpillBytes };
+  }
+
+  /** Lets pages leave the memory. Must be called before any database exists. `sync` makes the file durable. */
+  usePageFile(file: PageFile, sync: () => Promise<void>): void {
+    this.pool.file = file;
+    this.flusher.sync = sync;
+  }
+
+  start(replicator: Replicator): void {
+    this.#replicator = replicator;
+    this.proposer.replicator = replicator;
+    this.rights.renew();
+    this.epochs.renew();
+    this.#maintenance.start();
+  }
+
+  get isLeading(): boolean {
+    return this.#state === 'leading';
+  }
+
+  /** The databases that are not dormant. */
+  get databases(): ReadonlyMap<string, ReplicatedDatabase> {
+    return this.catalog.active;
+  }
+
+  /** Returns the databases that have content, and that a client may read. */
+  readableBy(user: string): DatabaseSize[] {
+    return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.rights.refusal(user, key, 'read'));
+  }
+
+  /** Set while long reads keep much disk space in use. */
+  get heldSpace(): HeldSpace | undefined {
+    return this.#maintenance.oldReads.held;
+  }
+
+  /** Size of all databases, in bytes. */
+  get databaseBytes(): number {
+    return this.pool.databasePages * PAGE_SIZE;
+  }
+
+  // --- Leadership -----------------------------------------------------------------------------------------------
+
+  /**
+   * Makes requests wait until the entries of earlier terms are applied. Called when this node is the leader or is
+   * certain to become it (design rules, "When a leader may execute").
+   */
+  electionWon(): void {
+    this.#state = 'starting';
+  }
+
+  /** Lets requests run, now that the entries of earlier terms are applied. */
+  startLeading(): void {
+    this.#state = 'leading';
+    this.#wake();
+  }
+
+  /**
+   * Undoes everything that is not committed, and ends all sessions, because this node has lost leadership. Clients must
+   * open their databases again. `proposed` returns the error for writes that the next leader may still commit.
+   */
+  stopLeading(proposed: () => SqliteError): void {
+    this.#state = 'following';
+    this.#undo(proposed, notLeader, true);
+    for (const database of this.databases.values()) {
+      // Empty the queue for the lock before the sessions end. Otherwise an ended session would pass the lock to the
+      // next one, whose write would still run.
+      for (const waiter of database.lock.reset()) waiter.expired();
+      for (const session of database.sessions) if (!session.isLocal) session.forget(notLeader());
+    }
+    this.forks.failAll(proposed);
+    this.#wake();
+  }
+
+  /**
+   * Prepares for a leadership transfer (design rules, "Drain"). No new write gets the lock, and open transactions are
+   * rolled back after `graceMs`. Resolves to true if all executed writes commit within `limitMs`. Writes that wait for
+   * the lock continue after `handoverEnded`, or fail when this node steps down.
+   */
+  async drain(graceMs: number, limitMs: number): Promise<boolean> {
+    this.#isHandingOver = true;
+    for (const { lock } of this.databases.values()) lock.pause('handover');
+    const startMs = this.clock.monotonicMs();
+    for (;;) {
+      const elapsedMs = this.clock.monotonicMs() - startMs;
+      const all = [...this.databases.values()];
+      if (this.#state !== 'leading') return false;
+      if (all.every(({ lock, hasUncommitted }) => lock.owner === undefined && !hasUncommitted)) return true;
+      if (elapsedMs > limitMs) return false;
+      if (elapsedMs > graceMs) {
+        // With this code, a client retries an autocommit write on the next leader.
+        const cause = new SqliteError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
+        for (const { lock } of all) lock.owner?.abort(cause);
+      }
+      await new Promise<void>(resolve => this.clock.setTimer(DRAIN_POLL_MS, resolve, true));
+    }
+  }
+
+  /**
+   * Whether transactions may make databases smaller. Old C members cannot apply such transactions (design rules,
+   * "Shrinking databases").
+   */
+  set mayShrink(mayShrink: boolean) {
+    if (mayShrink === this.#mayShrink) return;
+    this.#mayShrink = mayShrink;
+    for (const { store } of this.databases.values()) store.mayShrink = mayShrink;
+  }
+
+  /** Whether all members that receive the log can apply parts of transactions (design rules, "Large transactions"). */
+  set acceptsParts(acceptsParts: boolean) {
+    this.pool.limits.maxWholePages = acceptsParts ? Infinity : Math.floor(this.options.maxEntryBytes / PAGE_SIZE);
+  }
+
+  /** Whether all members that receive the log have a page file. Otherwise the default limits protect their memory. */
+  set hasPagedMembers(isPaged: boolean) {
+    const isLimited = !isPaged && this.options.sqlite.maxTransactionBytes === Infinity;
+    this.pool.limits.maxResidentPages = isLimited ? RESIDENT_TRANSACTION_BYTES / PAGE_SIZE : Infinity;
+    this.#isPaged = isPaged;
+  }
+
+  get hasPagedMembers(): boolean {
+    return this.#isPaged;
+  }
+
+  handoverEnded(): void {
+    this.#isHandingOver = false;
+    for (const { lock } of this.databases.values()) lock.resume('handover');
+    this.proposer.resume();
+  }
+
+  /**
+   * Rejects writes from now on, because the log cannot be written. Undoes everything that is not committed; reads
+   * continue.
+   */
+  writeFailed(refusal: () => SqliteError): void {
+    this.#diskRefusal = refusal;
+    this.#undo(refusal, refusal, false);
+    this.forks.failAll(refusal);
+  }
+
+  /** Accepts writes again, because the log can be written. */
+  writeRecovered(): void {
+    this.#diskRefusal = undefined;
+    // Propose what was executed since the disk failed, if anything.
+    this.proposer.resume();
+  }
+
+  /** Whether requests can run now. */
+  get isReady(): boolean {
+    return this.#state === 'leading' && !this.#isRestarting;
+  }
+
+  whenReady(ready: () => void): void {
+    if (this.#state === 'starting' || this.#isRestarting) this.#waiting.push(ready);
+    else ready();
+  }
+
+  /**
+   * Like `whenReady`, for a read outside a session. It also waits until the committed versions include everything that
+   * lock holders see (design rules, "Lock barrier"). Without `key`, this applies to all databases.
+   */
+  whenCurrent(ready: () => void, key?: string): void {
+    const proceed = (): void => this.whenReady(ready);
+    if (key === undefined) return whenAllPassed(this.lockBarriers, proceed);
+    const barrier = this.databases.get(key)?.barrier;
+    if (barrier === undefined) proceed();
+    else barrier.whenPassed(proceed);
+  }
+
+  /** Calls back when this node can read its local replica: immediately, or after a restart of SQLite. */
+  whenReadable(ready: () => void): void {
+    if (this.#isRestarting) this.whenReady(ready);
+    else ready();
+  }
+
+  /** Returns why requests that need the leader are rejected now, or undefined. */
+  refusal(): SqliteError | undefined {
+    return this.#state === 'leading' ? undefined : notLeader();
+  }
+
+  writeRefusal(): SqliteError | undefined {
+    return this.refusal() ?? this.#diskRefusal?.();
+  }
+
+  /**
+   * Calls back, possibly synchronously, when a response that depends only on committed data may be sent, which is once
+   * leadership has been confirmed after this call. Calls back with an error if the confirmation fails.
+   */
+  whenSendable(callback: Callback): void {
+    if (this.#state !== 'leading') callback(notLeader());
+    else if (this.#replicator!.hasLease()) callback(undefined);
+    else this.#replicator!.confirmLeadership(leads => callback(leads ? undefined : notLeader()));
+  }
+
+  /**
+   * Runs a read of the committed version. Leadership may be confirmed in parallel (design rules, "When a response may
+   * leave").
+   */
+  readCommitted(read: () => void): void {
+    if (this.#state === 'leading') this.#replicator!.confirmBeside(read);
+    else read();
+  }
+
+  // --- Clients --------------------------------------------------------------------------------------------------
+
+  // `key` is a database name as a byte string, and `user` identifies the client. Permission errors throw SqliteError.
+
+  /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
+  open(key: string, dialect: Dialect, user: string, peer?: string): Session {
+    this.rights.check(user, key, 'read');
+    const fenced = this.epochs.refusal(dialect.epoch);
+    if (fenced !== undefined) throw fenced;
+    return new Session(this, this.catalog.open(key), dialect, user, peer);
+  }
+
+  /** Pins the committed content of a database. Returns undefined if there is none with that name. */
+  image(key: string, user: string): DatabaseImage | undefined {
+    this.rights.check(user, key, 'read');
+    const database = this.catalog.find(key);
+    return database && new DatabaseImage(database, this, undefined, () => this.rights.refusal(user, key, 'read'));
+  }
+
+  /** Returns the threads of this process that read a database directly. */
+  sharedReaders(key: string): SharedReaders {
+    return this.catalog.open(key).sharedReaders;
+  }
+
+  /**
+   * Pins the newest committed version for a transaction in a thread that reads the database directly. Returns undefined
+   * if there is no such thread.
+   */
+  hold(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
+    const database = this.databases.get(key);
+    const newest = database?.sharedReaders.newest;
+    if (database === undefined || newest === undefined) return undefined;
+    const image = new DatabaseImage(database);
+    return { release: () => image.release(), ...newest };
+  }
+
+  /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
+  upload(key: string, user: string, replaces: boolean, epoch?: Epoch): Upload {
+    this.rights.check(user, key, 'owner');
+    const { maxWholePages, maxResidentPages } = this.pool.limits;
+    return new Upload({
+      replaces,
+      database: () => this.catalog.open(key),
+      pool: this.pool,
+      runners: this.readRunners,
+      clock: this.clock,
+      refusal: () => this.writeRefusal(),
+      rightRefusal: () => this.epochs.refusal(epoch) ?? this.rights.replacementRefusal(user, key),
+      maxBytes: Math.min(
+        this.options.sqlite.maxTransactionBytes,
+        Math.min(maxWholePages, maxResidentPages) * PAGE_SIZE,
+      ),
+    });
+  }
+
+  /** Whether every client served before the last proposal is waiting for its commit. */
+  get allWait(): boolean {
+    return this.proposer.allWait;
+  }
+
+  /** Removes a database that is empty and not in use any more (wire spec section 5.12). */
+  dropIfUnused(database: ReplicatedDatabase): void {
+    if (!database.isIdle || !database.isEmpty || this.databases.get(database.key) !== database) return;
+    this.proposer.remove(database);
+    this.catalog.remove(database);
+  }
+
+  databaseUsed(database: ReplicatedDatabase): void {
+    this.#maintenance.databaseUsed(database);
+  }
+
+  putToSleep(resting: RestingDatabase): void {
+    const database = resting as ReplicatedDatabase;
+    const isLocked = database.lock.owner !== undefined || database.lock.waiting > 0;
+    if (!isLocked && this.catalog.putToSleep(database)) this.proposer.remove(database);
+  }
+
+  // --- Replication ----------------------------------------------------------------------------------------------
+
+  /** Allows the next append, because the log has stored the last one. */
+  appendStored(): void {
+    this.proposer.appendStored();
+  }
+
+  /**
+   * Applies a committed command. `unfinished.enterTerm` must be called first. `data` may be undefined if this node
+   * proposed the command as the current leader, and has therefore already executed it. Returns why some members could
+   * not apply the command, or undefined. Throws DecodeError for an unknown command.
+   */
+  apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
+    const own = data !== undefined && isFork(data) ? undefined : this.proposer.entryCommitted(index);
+    this.#appliedIndex = index;
+    if (own !== undefined) {
+      own.database.changedIndex = index;
+      if (isLast(own.piece)) this.changeIndex.add(own.database.key, index);
+      this.receipts.add(own.database.key, index, own.piece.receipts);
+      const obstacle = own.database.committed(own.piece);
+      this.#maintenance.recycle(own.database.store);
+      if (obstacle === 'shrink' && own.database.isEmpty) this.statistics.drop(own.database.key);
+      this.dropIfUnused(own.database);
+      return obstacle;
+    }
+    assert(data !== undefined, `entry ${index} has no data`);
+    const command = decodeCommand(data);
+    if (command.kind !== 'frames') return undefined;
+    const key = bytesKey(command.name);
+    if (command.part?.isLast !== false) this.changeIndex.add(key, index);
+    if (command.source !== undefined) return this.forks.apply(index, command);
+    const database = this.catalog.tryOpen(key);
+    if (database === undefined) return this.#applyUnreadable(index, command);
+    database.changedIndex = index;
+    this.receipts.add(database.key, index, command.receipts);
+    const obstacle = database.apply(command);
+    if (obstacle === 'shrink' && database.isEmpty) this.statistics.drop(database.key);
+    this.dropIfUnused(database);
+    return obstacle;
+  }
+
+  #applyUnreadable(index: number, command: FramesCommand): Obstacle | undefined {
+    const key = bytesKey(command.name);
+    const obstacle = this.catalog.applyDormant(index, command, this.unfinished);
+    this.receipts.add(key, index, command.receipts);
+    // The command may have deleted the database.
+    const database = obstacle === 'shrink' ? this.catalog.tryOpen(key) : undefined;
+    if (database !== undefined) this.dropIfUnused(database);
+    return obstacle;
+  }
+
+  #newDatabase(key: string): ReplicatedDatabase {
+    const database = new ReplicatedDatabase(key, this);
+    // An earlier database with this name may have been deleted.
+    database.changedIndex = this.#appliedIndex;
+    database.store.mayShrink = this.#mayShrink;
+    if (this.#isHandingOver) database.lock.pause('handover');
+    if (key === RIGHTS_DATABASE) database.changes.listen({ committed: () => this.rights.renew() });
+    if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.renew() });
+    return database;
+  }
+
+  #undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
+    this.proposer.clear();
+    for (const database of this.databases.values()) {
+      if (database.hasUncommitted) database.undo(proposed, executed, keepsParts);
+    }
+  }
+
+  // --- Snapshots ------------------------------------------------------------------------------------------------
+
+  /** Pins the committed state of all databases. No transaction may be `unfinished`. */
+  snapshot(): EngineSnapshot {
+    assert(this.unfinished.size === 0, 'a snapshot between the parts of a transaction');
+    return new EngineSnapshot(this.pool, this.catalog, this.flusher);
+  }
+
+  /** Whether a snapshot would contain a database. */
+  get hasContent(): boolean {
+    return this.catalog.sizes().some(({ bytes }) => bytes > 0);
+  }
+
+  /** Returns a receiver for another node's snapshot, which replaces the databases of this follower. */
+  installer(): SnapshotRestorer {
+    assert(this.#state === 'following', 'a leader installs no snapshot');
+    this.isInstalling = true;
+    return this.restorer();
+  }
+
+  /** Deletes the databases that are not in the snapshot. Called once the whole snapshot is restored. */
+  snapshotInstalled({ keys }: SnapshotRestorer): void {
+    for (const database of this.databases.values()) {
+      if (!keys.has(database.key)) database.empty();
+      this.dropIfUnused(database);
+    }
+    for (const { key } of this.catalog.sizes()) if (!keys.has(key)) this.catalog.dropDormant(key);
+    for (const key of this.statistics.databases.keys()) if (!keys.has(key)) this.statistics.drop(key);
+  }
+
+  /** Must be called when the databases have the content of a snapshot that ends with this entry. */
+  restored(index: number): void {
+    this.#appliedIndex = index;
+    this.isInstalling = false;
+    this.receipts.restored(index);
+    this.catalog.restored(index);
+    this.changeIndex.restart(index);
+    this.live.resume();
+  }
+
+  /** Returns a receiver for the content of a snapshot, for an engine without databases. */
+  restorer(): SnapshotRestorer {
+    return new SnapshotRestorer(this.pool, this.catalog, this.options.flushBytes);
+  }
+
+  // --- Failures of SQLite ---------------------------------------------------------------------------------------
+
+  /**
+   * Replaces a broken SQLite instance. Its connections are lost, but the pages survive (design rules, "Broken WASM
+   * instances").
+   */
+  instanceBroken(error: InstanceBroken): void {
+    if (this.#isRestarting || this.sqlite.broken === undefined) return;
+    this.#isRestarting = true;
+    this.defect('the SQL engine failed and is being restarted', error.cause);
+    const broken = this.sqlite;
+    broken.abandon();
+    this.connections.clear();
+    for (const database of this.databases.values()) {
+      const cause = new SqliteError(SQLITE_ERROR, error.message);
+      for (const session of database.sessions) session.connectionLost(cause);
+      database.instanceLost(cause);
+    }
+    Sqlite.create(this.#environment, this.options.sqlite).then(
+      sqlite => {
+        this.sqlite = sqlite;
+        this.#isRestarting = false;
+        this.rights.renew();
+        this.epochs.renew();
+        this.#wake();
+      },
+      (failure: unknown) => this.#logger.fatal({ error: messageOf(failure) }, 'the SQL engine could not be restarted'),
+    );
+  }
+
+  replaceSqlite(mayReplace: () => boolean): void {
+    if (this.#isReplacing) return;
+    this.#isReplacing = true;
+    Sqlite.create(this.#environment, this.options.sqlite)
+      .then(sqlite => {
+        if (!this.#isRestarting && mayReplace()) this.sqlite = sqlite;
+      })
+      .catch((error: unknown) => this.defect('a new SQLite instance could not be created', error))
+      .finally(() => (this.#isReplacing = false));
+  }
+
+  guard(work: () => void): void {
+    try {
+      this.sqlite.run(work);
+    } catch (error) {
+      if (!(error instanceof InstanceBroken)) throw error;
+      this.instanceBroken(error);
+    }
+  }
+
+  defect(what: string, error: unknown): void {
+    this.#logger.error({ error: error === undefined ? undefined : messageOf(error) }, what);
+  }
+
+  #wake(): void {
+    const waiting = this.#waiting;
+    this.#waiting = [];
+    for (const ready of waiting) this.whenReady(ready);
+  }
+
+  /** Ends all sessions and timers. */
+  close(): void {
+    this.#maintenance.stop();
+    this.flusher.stop();
+    this.readRunners?.close();
+    for (const database of this.databases.values()) {
+      for (const session of database.sessions) session.forget(notLeader());
+      database.close();
+    }
+    void this.writeRunners?.close();
+  }
+}

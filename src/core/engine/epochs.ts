@@ -1,0 +1,70 @@
+/**
+ * The current epoch of each supervised application (design rules, "Fencing"). Each node keeps a parsed copy of the table,
+ * which it reloads after each commit to that database.
+ */
+
+import { epochText, type Assignment, type Epoch } from '../../protocol/lease/index.ts';
+import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../sqlite/index.ts';
+import { notLeader } from './failure.ts';
+import type { RightsEngine } from './rights.ts';
+import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
+
+const UNASSIGNED: Assignment = { epoch: 0, address: '', supervisor: '' };
+
+export class Epochs {
+  /** The applications whose next epoch is not committed yet. Their current epoch is suspended. */
+  readonly advancing: Set<string> = new Set();
+  readonly #engine: RightsEngine;
+  /** Undefined if the table cannot be read. No epoch is valid then. */
+  #assignments: ReadonlyMap<string, Assignment> | undefined = undefined;
+
+  constructor(engine: RightsEngine) {
+    this.#engine = engine;
+  }
+
+  /** Returns the committed assignment, or undefined if the table cannot be read. */
+  of(application: string): Assignment | undefined {
+    return this.#assignments && (this.#assignments.get(application) ?? UNASSIGNED);
+  }
+
+  /** Returns the error for a client of this epoch, or undefined if the epoch is current or the client has none. */
+  refusal(epoch: Epoch | undefined): SqliteError | undefined {
+    if (epoch === undefined) return undefined;
+    const current = this.of(epoch.application);
+    if (current !== undefined && current.epoch !== epoch.number) {
+      const now = epochText({ ...epoch, number: current.epoch });
+      const message = `this instance of the application is fenced: its epoch is ${epochText(epoch)}, but the current one is ${now}`;
+      return new SqliteError(SQLITE_PERM_FENCED, message);
+    }
+    // The next epoch may fail to commit, so the client must retry.
+    return current === undefined || this.advancing.has(epoch.application) ? notLeader() : undefined;
+  }
+
+  /** Reads the table again. Must be called after each commit of its database. */
+  renew(): void {
+    const engine = this.#engine;
+    const database = engine.databases.get(EPOCHS_DATABASE);
+    this.#assignments = database === undefined || database.isEmpty ? new Map() : undefined;
+    if (this.#assignments !== undefined) return;
+    engine.guard(() => {
+      try {
+        const rows = readTexts(
+          engine.sqlite,
+          database!,
+          'SELECT name, epoch, address, supervisor FROM applications',
+          4,
+        );
+        this.#assignments = new Map(
+          rows.map(([name, epoch, address, supervisor]) => [
+            name!,
+            { epoch: Number(epoch), address: address!, supervisor: supervisor! },
+          ]),
+        );
+      } catch (error) {
+        if (!(error instanceof SqliteError)) throw error;
+        engine.defect('the epochs of applications cannot be read: "dqlite-node run" starts no application', error);
+      }
+    });
+  }
+}

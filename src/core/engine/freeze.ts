@@ -1,0 +1,73 @@
+/** Freezes, unfreezes and deletes a database that no client may change (design rules, "Frozen databases"). */
+
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { quoteText } from '../../base/sql/quote.ts';
+import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../sqlite/index.ts';
+import type { Engine } from './engine.ts';
+import type { Callback } from './interfaces.ts';
+import { RIGHTS_TABLES } from './rights-change.ts';
+import { isSystemDatabase, RIGHTS_DATABASE } from './rights.ts';
+import { writeAsNode } from './system-write.ts';
+import { bytesKey } from './text/sql-text.ts';
+
+export const FREEZE_KINDS = ['freeze', 'unfreeze', 'deleteFrozen'] as const;
+
+export interface FreezeChange {
+  readonly kind: (typeof FREEZE_KINDS)[number];
+  /** The name of the database. It must have no NUL. */
+  readonly frozen: string;
+}
+
+const TABLES = `${RIGHTS_TABLES} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
+
+/** `obstacle` is why a future leader might ignore a freeze. `finished` is called once, with an error on failure. */
+export function changeFreeze(
+  engine: Engine,
+  { kind, frozen: name }: FreezeChange,
+  obstacle: string | undefined,
+  finished: Callback,
+): void {
+  const key = bytesKey(encodeUtf8(name));
+  const isFrozen = engine.rights.isFrozen(key);
+  const reject = (reason: string, code = SQLITE_ERROR): void =>
+    finished(new SqliteError(code, `the database ${JSON.stringify(name)} ${reason}`));
+  if (kind === 'unfreeze') {
+    if (!isFrozen) return finished(undefined);
+    return write(engine, RIGHTS_DATABASE, `DELETE FROM frozen WHERE database = ${quoteText(name)}`, finished);
+  }
+  if (kind === 'deleteFrozen') {
+    return isFrozen ? write(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
+  }
+  if (isFrozen) return drain(engine, key, finished);
+  if (isSystemDatabase(key)) return reject('belongs to the cluster, and cannot be frozen');
+  if (engine.catalog.find(key)?.isEmpty !== false) return reject('does not exist', SQLITE_CANTOPEN);
+  if (obstacle !== undefined) return reject(`cannot be frozen, because ${obstacle}`);
+  write(engine, RIGHTS_DATABASE, `${TABLES} REPLACE INTO frozen VALUES (${quoteText(name)})`, error =>
+    error === undefined ? drain(engine, key, finished) : finished(error),
+  );
+}
+
+/** Waits for the writes that passed their permission check before the freeze. */
+function drain(engine: Engine, key: string, finished: Callback): void {
+  write(engine, key, '', error => {
+    const database = engine.databases.get(key);
+    if (error !== undefined || database === undefined) finished(error);
+    else database.whenAllCommitted(finished);
+  });
+}
+
+/** The caller may be inside a commit callback, which must not start a transaction. */
+function write(engine: Engine, key: string, sql: string, finished: Callback): void {
+  const start = (): void => {
+    try {
+      const refusal = engine.writeRefusal();
+      if (refusal !== undefined) throw refusal;
+      writeAsNode(engine, key, sql, finished);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      finished(error);
+    }
+  };
+  engine.clock.defer(() => engine.whenReady(start));
+}

@@ -1,0 +1,257 @@
+/**
+ * What the parts of the engine need from each other, so that no two files import each other. An interface whose name
+ * ends in `Engine` is the engine as one part sees it.
+ */
+
+import type { Clock } from '../../base/host/types.ts';
+import type { Epoch } from '../../protocol/lease/index.ts';
+import type { Observer } from '../../base/lib/observer.ts';
+import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
+import type { Connection, InstanceBroken, Sqlite, SqliteError } from '../sqlite/index.ts';
+import type { Changes } from './database/changes.ts';
+import type { EntryBuffers } from './database/entry-buffers.ts';
+import type { LongTexts } from './text/long-texts.ts';
+import type { EngineOptions } from './options.ts';
+import type { LockBarrier } from './database/lock-barrier.ts';
+import type { Pause } from './database/pause.ts';
+import type { LongReads } from './runners/remote-read.ts';
+import type { LongWrites } from './runners/write-messages.ts';
+import type { StatisticsStore } from './statistics/store.ts';
+import type { UnreadAnswers } from './unread.ts';
+import type { LockOwner, WriteLock } from './database/write-lock.ts';
+
+/** Called with an error, or with undefined on success. */
+export type Callback = (error: SqliteError | undefined) => void;
+
+// --- Outside the engine -----------------------------------------------------------------------------------------
+
+/** What a leader proposes. */
+export interface Command {
+  readonly data: Uint8Array;
+  /** The command makes a database smaller, or deletes it. */
+  readonly shrinks: boolean;
+}
+
+/**
+ * Why some members cannot apply a command: it makes a database smaller (design rules, "Shrinking databases"), is a
+ * part of a transaction ("Large transactions"), or is a fork ("Forks").
+ */
+export type Obstacle = 'shrink' | 'part' | 'fork';
+
+/** The replica that the engine belongs to. */
+export interface Replicator {
+  /** Whether `propose` may be called. */
+  readonly canPropose: boolean;
+  /** Appends commands to the log of the leader. Returns the index of the first. */
+  propose(commands: readonly Command[]): number;
+  /** Whether a lease proves that this node is the leader. */
+  hasLease(): boolean;
+  /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
+  confirmLeadership(confirmed: (leads: boolean) => void): void;
+  /**
+   * Runs a read of committed data, possibly while contacting other members. Their replies count toward the first
+   * `confirmLeadership` call during the read.
+   */
+  confirmBeside(read: () => void): void;
+  /** Stops the node because of this error. */
+  fail(error: unknown): void;
+}
+
+// --- Databases --------------------------------------------------------------------------------------------------
+
+export interface DatabaseEngine<Database> {
+  readonly clock: Clock;
+  readonly pause: Pause;
+  readonly observer: Observer | undefined;
+  readonly pool: PagePool;
+  readonly flusher: { consider(): void };
+  readonly options: EngineOptions;
+  readonly unfinished: Set<DividedDatabase>;
+  /** The lock barriers that are up. */
+  readonly lockBarriers: Set<LockBarrier>;
+  readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
+  /** Removes the database if it is empty and not in use any more. */
+  dropIfUnused(database: Database): void;
+  /** Called when a statement needs the shared connections of a database. */
+  databaseUsed(database: Database): void;
+  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
+  guard(work: () => void): void;
+  /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
+  whenSendable(callback: Callback): void;
+}
+
+/** A database with a split transaction whose last part is not committed yet. */
+export interface DividedDatabase {
+  /** Forgets the parts: the transaction will never be complete. */
+  dropParts(): void;
+}
+
+/** A channel to a thread that reads a database directly. */
+export interface ReaderPort {
+  post(notice: TableNotice): void;
+  close(): void;
+}
+
+/** A session as its database sees it. */
+export interface DatabaseUser {
+  /** The client reads the local replica, even while this node is a follower. */
+  readonly isLocal: boolean;
+  /**
+   * Closes the client's dedicated connection, because it may have seen changes that were rolled back, or because its
+   * SQLite instance is broken.
+   */
+  connectionLost(cause: SqliteError): void;
+  /** Ends the session. */
+  forget(error: SqliteError): void;
+  /** Must be called when the permissions of clients have changed. */
+  rightsChanged(): void;
+  /** Ends the session if its epoch is ending. */
+  epochChanged(): void;
+  /** Must be called when a deletion of the database was published, before the write lock is released. */
+  databaseDeleted(): void;
+}
+
+/** The database as its write group sees it. */
+export interface GroupDatabase {
+  readonly longTexts: LongTexts;
+  readonly store: PageStore;
+  readonly lock: WriteLock;
+  readonly changes: Changes;
+  /** Must be called after the first statement of a group, so that the group is soon committed and proposed. */
+  groupBegan(): void;
+}
+
+// --- Requests ---------------------------------------------------------------------------------------------------
+
+/** A result or transaction that keeps old versions of pages in memory. */
+export interface OldReader {
+  /** The monotonic time when the read began, or undefined if it must not be canceled now. */
+  readonly readsSinceMs: number | undefined;
+  /** The SQLite heap bytes freed by canceling the read, or 0 if it must not be canceled now. */
+  readonly heapBytes: number;
+  /** A runner is producing the next rows, so the read does not currently need the main thread. */
+  readonly waitsForRunner?: boolean;
+  endRead(cause: string): void;
+}
+
+export interface StreamEngine {
+  readonly clock: Clock;
+  readonly pause: Pause;
+  /** Downloads and multi-chunk results. They may be canceled if old versions use too much memory. */
+  readonly streams: Set<OldReader>;
+  /** Replaces the SQLite instance. */
+  instanceBroken(error: InstanceBroken): void;
+}
+
+/** The part of a response that its row stream uses. */
+export interface StreamResponse {
+  readonly meter: { fail(): void };
+  /** Calls back, possibly synchronously, when the first rows may be sent. */
+  whenSendable(callback: Callback): void;
+  /** Ends the request, because the client has all rows or wants no more. */
+  end(): void;
+}
+
+// --- Clients' own connections -----------------------------------------------------------------------------------
+
+/** A session, as seen by its requests and by the code that reclaims connections and memory. */
+export interface ConnectionHolder extends OldReader, LockOwner {
+  readonly hasConnection: boolean;
+  /** Nothing would be lost if the connection were closed and opened again. */
+  readonly isDisposable: boolean;
+  dispose(): void;
+  /** Called when the session's request ends, with or without a response. */
+  requestEnded(): void;
+}
+
+export interface Connections {
+  readonly holders: ReadonlySet<OldReader>;
+  /** Opens a connection for one client. Throws SqliteError. */
+  open(holder: ConnectionHolder, store: PageStore): Connection;
+  close(connection: Connection): void;
+  /** Closes the connections that were only kept for the next request. */
+  disposeIdle(): void;
+  /** Must be called when a session ends. */
+  holderClosed(holder: ConnectionHolder): void;
+}
+
+export interface SessionEngine extends StreamEngine {
+  whenSendable(callback: Callback): void;
+  /** If undefined, every statement runs on this thread. */
+  readonly readRunners: LongReads | undefined;
+  /** If undefined, every write runs on this thread. */
+  readonly writeRunners: LongWrites | undefined;
+  readonly options: EngineOptions;
+  readonly sqlite: Sqlite;
+  /** Calls back when this node can run or reject requests: immediately, or after an election or a restart of SQLite. */
+  whenReady(ready: () => void): void;
+  /** Returns why a write is rejected now, or undefined. */
+  writeRefusal(): SqliteError | undefined;
+  /** What each client may do with each database. */
+  readonly rights: {
+    sessionLevelOf(client: string, key: string): number;
+    isFrozen(key: string): boolean;
+    denial(key: string, right: 'write' | 'owner'): SqliteError;
+  };
+  readonly epochs: { refusal(epoch: Epoch | undefined): SqliteError | undefined };
+  readonly observer: Observer | undefined;
+  readonly statistics: StatisticsStore;
+  readonly unread: UnreadAnswers;
+  /** Whether all members have a page file. */
+  readonly hasPagedMembers: boolean;
+  /** The total size of all prepared SQL, in bytes. */
+  preparedBytes: number;
+  /** The memory used by optimistic transactions, in bytes. */
+  concurrentBytes: number;
+  /** The memory used by the records of locked transactions, in bytes. */
+  recordedBytes: number;
+  readonly connections: Connections;
+  readonly heapRoom: { keep(): void };
+  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
+  guard(work: () => void): void;
+  readonly proposer: { answerSent(session: object): void };
+  /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
+  readCommitted(read: () => void): void;
+  /** Logs a violated invariant that was handled. */
+  defect(what: string, error: unknown): void;
+}
+
+// --- Work beside requests ---------------------------------------------------------------------------------------
+
+export interface ProposerEngine {
+  readonly options: EngineOptions;
+  readonly clock: Clock;
+  readonly observer: Observer | undefined;
+  readonly isLeading: boolean;
+  readonly entryBuffers: EntryBuffers;
+  readonly streams: ReadonlySet<OldReader>;
+  guard(work: () => void): void;
+}
+
+export interface HeapEngine {
+  readonly options: EngineOptions;
+  readonly sqlite: Sqlite;
+  readonly streams: ReadonlySet<OldReader>;
+  readonly connections: Connections;
+  guard(work: () => void): void;
+}
+
+/** A database whose shared connections can be closed while nobody needs them. */
+export interface RestingDatabase {
+  readonly store: PageStore;
+  readonly lock: WriteLock;
+  /** The monotonic time when the last client closed the database. Undefined if it is open or has never been opened. */
+  readonly unusedSinceMs: number | undefined;
+  /** Closes the shared connections, if no write group is open. They are opened again at first use. */
+  closeShared(): void;
+}
+
+export interface MaintenanceEngine extends HeapEngine {
+  readonly pool: PagePool;
+  readonly clock: Clock;
+  readonly databases: ReadonlyMap<string, RestingDatabase>;
+  /** Makes a database dormant if that is possible. */
+  putToSleep(database: RestingDatabase): void;
+  /** Creates a new SQLite instance, and switches to it if `mayReplace` returns true. */
+  replaceSqlite(mayReplace: () => boolean): void;
+}

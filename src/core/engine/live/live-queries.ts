@@ -1,0 +1,303 @@
+/**
+ * The live queries of a node (design rules, "Live queries"). A query runs when a page that it read has changed and a
+ * subscriber is waiting for its next result. Subscribers with the same SQL and parameters share one query.
+ */
+
+import type { Clock } from '../../../base/host/types.ts';
+import { SQLITE_ERROR, SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import type { ParameterTuple } from '../../../protocol/wire/index.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import type { ChangeListener, CommittedChange } from '../database/changes.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
+import { executionRequest, type ExecutionRequest } from '../request.ts';
+import { bytesKey, sqlText, type SqlText } from '../text/sql-text.ts';
+import { hasPage, PageWatchers, watchBytes } from './page-watchers.ts';
+import { rejectClock, runHere, runRemotely, type RunEngine, type RunResult } from './run.ts';
+
+const MIB = 1024 * 1024;
+/** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
+const MAX_BYTES = 32 * MIB;
+const QUERY_BYTES = 1000;
+const SUBSCRIBER_BYTES = 300;
+/** Longer statements take long to compile on the main thread, which every run does. */
+const MAX_SQL_BYTES = 64 * 1024;
+/** Runs yield to other work after this time. It is short because nobody else asked for them. */
+const SLICE_MS = 2;
+/** If commits change more pages during a run on a runner, its result counts as stale. */
+const MAX_CHANGED_PAGES = 10_000;
+
+export interface LiveEngine extends RunEngine {
+  readonly clock: Clock;
+  readonly isInstalling: boolean;
+  whenReadable(ready: () => void): void;
+  guard(work: () => void): void;
+}
+
+export interface LiveSubscriber {
+  /** The digest of the result that the subscriber has. */
+  readonly digest: string;
+  /** Answers `next`. `rows` is the body of a ROWS message with stored values. */
+  changed(rows: Uint8Array, digest: string): void;
+  /** The subscription has ended. */
+  failed(error: SqliteError): void;
+}
+
+export interface LiveSubscription {
+  /** Requests the next result whose digest differs. It shows at least the version that is committed now. */
+  next(): void;
+  close(): void;
+}
+
+class LiveQuery {
+  readonly group: DatabaseQueries;
+  readonly key: string;
+  readonly request: ExecutionRequest;
+  readonly subscribers = new Set<LiveSubscriber>();
+  /** The subscribers that wait, each with the oldest version that it accepts. */
+  readonly waiting = new Map<LiveSubscriber, number>();
+  /** Set while no page that the last run read has changed. `rows` is dropped if memory is short. */
+  current: { readonly digest: string; readonly rows: Uint8Array | undefined; readonly bytes: number } | undefined =
+    undefined;
+  isLong = false;
+
+  constructor(group: DatabaseQueries, key: string, request: ExecutionRequest) {
+    this.group = group;
+    this.key = key;
+    this.request = request;
+  }
+}
+
+interface DatabaseQueries {
+  readonly database: ReplicatedDatabase;
+  readonly queries: Map<string, LiveQuery>;
+  readonly watchers: PageWatchers<LiveQuery>;
+  readonly listener: ChangeListener;
+}
+
+interface RemoteRun {
+  readonly query: LiveQuery;
+  /** The pages that have changed since the run started. Undefined if any page may have. */
+  changed: Set<number> | undefined;
+  readonly cancel: () => void;
+}
+
+export class LiveQueries {
+  readonly #engine: LiveEngine;
+  readonly #groups = new Map<ReplicatedDatabase, DatabaseQueries>();
+  /** The queries that must run, in order. */
+  readonly #due = new Set<LiveQuery>();
+  /** The queries that wait for a runner. They use one at a time, which leaves the other to ordinary reads. */
+  readonly #dueRemotely = new Set<LiveQuery>();
+  #remote: RemoteRun | undefined = undefined;
+  #isScheduled = false;
+  #subscriptionBytes = 0;
+  #resultBytes = 0;
+  /** The number of completed runs. */
+  runs = 0;
+
+  constructor(engine: LiveEngine) {
+    this.#engine = engine;
+  }
+
+  get bytes(): number {
+    return this.#subscriptionBytes + this.#resultBytes;
+  }
+
+  /** The caller must keep the database open, and check the subscriber's permission. Throws SqliteError. */
+  subscribe(
+    database: ReplicatedDatabase,
+    { sql, strictNames }: Omit<SqlText, 'key'>,
+    parameters: ParameterTuple,
+    subscriber: LiveSubscriber,
+  ): LiveSubscription {
+    if (sql.length > MAX_SQL_BYTES) {
+      throw new SqliteError(SQLITE_TOOBIG, `the SQL of a live query exceeds ${MAX_SQL_BYTES} bytes: use parameters`);
+    }
+    const values = parameters.bytes.subarray(parameters.start);
+    const key = `${Number(strictNames)}${parameters.schema}${bytesKey(sql)}\0${bytesKey(values)}`;
+    let query = this.#groups.get(database)?.queries.get(key);
+    if (query === undefined) rejectClock(sql);
+    const bytes = SUBSCRIBER_BYTES + (query === undefined ? queryBytes(key) : 0);
+    if (this.#subscriptionBytes + bytes > MAX_BYTES) {
+      const message = `the live queries of this node would exceed ${MAX_BYTES} bytes: end some, or use another node`;
+      throw new SqliteError(SQLITE_NOMEM, message);
+    }
+    this.#subscriptionBytes += bytes;
+    if (query === undefined) {
+      // Copy the bytes, because a view would keep the whole receive buffer alive.
+      const request = executionRequest(sqlText(new Uint8Array(sql), strictNames), 'query', parameters.copy());
+      query = new LiveQuery(this.#groupOf(database), key, request);
+      query.group.queries.set(key, query);
+    }
+    const shared = query;
+    shared.subscribers.add(subscriber);
+    return { next: () => this.#next(shared, subscriber), close: () => this.#unsubscribe(shared, subscriber) };
+  }
+
+  #groupOf(database: ReplicatedDatabase): DatabaseQueries {
+    const known = this.#groups.get(database);
+    if (known !== undefined) return known;
+    const listener: ChangeListener = {
+      committed: change => this.#committed(group, change),
+      schemaForgotten: () => this.#invalidateAll(group),
+    };
+    const group: DatabaseQueries = { database, queries: new Map(), watchers: new PageWatchers(), listener };
+    database.changes.listen(listener);
+    this.#groups.set(database, group);
+    return group;
+  }
+
+  #next(query: LiveQuery, subscriber: LiveSubscriber): void {
+    if (!query.subscribers.has(subscriber)) return;
+    const { current } = query;
+    const isKnown = current?.digest === subscriber.digest;
+    if (!isKnown && current?.rows !== undefined) return subscriber.changed(current.rows, current.digest);
+    query.waiting.set(subscriber, query.group.database.store.committed);
+    if (!isKnown) this.#invalidate(query);
+  }
+
+  #unsubscribe(query: LiveQuery, subscriber: LiveSubscriber): void {
+    if (!query.subscribers.delete(subscriber)) return;
+    query.waiting.delete(subscriber);
+    this.#subscriptionBytes -= SUBSCRIBER_BYTES;
+    if (query.subscribers.size > 0) return;
+    this.#invalidate(query);
+    this.#subscriptionBytes -= queryBytes(query.key);
+    this.#due.delete(query);
+    this.#dueRemotely.delete(query);
+    if (this.#remote?.query === query) {
+      this.#remote.cancel();
+      this.#remote = undefined;
+      this.#schedule();
+    }
+    const { database, queries, listener } = query.group;
+    queries.delete(query.key);
+    if (queries.size > 0) return;
+    database.changes.ignore(listener);
+    this.#groups.delete(database);
+  }
+
+  // --- Commits --------------------------------------------------------------------------------------------------
+
+  #committed(group: DatabaseQueries, { store, before, batch }: CommittedChange): void {
+    if (store.schemaCookieAt(before) !== store.schemaCookieAt(batch.version)) return this.#invalidateAll(group);
+    // Page 1 changes with the size of the database. Queries use only its schema, which the cookie covers.
+    const pages = Array.from(batch.pages).filter(page => page !== 1);
+    for (const query of group.watchers.of(pages)) this.#invalidate(query);
+    const remote = this.#remote;
+    if (remote?.query.group !== group || remote.changed === undefined) return;
+    if (remote.changed.size + pages.length > MAX_CHANGED_PAGES) remote.changed = undefined;
+    else for (const page of pages) remote.changed.add(page);
+  }
+
+  #invalidateAll(group: DatabaseQueries): void {
+    for (const query of group.queries.values()) this.#invalidate(query);
+    if (this.#remote?.query.group === group) this.#remote.changed = undefined;
+  }
+
+  /** Drops the query's result, and schedules a run if a subscriber is waiting. */
+  #invalidate(query: LiveQuery): void {
+    query.group.watchers.delete(query);
+    this.#resultBytes -= query.current?.bytes ?? 0;
+    query.current = undefined;
+    if (query.waiting.size === 0 || this.#remote?.query === query || this.#dueRemotely.has(query)) return;
+    this.#due.add(query);
+    this.#schedule();
+  }
+
+  // --- Runs -----------------------------------------------------------------------------------------------------
+
+  /** Must be called when a snapshot is installed. Runs wait for that, because until then no log index describes the data. */
+  resume(): void {
+    if (this.#groups.size > 0) this.#schedule();
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#engine.clock.defer(() => this.#engine.whenReadable(() => this.#runSlice()));
+  }
+
+  #runSlice(): void {
+    const { clock, sqlite } = this.#engine;
+    this.#isScheduled = false;
+    if (this.#engine.isInstalling) return;
+    const [waiting] = this.#dueRemotely;
+    // It is validated again, because the schema may have changed while it waited.
+    if (waiting !== undefined && this.#remote === undefined) this.#run(waiting);
+    const endMs = clock.monotonicMs() + SLICE_MS;
+    for (const query of this.#due) {
+      if (sqlite.broken !== undefined) break;
+      this.#run(query);
+      if (clock.monotonicMs() >= endMs) break;
+    }
+    if (this.#due.size > 0 || (this.#dueRemotely.size > 0 && this.#remote === undefined)) this.#schedule();
+  }
+
+  #run(query: LiveQuery): void {
+    const engine = this.#engine;
+    const { database } = query.group;
+    const version = database.store.committed;
+    const isNext = this.#dueRemotely.delete(query) || this.#dueRemotely.size === 0;
+    this.#due.delete(query);
+    let outcome = new SqliteError(SQLITE_ERROR, 'the SQL engine failed in a live query') as Outcome | undefined;
+    engine.guard(() => {
+      try {
+        outcome = runHere(engine, database, query.request, query.isLong);
+      } catch (error) {
+        if (!(error instanceof SqliteError)) throw error;
+        outcome = error;
+      }
+    });
+    if (outcome !== undefined) return this.#finish(query, outcome, version, []);
+    query.isLong = true;
+    if (this.#remote !== undefined || !isNext) {
+      this.#dueRemotely.add(query);
+      return;
+    }
+    const cancel = runRemotely(engine, database, query.request, result => {
+      const { changed } = this.#remote!;
+      this.#remote = undefined;
+      this.#finish(query, result, version, changed && [...changed]);
+      this.#schedule();
+    });
+    this.#remote = { query, changed: new Set(), cancel };
+  }
+
+  /** Delivers the outcome of a run at `version`. `changed` has the pages that changed since, if they are known. */
+  #finish(query: LiveQuery, outcome: Outcome, version: number, changed: readonly number[] | undefined): void {
+    if (outcome instanceof SqliteError) {
+      const subscribers = [...query.subscribers];
+      for (const subscriber of subscribers) this.#unsubscribe(query, subscriber);
+      for (const subscriber of subscribers) subscriber.failed(outcome);
+      return;
+    }
+    const { rows, digest, pages } = outcome;
+    this.runs++;
+    query.isLong = outcome.isLong;
+    const isCurrent = changed !== undefined && !changed.some(page => hasPage(pages, page));
+    if (isCurrent) this.#keep(query, outcome);
+    const served = [...query.waiting].filter(
+      ([subscriber, oldest]) => subscriber.digest !== digest && (isCurrent || oldest <= version),
+    );
+    for (const [subscriber] of served) query.waiting.delete(subscriber);
+    if (!isCurrent) this.#invalidate(query);
+    for (const [subscriber] of served) if (query.subscribers.has(subscriber)) subscriber.changed(rows, digest);
+  }
+
+  /** Keeps as much of a result as fits. Without its rows or pages, the query only runs more often. */
+  #keep(query: LiveQuery, { rows, digest, pages }: RunResult): void {
+    const hasPages = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
+    // Page lists save more runs per byte, so rows may use only half of the memory.
+    const hasRows = hasPages && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
+    const bytes = (hasPages ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
+    this.#resultBytes += bytes;
+    query.current = { digest, rows: hasRows ? rows : undefined, bytes };
+    query.group.watchers.add(query, hasPages ? pages : undefined);
+  }
+}
+
+type Outcome = RunResult | SqliteError;
+
+/** A query holds its SQL three times: as its key, as bytes, and as the key of the statement cache. */
+const queryBytes = (key: string): number => QUERY_BYTES + 3 * key.length;

@@ -1,0 +1,187 @@
+/** Runs a live query once on the committed version, and records what its result depends on. */
+
+import { Reader, Writer } from '../../../base/lib/bytes.ts';
+import { fingerprint } from '../../../base/lib/fingerprint.ts';
+import { tokensOf } from '../../../base/sql/tokens.ts';
+import { SQLITE_ERROR, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import { FrameParser, writeRowsEnd } from '../../../protocol/wire/index.ts';
+import { FACT_CHECK, FACT_RANDOM, ReadSet, SqliteError, type Dependencies, type Sqlite } from '../../sqlite/index.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
+import { DatabaseImage } from '../database/database-image.ts';
+import type { ReadStatement } from '../database/readers.ts';
+import { FAST_BYTES, type EngineOptions } from '../options.ts';
+import { refuseTail, type ExecutionRequest } from '../request.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { readAtOnce } from '../rows/quick-read.ts';
+import { readJobOf } from '../runners/read-job.ts';
+import type { ReadRunners } from '../runners/read-runners.ts';
+import { StatementMeter } from '../statistics/meter.ts';
+import type { StatisticsStore } from '../statistics/store.ts';
+import { bytesKey } from '../text/sql-text.ts';
+
+/** Every change sends the whole result, and the main thread computes its digest. */
+const MAX_RESULT_BYTES = 8 * 1024 * 1024;
+const MARKER_BYTES = 8;
+const NO_CHANGES = { totalChanges: 0 };
+
+export interface RunEngine {
+  readonly options: EngineOptions;
+  readonly sqlite: Sqlite;
+  readonly readRunners: ReadRunners | undefined;
+  readonly statistics: StatisticsStore;
+}
+
+export interface RunResult {
+  /** The body of one ROWS message with stored values. */
+  readonly rows: Uint8Array;
+  /** The same on every node for the same columns and rows. */
+  readonly digest: string;
+  readonly pages: Dependencies['pages'];
+  /** Whether the next run should start on a runner. */
+  readonly isLong: boolean;
+}
+
+const rejected = (reason: string): SqliteError => new SqliteError(SQLITE_ERROR, `a live query ${reason}`);
+const usesClock = (): SqliteError =>
+  rejected('cannot use the current time, because time passes without a commit: pass the time as a parameter');
+
+const CLOCK =
+  / current_(?:date|time|timestamp) | (?:date|time|datetime|julianday|unixepoch|timediff) \( (?:\)|'now'|'subsec(?:ond)?') | strftime \( '[^']*' (?:\)|, 'now') /;
+
+/**
+ * Throws SqliteError if the SQL names the current time. A run finds every other use of the clock, but only once a row
+ * reaches it, which may be long after the application was tested.
+ */
+export function rejectClock(sql: Uint8Array): void {
+  const text = bytesKey(sql).toLowerCase();
+  const words = Array.from(tokensOf(text), ({ start, end }) => text.slice(start, end).replaceAll(' ', '_'));
+  if (CLOCK.test(` ${words.join(' ')} `)) throw usesClock();
+}
+
+/**
+ * Returns the result, or undefined if the query must move to a runner. With `isLong`, only validates the statement if
+ * runners are available. Throws SqliteError or InstanceBroken.
+ */
+export function runHere(
+  { sqlite, options, readRunners, statistics }: RunEngine,
+  database: ReplicatedDatabase,
+  request: ExecutionRequest,
+  isLong: boolean,
+): RunResult | undefined {
+  const compiled = database.readers(sqlite).compile(request);
+  if (compiled.kind === 'error') throw compiled.error;
+  if (compiled.kind === 'write') throw rejected('cannot write: use a SELECT statement');
+  if (compiled.kind !== 'read') throw rejected('must be a SELECT statement that uses no PRAGMA or connection state');
+  const { read } = compiled;
+  const { statement, reader, encoder, maxValueBytes, isAlwaysLong } = read;
+  const mayMove = readRunners?.isAvailable === true;
+  const readSet = new ReadSet();
+  const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
+  let hasFailed = true;
+  let hasEnded = false;
+  reader.busy = true;
+  try {
+    validate(read, request);
+    if (mayMove && (isLong || isAlwaysLong)) return undefined;
+    bindParameters(statement, request);
+    reader.connection.shrink();
+    sqlite.vfs.readSet = readSet;
+    const cursor = new Cursor(statement, encoder, options.maxStepMs, true);
+    const writer = new Writer(512);
+    const maxMs = mayMove ? options.maxFastMs : options.maxStepMs || Infinity;
+    if (!readAtOnce(cursor, writer, { maxMs, maxValueBytes })) {
+      if (mayMove) return undefined;
+      throw rejected('that is this slow or large needs worker threads, which this node cannot start');
+    }
+    hasFailed = false;
+    hasEnded = true;
+    const result = resultOf(writer.written(), readSet.dependencies, false);
+    // A full-text table caches its structure outside the page cache, so this connection may not have read it.
+    return isAlwaysLong ? { ...result, pages: undefined } : result;
+  } catch (error) {
+    hasEnded = true;
+    meter.fail();
+    throw error;
+  } finally {
+    sqlite.vfs.readSet = undefined;
+    if (sqlite.broken === undefined) {
+      meter.ran(statement, read.key);
+      reader.finish(read, hasFailed);
+    }
+    // A run that moves is counted on the runner.
+    if (hasEnded) meter.end();
+  }
+}
+
+function validate({ statement: { facts }, tail }: ReadStatement, request: ExecutionRequest): void {
+  refuseTail(request, tail);
+  if ((facts & FACT_CHECK) !== 0) throw rejected('cannot run an integrity check');
+  if ((facts & FACT_RANDOM) !== 0) {
+    throw rejected('cannot use random() or randomblob(), because its rows would change without a commit');
+  }
+}
+
+/** Runs a validated query on a runner, and calls back in a later turn. Returns a function that cancels the run. */
+export function runRemotely(
+  { options, readRunners, statistics }: RunEngine,
+  database: ReplicatedDatabase,
+  request: ExecutionRequest,
+  finished: (outcome: RunResult | SqliteError) => void,
+): () => void {
+  // A query that reads the clock is rejected, so the time does not matter.
+  const job = { ...readJobOf(request, true, 0), recordsReads: true };
+  const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
+  const read = readRunners!.start(job, new DatabaseImage(database), meter);
+  const writer = new Writer();
+  const take = (): RunResult | undefined => {
+    const isComplete = read.fill(writer);
+    if (writer.offset > MAX_RESULT_BYTES) {
+      const message = `the result of a live query exceeds ${MAX_RESULT_BYTES} bytes: add a LIMIT, or use changes()`;
+      throw new SqliteError(SQLITE_TOOBIG, message);
+    }
+    if (!isComplete) return undefined;
+    const isLong = read.computedMs >= options.maxFastMs / 2 || read.bytes >= FAST_BYTES / 2;
+    return resultOf(writer.written(), read.dependencies!, isLong);
+  };
+  const filled = (): void => {
+    if (read.isClosed) return;
+    let outcome: RunResult | SqliteError | undefined;
+    try {
+      outcome = take();
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      outcome = error;
+    }
+    if (outcome === undefined) return read.whenFilled(filled);
+    read.close();
+    if (outcome instanceof SqliteError) meter.fail();
+    meter.end();
+    finished(outcome);
+  };
+  // A runner that cannot start fails the read at once.
+  if (read.isFilled) readRunners!.clock.defer(filled);
+  else read.whenFilled(filled);
+  return () => read.close();
+}
+
+/** Joins the messages of a result, because a runner splits them by time, and equal rows must have equal digests. */
+function resultOf(messages: Uint8Array, { pages, usedClock }: Dependencies, isLong: boolean): RunResult {
+  if (usedClock) throw usesClock();
+  const parser = new FrameParser(Infinity);
+  parser.push(messages);
+  const writer = new Writer(messages.length);
+  for (let frame = parser.next(); frame !== undefined; frame = parser.next()) {
+    writer.raw(frame.body.subarray(writer.offset === 0 ? 0 : columnBytes(frame.body), -MARKER_BYTES));
+  }
+  writeRowsEnd(writer, true);
+  const rows = writer.copy();
+  return { rows, digest: fingerprint(rows), pages, isLong };
+}
+
+/** Returns the size of the column names and declared types that start each message. */
+function columnBytes(body: Uint8Array): number {
+  const reader = new Reader(body);
+  for (let texts = 2 * reader.safeUint64('column count'); texts > 0; texts--) reader.textBytes('column');
+  return reader.offset;
+}

@@ -1,0 +1,140 @@
+/**
+ * Runs once a second. Rolls back write transactions that clients leave idle, cancels old reads if old versions use too
+ * much memory (design rules, "Old page versions"), reclaims memory after a burst of work, and recycles the pages of
+ * versions that have no readers.
+ */
+
+import type { Logger, Timer } from '../../base/host/types.ts';
+import type { PageStore } from '../pages/index.ts';
+import type { MaintenanceEngine, RestingDatabase } from './interfaces.ts';
+import { OldReads } from './old-reads.ts';
+
+const INTERVAL_MS = 1000;
+/** The number of page images examined per event loop turn. */
+const RECYCLE_SLICE = 10_000;
+/** Connections and SQLite instances that were not used for this long are closed. */
+const IDLE_MS = 10_000;
+/** An idle SQLite instance is replaced only if its heap exceeds this size. */
+const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
+/** The shared connections of a database take from 100 KiB to about 2 MiB, depending on their caches. */
+const BUDGET_PER_OPEN_BYTES = 4 * 1024 * 1024;
+const DEFAULT_MAX_OPEN = 256;
+
+export class Maintenance {
+  readonly #engine: MaintenanceEngine;
+  readonly oldReads: OldReads;
+  #timer: Timer | undefined = undefined;
+  #isStopped = false;
+  /** The databases with pages to recycle. They take turns. */
+  readonly #recycled = new Set<PageStore>();
+  /** The next slice is already scheduled. */
+  #isScheduled = false;
+  /** The databases that may have shared connections, the least recently used first. */
+  readonly #open = new Set<RestingDatabase>();
+  #lastUsed: RestingDatabase | undefined = undefined;
+  #isTrimScheduled = false;
+
+  constructor(engine: MaintenanceEngine, logger: Logger) {
+    this.#engine = engine;
+    this.oldReads = new OldReads(engine, logger);
+  }
+
+  start(): void {
+    if (this.#isStopped) return;
+    this.#timer?.cancel();
+    this.#timer = this.#engine.clock.setTimer(INTERVAL_MS, () => {
+      this.#endIdleTransactions();
+      this.oldReads.tick();
+      this.#reclaimMemory();
+      for (const { store } of this.#engine.databases.values()) this.recycle(store);
+      this.start();
+    });
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+  }
+
+  /** Must be called when a database uses its shared connections. Limits the number of databases that have them. */
+  databaseUsed(database: RestingDatabase): void {
+    if (database === this.#lastUsed) return;
+    this.#lastUsed = database;
+    this.#open.delete(database);
+    this.#open.add(database);
+    if (this.#open.size <= this.#maxOpen || this.#isTrimScheduled) return;
+    this.#isTrimScheduled = true;
+    // The caller is in the middle of a statement.
+    this.#engine.clock.defer(() => this.#closeLeastUsed());
+  }
+
+  get #maxOpen(): number {
+    const { maxOpenDatabases, maxMemoryBytes } = this.#engine.options;
+    const affordable = Math.ceil((maxMemoryBytes || Infinity) / BUDGET_PER_OPEN_BYTES);
+    return maxOpenDatabases || Math.min(DEFAULT_MAX_OPEN, affordable);
+  }
+
+  #closeLeastUsed(): void {
+    this.#isTrimScheduled = false;
+    this.#lastUsed = undefined;
+    for (const database of this.#open) {
+      if (this.#isStopped || this.#open.size <= this.#maxOpen) return;
+      // The holder of the write lock may need them for its next statement.
+      if (database.lock.owner !== undefined) continue;
+      this.#open.delete(database);
+      database.closeShared();
+    }
+  }
+
+  /** Recycles the pages of versions that no longer have readers, in later event loop turns. */
+  recycle(store: PageStore): void {
+    if (!store.hasPending) return;
+    this.#recycled.add(store);
+    this.#recycleSoon();
+  }
+
+  #recycleSoon(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#engine.clock.defer(() => {
+      this.#isScheduled = false;
+      const [store] = this.#recycled;
+      if (store === undefined) return;
+      store.recycle(RECYCLE_SLICE);
+      this.#recycled.delete(store);
+      if (store.hasPending) this.#recycled.add(store);
+      if (this.#recycled.size > 0) this.#recycleSoon();
+    });
+  }
+
+  #endIdleTransactions(): void {
+    const { options, databases } = this.#engine;
+    for (const { lock } of databases.values()) lock.endIdleOwner(options.transactionIdleTimeoutMs);
+  }
+
+  /**
+   * Closes the shared connections of unused databases, and makes them dormant. Replaces an idle SQLite instance whose
+   * heap has grown, because a heap never shrinks.
+   */
+  #reclaimMemory(): void {
+    const { clock, databases, sqlite } = this.#engine;
+    const beforeMs = clock.monotonicMs() - IDLE_MS;
+    for (const database of databases.values()) {
+      const { unusedSinceMs } = database;
+      if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;
+      if (unusedSinceMs !== undefined) database.closeShared();
+      this.#engine.putToSleep(database);
+    }
+    if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeAll()) this.#engine.replaceSqlite(() => this.#closeAll());
+  }
+
+  /** Closes all connections of an idle instance. Returns false if it is in use, or a connection holds client state. */
+  #closeAll(): boolean {
+    const { clock, databases, sqlite, streams, connections } = this.#engine;
+    if (streams.size > 0 || sqlite.broken !== undefined) return false;
+    if (clock.monotonicMs() - sqlite.lookedAtMs <= IDLE_MS) return false;
+    connections.disposeIdle();
+    for (const database of databases.values()) database.closeShared();
+    return sqlite.connections.size === 0;
+  }
+}

@@ -1,0 +1,85 @@
+/** Limits the memory and the disk space that long reads keep in use (design rules, "Old page versions"). */
+
+import type { Logger } from '../../base/host/types.ts';
+import { PAGE_SIZE } from '../pages/index.ts';
+import type { MaintenanceEngine, OldReader } from './interfaces.ts';
+import { OLD_READ_MS } from './options.ts';
+
+const WARN_INTERVAL_MS = 600_000;
+/** The time for a sweep to find the slots of a canceled read. */
+const CANCEL_INTERVAL_MS = 5000;
+
+/** Disk space above `maxOldVersionBytes` that long reads keep in use. */
+export interface HeldSpace {
+  /** An upper bound: the used part of the page file, without the size of the databases. */
+  readonly bytes: number;
+  readonly reads: number;
+  readonly oldestMs: number;
+}
+
+export class OldReads {
+  readonly #engine: MaintenanceEngine;
+  readonly #logger: Logger;
+  held: HeldSpace | undefined = undefined;
+  #nextWarningMs = -Infinity;
+  #nextCancelMs = -Infinity;
+
+  constructor(engine: MaintenanceEngine, logger: Logger) {
+    this.#engine = engine;
+    this.#logger = logger;
+  }
+
+  /** Must be called every second. */
+  tick(): void {
+    const { clock, streams, connections } = this.#engine;
+    const nowMs = clock.monotonicMs();
+    const reads = [...streams, ...connections.holders]
+      .filter(({ readsSinceMs = Infinity }) => readsSinceMs < nowMs - OLD_READ_MS)
+      .sort((a, b) => a.readsSinceMs! - b.readsSinceMs!);
+    this.held = undefined;
+    if (reads.length > 0 && !this.#limitMemory(reads[0]!)) this.#limitDisk(reads, nowMs);
+  }
+
+  /** Returns whether the read was canceled. */
+  #limitMemory(oldest: OldReader): boolean {
+    const { options, databases } = this.#engine;
+    let retained = 0;
+    for (const { store } of databases.values()) retained += store.retainedImages;
+    if (retained * PAGE_SIZE <= options.maxOldVersionBytes) return false;
+    const cause = `${CANCELED}: old page versions used more than ${options.maxOldVersionBytes} bytes`;
+    this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);
+    oldest.endRead(cause);
+    return true;
+  }
+
+  #limitDisk(reads: readonly OldReader[], nowMs: number): void {
+    const { options, databases, pool } = this.#engine;
+    if (pool.file === undefined || ![...databases.values()].some(({ store }) => store.hasOldBases)) return;
+    const { slots, file } = pool.file;
+    const bytes = (slots.count - slots.freeCount - pool.databasePages) * PAGE_SIZE;
+    if (bytes <= options.maxOldVersionBytes) return;
+    this.held = { bytes, reads: reads.length, oldestMs: Math.round(nowMs - reads[0]!.readsSinceMs!) };
+    if (nowMs >= this.#nextWarningMs) {
+      this.#nextWarningMs = nowMs + WARN_INTERVAL_MS;
+      this.#logger.warn(this.held, 'long reads keep old page versions on disk');
+    }
+    if (nowMs < this.#nextCancelMs) return;
+    const freeBytes = freeBytesOf(file) + slots.freeCount * PAGE_SIZE;
+    if (freeBytes >= Math.max(options.maxOldVersionBytes, bytes / 4)) return;
+    this.#nextCancelMs = nowMs + CANCEL_INTERVAL_MS;
+    const cause = `${CANCELED}: old page versions were filling the disk`;
+    this.#logger.warn({ ...this.held, freeBytes }, cause);
+    reads[0]!.endRead(cause);
+  }
+}
+
+/** An error is no evidence that the disk is full, and the log reports a failing disk. */
+function freeBytesOf(file: { freeBytes(): number }): number {
+  try {
+    return file.freeBytes();
+  } catch {
+    return Infinity;
+  }
+}
+
+const CANCELED = `a read running for more than ${OLD_READ_MS / 1000} s was canceled`;

@@ -1,0 +1,40 @@
+/** Changes the grants, in one transaction of their database (`rights.ts`). */
+
+import { quoteText } from '../../base/sql/quote.ts';
+import type { Engine } from './engine.ts';
+import type { Callback } from './interfaces.ts';
+import { RIGHTS_DATABASE, type Grant } from './rights.ts';
+import { writeAsNode } from './system-write.ts';
+
+export type RightsChange =
+  | ({ readonly kind: 'grant' } & Grant)
+  /** Without `database`, takes back all grants of the client. */
+  | { readonly kind: 'revoke'; readonly client: string; readonly database: string | undefined }
+  | { readonly kind: 'enforce'; readonly isOn: boolean };
+
+export const RIGHTS_TABLES: string = `
+  CREATE TABLE IF NOT EXISTS grants (
+    client TEXT NOT NULL, database TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL, PRIMARY KEY (client, database)
+  ) WITHOUT ROWID;
+  CREATE TABLE IF NOT EXISTS enforced (yes INTEGER PRIMARY KEY);`;
+
+/** `finished` is called when the change is committed and in force on this node, or with an error. Texts must have no NUL. */
+export function changeRights(engine: Engine, change: RightsChange, finished: Callback): void {
+  writeAsNode(engine, RIGHTS_DATABASE, `${RIGHTS_TABLES} ${statementOf(change)}`, finished);
+}
+
+function statementOf(change: RightsChange): string {
+  switch (change.kind) {
+    case 'grant': {
+      const { client, database, right, name } = change;
+      return `REPLACE INTO grants VALUES (${[client, database, right, name].map(quoteText).join(', ')})`;
+    }
+    case 'revoke': {
+      const { client, database } = change;
+      const only = database === undefined ? '' : ` AND database = ${quoteText(database)}`;
+      return `DELETE FROM grants WHERE client = ${quoteText(client)}${only}`;
+    }
+    case 'enforce':
+      return change.isOn ? 'REPLACE INTO enforced VALUES (1)' : 'DELETE FROM enforced';
+  }
+}

@@ -1,0 +1,229 @@
+/**
+ * Client permissions. The grants are stored in a database with a reserved name, so they are replicated and included in
+ * snapshots like all other data. Each node keeps a parsed copy, which it reloads after each commit to that database.
+ *
+ * The same database lists the frozen databases, which no client may change (design rules, "Frozen databases").
+ *
+ * Sessions cache their level, so requests need no lookup (`Session.rightsChanged`).
+ */
+
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError, type Sqlite } from '../sqlite/index.ts';
+import type { ReplicatedDatabase } from './database/database.ts';
+import { noDatabase } from './failure.ts';
+import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
+import { bytesKey, keyBytes } from './text/sql-text.ts';
+
+/** The name of the database with the grants. Administrators can read it. Only `changeRights` writes to it. */
+export const RIGHTS_DATABASE = 'dqlite-node-rights';
+
+/** Whether only the node writes to a database. Administrators can read it. */
+export const isSystemDatabase = (key: string): boolean => key === RIGHTS_DATABASE || key === EPOCHS_DATABASE;
+
+/** The databases of `run --replicate-files` begin with this. They contain an application's keys, so only owners have access. */
+const FILES_PREFIX = 'dqlite-node-files-';
+
+/** The identity of anyone who authenticates as a member. It has all permissions. */
+export const MEMBER = 'member';
+/** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
+export const EVERYBODY = 'everybody';
+/** This node itself, when it changes the grants or an epoch. */
+export const NODE = 'node';
+
+export const RIGHTS = ['read', 'write', 'owner', 'admin'] as const;
+export type Right = (typeof RIGHTS)[number];
+
+/** Numeric permission levels. Each level includes the lower ones. */
+export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
+
+/** What the client tries to do, for the error message. */
+const ACTIONS: Readonly<Record<Right, string>> = {
+  read: 'read',
+  write: 'write to',
+  owner: 'change the schema of',
+  admin: 'administer',
+};
+
+export interface Grant {
+  /** The client: `key:` or `token:` with the SHA-256 of its public key or token, `shared`, or `everybody`. */
+  readonly client: string;
+  /** The name that an administrator gave the client, or an empty string. */
+  readonly name: string;
+  /** An empty string means all databases. */
+  readonly database: string;
+  readonly right: Right;
+}
+
+export interface RightsState {
+  /** Whether clients may only do what is granted. Otherwise everybody may do everything. */
+  readonly isOn: boolean;
+  readonly grants: readonly Grant[];
+}
+
+/** The part of the engine that `Rights` uses. */
+export interface RightsEngine {
+  readonly sqlite: Sqlite;
+  readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
+  guard(work: () => void): void;
+  defect(what: string, error: unknown): void;
+}
+
+const OFF: RightsState = { isOn: false, grants: [] };
+/** If the grants cannot be read, only members may do anything. */
+const UNREADABLE: RightsState = { isOn: true, grants: [] };
+
+export class Rights {
+  readonly #engine: RightsEngine;
+  #state = OFF;
+  /** Each client's levels, by database key. */
+  #levels = new Map<string, Map<string, number>>();
+  readonly #fingerprints = new Map<string, string>();
+  /** The keys of the frozen databases. */
+  #frozen: ReadonlySet<string> = new Set();
+
+  constructor(engine: RightsEngine) {
+    this.#engine = engine;
+  }
+
+  get state(): RightsState {
+    return this.#state;
+  }
+
+  /** The names of the frozen databases, sorted. */
+  get frozen(): string[] {
+    return [...this.#frozen].map(key => decodeUtf8(keyBytes(key)));
+  }
+
+  isFrozen(key: string): boolean {
+    return this.#frozen.has(key);
+  }
+
+  /** Like `levelOf`, but a frozen database can only be read. */
+  sessionLevelOf(client: string, key: string): number {
+    const level = this.levelOf(client, key);
+    return this.isFrozen(key) && client !== NODE ? Math.min(level, LEVEL.read) : level;
+  }
+
+  /** Returns the error for a session whose level is too low for a write. */
+  denial(key: string, right: 'write' | 'owner'): SqliteError {
+    if (!this.isFrozen(key)) return lacksRight(key, right);
+    const name = JSON.stringify(decodeUtf8(keyBytes(key)));
+    return new SqliteError(SQLITE_READONLY_FROZEN, `the database ${name} is frozen, and rejects all writes`);
+  }
+
+  /** Returns the error for a client that may not replace the contents of a database, or undefined. */
+  replacementRefusal(client: string, key: string): SqliteError | undefined {
+    return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.denial(key, 'owner') : undefined);
+  }
+
+  /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
+  levelOf(client: string, key: string): number {
+    if (client === NODE) return LEVEL.admin;
+    const isFree = !this.#state.isOn || client === MEMBER;
+    const level = isFree ? LEVEL.admin : Math.max(this.#granted(client, key), this.#granted(EVERYBODY, key));
+    if (level < LEVEL.owner && key.startsWith(FILES_PREFIX)) return LEVEL.none;
+    if (!isSystemDatabase(key)) return level;
+    return level === LEVEL.admin ? LEVEL.read : LEVEL.none;
+  }
+
+  #granted(client: string, key: string): number {
+    const levels = this.#levels.get(client);
+    return levels === undefined ? LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
+  }
+
+  /** Returns the error for a client that lacks a permission on a database, or undefined. */
+  refusal(client: string, key: string, right: Right): SqliteError | undefined {
+    return this.levelOf(client, key) >= LEVEL[right] ? undefined : lacksRight(key, right);
+  }
+
+  /** Throws SqliteError if the client lacks a permission on a database. */
+  check(client: string, key: string, right: Right): void {
+    const refusal = this.refusal(client, key, right);
+    if (refusal !== undefined) throw refusal;
+  }
+
+  /**
+   * Returns the error for a client without an open database. If the client may no longer read the one that it opened
+   * last, that is why the server has closed it.
+   */
+  whyClosed(client: string, lastOpened: string | undefined): SqliteError {
+    return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabase();
+  }
+
+  /** Returns a string that changes whenever the permissions of a client do. */
+  fingerprintOf(client: string): string {
+    if (!this.#state.isOn) return '';
+    let fingerprint = this.#fingerprints.get(client);
+    if (fingerprint === undefined) {
+      fingerprint = JSON.stringify([client, EVERYBODY].map(one => [...(this.#levels.get(one) ?? [])]));
+      this.#fingerprints.set(client, fingerprint);
+    }
+    return fingerprint;
+  }
+
+  mayAdminister(client: string): boolean {
+    return this.levelOf(client, '') >= LEVEL.admin;
+  }
+
+  /** Reads the grants again, and updates all sessions. Must be called after each commit of the database with the grants. */
+  renew(): void {
+    const database = this.#engine.databases.get(RIGHTS_DATABASE);
+    if (database === undefined || database.isEmpty) {
+      this.#frozen = new Set();
+      if (this.#state !== OFF) this.#set(OFF);
+      return;
+    }
+    this.#engine.guard(() => {
+      try {
+        this.#frozen = readFrozen(this.#engine.sqlite, database);
+        this.#set(read(this.#engine.sqlite, database));
+      } catch (error) {
+        if (!(error instanceof SqliteError)) throw error;
+        this.#engine.defect('the rights of clients cannot be read: only members may do anything', error);
+        this.#set(UNREADABLE);
+      }
+    });
+  }
+
+  #set(state: RightsState): void {
+    this.#state = state;
+    this.#levels = new Map();
+    this.#fingerprints.clear();
+    for (const { client, database, right } of state.grants) {
+      const levels = this.#levels.get(client) ?? new Map<string, number>();
+      levels.set(bytesKey(encodeUtf8(database)), LEVEL[right]);
+      this.#levels.set(client, levels);
+    }
+    for (const { sessions } of this.#engine.databases.values()) {
+      for (const session of sessions) session.rightsChanged();
+    }
+  }
+}
+
+/** Throws SqliteError. */
+function read(sqlite: Sqlite, database: ReplicatedDatabase): RightsState {
+  const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
+  return {
+    isOn: readTexts(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,
+    grants: readTexts(sqlite, database, query, 4).flatMap(([client, name, database, text]) => {
+      const right = RIGHTS.find(known => known === text);
+      return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
+    }),
+  };
+}
+
+/** Throws SqliteError. */
+function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
+  if (readTexts(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
+    return new Set();
+  const names = readTexts(sqlite, database, 'SELECT database FROM frozen ORDER BY database', 1);
+  return new Set(names.map(([name]) => bytesKey(encodeUtf8(name!))));
+}
+
+/** The error for a client that lacks a permission. `key` is the database name as a byte string. */
+export function lacksRight(key: string, right: Right): SqliteError {
+  const name = decodeUtf8(keyBytes(key));
+  const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
+  return new SqliteError(SQLITE_PERM, `this client has no right to ${ACTIONS[right]} ${what}`);
+}

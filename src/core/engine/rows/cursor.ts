@@ -1,0 +1,151 @@
+/**
+ * Steps a statement and writes its rows as messages (wire spec section 4.4), a chunk at a time. A slow client therefore
+ * holds only one chunk in memory.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError, type Statement } from '../../sqlite/index.ts';
+import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../../protocol/wire/index.ts';
+import { FAST_BYTES, SLICE_MS } from '../options.ts';
+import type { RowWriter } from './row-encoder.ts';
+
+/**
+ * A message ends with the row that reaches this size, header included: the rule of C dqlite, so that both send the same
+ * bytes.
+ */
+const FULL_MESSAGE = 4096;
+
+/** Returns a ROWS message without columns. */
+export function noRows(): Writer {
+  const rows = new Writer(32);
+  const start = beginMessage(rows, responseType.rows);
+  writeColumns(rows, []);
+  writeRowsEnd(rows, true);
+  endMessage(rows, start);
+  return rows;
+}
+
+export class Cursor {
+  readonly statement: Statement;
+  readonly #encoder: RowWriter;
+  readonly #maxStepMs: number;
+  readonly #isStored: boolean;
+  /**
+   * Result code of the first step, until its row is written. The columns are read after this step, because it can
+   * change them.
+   */
+  #ahead: number | undefined = undefined;
+  #started = false;
+  /** Rows of the result that were written, or skipped. */
+  rows = 0;
+  /** Whether a slow query ends a message early. If not, equal rows always have equal bytes. */
+  cutsByTime = true;
+
+  /** `isStored` requests values as SQLite stores them. */
+  constructor(statement: Statement, encoder: RowWriter, maxStepMs: number, isStored: boolean) {
+    this.statement = statement;
+    this.#encoder = encoder;
+    this.#maxStepMs = maxStepMs;
+    this.#isStored = isStored;
+  }
+
+  /**
+   * Appends whole messages to `writer` until it has `size` bytes or `SLICE_MS` have passed. Returns whether the result
+   * is complete. Throws SqliteError or InstanceBroken. After SqliteError, `writer` has the complete messages, and the
+   * caller must reset the statement.
+   */
+  fill(writer: Writer, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
+    const { sqlite } = this.statement.connection;
+    const readSlice = (startMs: number): boolean => {
+      const sliceEndMs = startMs + SLICE_MS;
+      for (;;) {
+        const done = this.#message(writer, this.cutsByTime ? sliceEndMs : Infinity);
+        if (done) return true;
+        if (writer.offset >= size || sqlite.lookedAtMs > sliceEndMs) return false;
+      }
+    };
+    return sqlite.run(() => sqlite.limited({ maxStepMs, grantedMs }, readSlice, this.statement));
+  }
+
+  /**
+   * Writes the whole result, if it is small and takes less than `maxMs`. Otherwise writes nothing and returns false: the
+   * statement must start again on a runner. Throws SqliteError or InstanceBroken.
+   */
+  fillAtOnce(writer: Writer, maxMs: number, keepsTransaction: boolean): boolean {
+    const { sqlite } = this.statement.connection;
+    const start = writer.offset;
+    const refusal = keepsTransaction ? 'nothing' : 'pages';
+    const limits = { maxStepMs: this.#maxStepMs, grantedMs: maxMs, refusal } as const;
+    const readAll = (): boolean => {
+      try {
+        // A single row may be of any size.
+        for (let messages = 1; !this.#message(writer, Infinity); messages++) {
+          if (messages > 1 && writer.offset - start >= FAST_BYTES) return false;
+        }
+      } catch (error) {
+        if (error instanceof SqliteError && sqlite.wasLate) return false;
+        throw error;
+      }
+      return !sqlite.wasLate;
+    };
+    const isComplete = sqlite.run(() => sqlite.limited(limits, readAll, this.statement));
+    if (!isComplete) writer.offset = start;
+    return isComplete;
+  }
+
+  /** Restarts at the first row. */
+  restart(): void {
+    this.statement.reset();
+    this.#started = false;
+    this.#ahead = undefined;
+    this.rows = 0;
+  }
+
+  /** Skips the rows that the client already has. Throws SqliteError. */
+  skip(count: number, maxStepMs: number): void {
+    const { sqlite } = this.statement.connection;
+    sqlite.limited({ maxStepMs }, () => {
+      for (; this.rows < count; this.rows++) {
+        const code = this.statement.step();
+        if (code !== SQLITE_ROW) throw this.statement.connection.error(code);
+      }
+    });
+  }
+
+  /** Writes one message, with at least one row unless there is none left. Returns whether the result is complete. */
+  #message(writer: Writer, sliceEndMs: number): boolean {
+    const { sqlite } = this.statement.connection;
+    if (!this.#started) {
+      this.#ahead = this.statement.step();
+      this.#started = true;
+      this.#encoder.refresh(this.#isStored, this.rows);
+    }
+    const start = this.#encoder.begin(writer);
+    let rows = 0;
+    for (; ; rows++) {
+      const full = writer.offset - start >= FULL_MESSAGE || sqlite.lookedAtMs > sliceEndMs;
+      if (full && rows > 0) break;
+      const code = rows > 0 ? this.statement.stepAgain() : (this.#ahead ?? this.statement.step());
+      this.#ahead = undefined;
+      if (code !== SQLITE_ROW) {
+        if (code !== SQLITE_DONE) {
+          writer.offset = start;
+          throw this.statement.connection.error(code);
+        }
+        this.#encoder.end(writer, start, true);
+        this.rows += rows;
+        return true;
+      }
+      try {
+        if (this.#encoder.columnCount > 0) this.#encoder.writeRow(writer);
+      } catch (error) {
+        writer.offset = start;
+        throw error;
+      }
+    }
+    this.#encoder.end(writer, start, false);
+    this.rows += rows;
+    return false;
+  }
+}

@@ -1,0 +1,52 @@
+/** Binds values from JSON to the parameters of a statement. */
+
+import { encodeUtf8 } from '../../../../base/lib/bytes.ts';
+import { SQLITE_OK, SQLITE_RANGE } from '../../../../base/lib/sqlite-codes.ts';
+import { SqliteError, type Statement } from '../../../sqlite/index.ts';
+
+/** A bigint becomes an INTEGER, a number becomes a REAL. */
+export type SqlValue = null | bigint | number | string | Uint8Array;
+
+export interface Parameters {
+  readonly positional: readonly SqlValue[];
+  /** The parameter prefix (`:`, `@` or `$`) is optional in these names. */
+  readonly named: ReadonlyMap<string, SqlValue>;
+}
+
+const MAX_INT32 = 2n ** 31n;
+const MAX_INT64 = 2n ** 63n;
+
+/** Binds all parameters. Throws SqliteError if a parameter has no value, or if a value has no parameter. */
+export function bindAll(statement: Statement, { positional, named }: Parameters): void {
+  const { parameterCount } = statement;
+  const unused = new Set(named.keys());
+  for (let index = 1; index <= parameterCount; index++) {
+    const name = named.size > 0 || index > positional.length ? statement.parameterName(index) : undefined;
+    const key = name === undefined || named.has(name) ? name : name.slice(1);
+    const value = key !== undefined && named.has(key) ? named.get(key) : positional[index - 1];
+    if (value === undefined) throw invalid(`parameter ${name ?? index} has no value`);
+    if (key !== undefined) unused.delete(key);
+    const code = bind(statement, index, value);
+    if (code !== SQLITE_OK) throw statement.connection.error(code);
+  }
+  if (positional.length > parameterCount) {
+    throw invalid(`${positional.length} values were supplied for ${parameterCount} parameters`);
+  }
+  for (const name of unused) throw invalid(`the statement has no parameter ${name}`);
+}
+
+const invalid = (message: string): SqliteError => new SqliteError(SQLITE_RANGE, message);
+
+function bind(statement: Statement, index: number, value: SqlValue): number {
+  const { pointer, connection } = statement;
+  const { exports } = connection.sqlite;
+  if (value === null) return exports.sqlite3_bind_null(pointer, index);
+  if (typeof value === 'number') return exports.sqlite3_bind_double(pointer, index, value);
+  if (typeof value === 'bigint') {
+    if (value >= -MAX_INT32 && value < MAX_INT32) return exports.sqlite3_bind_int(pointer, index, Number(value));
+    if (value >= -MAX_INT64 && value < MAX_INT64) return exports.sqlite3_bind_int64(pointer, index, value);
+    throw invalid(`${value} does not fit in 64 bits`);
+  }
+  const isText = typeof value === 'string';
+  return statement.bindBytes(index, isText ? encodeUtf8(value) : value, isText);
+}

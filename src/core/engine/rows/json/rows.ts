@@ -1,0 +1,168 @@
+/** Writes the rows of a statement as JSON, directly from SQLite's memory, without JavaScript values in between. */
+
+import { decodeUtf8, encodeUtf8, type Writer } from '../../../../base/lib/bytes.ts';
+import { ascii, digits, real, short, textLiteral } from '../../../../base/lib/json-text.ts';
+import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../../base/lib/sqlite-codes.ts';
+import { SqliteError, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
+import type { Sqlite, Statement } from '../../../sqlite/index.ts';
+import type { RowWriter } from '../row-encoder.ts';
+
+export interface Column {
+  readonly name: string;
+  readonly decltype: string | null;
+}
+
+/** The text before and after a value. */
+type Frame = readonly [before: Uint8Array, after: Uint8Array];
+
+/** The JSON for each type of value. */
+export interface ValueStyle {
+  readonly integer: Frame;
+  /** For integers that a double cannot represent exactly. */
+  readonly largeInteger: Frame;
+  readonly float: Frame;
+  readonly text: Frame;
+  readonly blob: Frame;
+  readonly null: Uint8Array;
+  /** Whether the base64 of a BLOB has no padding. */
+  readonly isUnpadded?: boolean;
+  /** Replaces an infinite REAL. By default it is written as `1e999`, which many parsers convert to infinity. */
+  readonly infinite?: Uint8Array;
+}
+
+export const frame = (before: string, after: string): Frame => [encodeUtf8(before), encodeUtf8(after)];
+
+/** A list with one item per column: either its full description or a single field. */
+export interface ColumnList {
+  readonly columns: 'all' | keyof Column;
+}
+
+/** The JSON around the rows of a result. It must be plain data, because it is sent to runners. */
+export interface RowStyle {
+  readonly values: ValueStyle;
+  /** What comes before the first row, in order. */
+  readonly head: readonly (string | ColumnList)[];
+  readonly beforeRow: Uint8Array;
+  readonly afterRow: Uint8Array;
+  readonly betweenRows: Uint8Array;
+  readonly end: string;
+  /** Whether the client wants only the columns. */
+  readonly isWithoutRows?: boolean;
+}
+
+const COMMA = encodeUtf8(',');
+
+export function columnsOf(statement: Statement): Column[] {
+  return Array.from({ length: statement.columnCount }, (_, column) => ({
+    name: decodeUtf8(statement.columnName(column)),
+    decltype: statement.columnDeclaredType(column) ?? null,
+  }));
+}
+
+/** Returns the JSON before the first row. */
+export function headOf({ head }: Pick<RowStyle, 'head'>, columns: readonly Column[]): string {
+  return head
+    .map(part => {
+      if (typeof part === 'string') return part;
+      const { columns: field } = part;
+      return JSON.stringify(field === 'all' ? columns : columns.map(column => column[field]));
+    })
+    .join('');
+}
+
+export class JsonRows implements RowWriter {
+  columnCount = 0;
+  readonly #statement: Statement;
+  readonly #sqlite: Sqlite;
+  readonly #maxRowBytes: number;
+  readonly #style: RowStyle;
+  #hasBegun = false;
+  #hasRows = false;
+
+  constructor(statement: Statement, maxRowBytes: number, style: RowStyle) {
+    this.#statement = statement;
+    this.#sqlite = statement.connection.sqlite;
+    this.#maxRowBytes = maxRowBytes;
+    this.#style = style;
+  }
+
+  refresh(_isStored: boolean, rows: number): void {
+    this.columnCount = this.#statement.columnCount;
+    this.#hasBegun = rows > 0;
+    this.#hasRows = rows > 0;
+  }
+
+  begin(writer: Writer): number {
+    const start = writer.offset;
+    if (!this.#hasBegun) writer.raw(encodeUtf8(headOf(this.#style, columnsOf(this.#statement))));
+    this.#hasBegun = true;
+    return start;
+  }
+
+  end(writer: Writer, _start: number, isLast: boolean): void {
+    if (isLast) ascii(writer, this.#style.end);
+  }
+
+  writeRow(writer: Writer): void {
+    const { beforeRow, afterRow, betweenRows, isWithoutRows } = this.#style;
+    if (isWithoutRows === true) return;
+    const start = writer.offset;
+    if (this.#hasRows) short(writer, betweenRows);
+    this.#hasRows = true;
+    short(writer, beforeRow);
+    for (let column = 0; column < this.columnCount; column++) {
+      if (column > 0) short(writer, COMMA);
+      this.#writeValue(writer, column);
+      if (writer.offset - start > this.#maxRowBytes) {
+        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
+      }
+    }
+    short(writer, afterRow);
+  }
+
+  #writeValue(writer: Writer, column: number): void {
+    const { pointer, connection } = this.#statement;
+    const { values } = this.#style;
+    const { exports, heap } = this.#sqlite;
+    switch (exports.sqlite3_column_type(pointer, column)) {
+      case TYPE_INTEGER: {
+        const value = exports.sqlite3_column_double(pointer, column);
+        if (Number.isSafeInteger(value)) {
+          short(writer, values.integer[0]);
+          digits(writer, value);
+          return short(writer, values.integer[1]);
+        }
+        short(writer, values.largeInteger[0]);
+        ascii(writer, String(exports.sqlite3_column_int64(pointer, column)));
+        return short(writer, values.largeInteger[1]);
+      }
+      case TYPE_FLOAT: {
+        const value = exports.sqlite3_column_double(pointer, column);
+        if (values.infinite !== undefined && !Number.isFinite(value)) return short(writer, values.infinite);
+        short(writer, values.float[0]);
+        real(writer, value);
+        return short(writer, values.float[1]);
+      }
+      case TYPE_TEXT: {
+        const text = exports.sqlite3_column_text(pointer, column);
+        if (text === 0) throw connection.error(SQLITE_NOMEM);
+        short(writer, values.text[0]);
+        textLiteral(writer, heap.bytes, text, text + exports.sqlite3_column_bytes(pointer, column));
+        return short(writer, values.text[1]);
+      }
+      case TYPE_BLOB: {
+        const blob = exports.sqlite3_column_blob(pointer, column);
+        const size = exports.sqlite3_column_bytes(pointer, column);
+        if (blob === 0 && size > 0) throw connection.error(SQLITE_NOMEM);
+        const { buffer, byteOffset } = heap.bytes;
+        short(writer, values.blob[0]);
+        const bytes = Buffer.from(buffer, byteOffset + blob, size);
+        const base64 = bytes.toString('base64');
+        ascii(writer, values.isUnpadded === true ? base64.slice(0, Math.ceil((size * 4) / 3)) : base64);
+        return short(writer, values.blob[1]);
+      }
+      default:
+        return short(writer, values.null);
+    }
+  }
+}

@@ -1,0 +1,256 @@
+/**
+ * Encodes the rows of a statement. The declared type of a column can change the type of its values (wire spec sections
+ * 2.4 and 2.5), unless the client has asked for values as SQLite stores them. Copies values from SQLite's heap straight
+ * into the response, without making JavaScript values.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { WORD_SIZE, Writer, encodeUtf8, pad8 } from '../../../base/lib/bytes.ts';
+import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import {
+  SqliteError,
+  TYPE_BLOB,
+  TYPE_FLOAT,
+  TYPE_INTEGER,
+  TYPE_NULL,
+  TYPE_TEXT,
+  VALUE_BLOB,
+  VALUE_FLAGS,
+  VALUE_FLOAT,
+  VALUE_INTEGER,
+  VALUE_NULL,
+  VALUE_TEXT,
+  type Heap,
+  type Pointer,
+  type Sqlite,
+  type Statement,
+  type ValueLayout,
+} from '../../sqlite/index.ts';
+import {
+  beginMessage,
+  beginRow,
+  declaredKind,
+  declaredKindOf,
+  endMessage,
+  responseType,
+  setColumnType,
+  STORED_ROWS_SCHEMA,
+  valueType,
+  writeColumns,
+  writeRowsEnd,
+  type DeclaredKind,
+  type ValueType,
+} from '../../../protocol/wire/index.ts';
+
+/**
+ * Marks a floating-point value that must be read with `sqlite3_column_double`, because SQLite may hold it as an
+ * integer. Not one of `VALUE_FLAGS`.
+ */
+const CONVERTED_FLOAT = -1;
+
+/** Up to this length a loop is faster than a native copy with its view object. */
+const SHORT_TEXT = 48;
+
+/** Encodes the rows of a running statement in one protocol, chunk by chunk. */
+export interface RowWriter {
+  readonly columnCount: number;
+  /**
+   * Must be called after the first step, when SQLite has detected any schema change. `isStored` requests values as they
+   * are stored. `rows` is the number of rows that the client already has.
+   */
+  refresh(isStored: boolean, rows: number): void;
+  /** Begins a chunk of the result. Returns its offset. */
+  begin(writer: Writer): number;
+  /** Writes the current row of the statement. Throws SqliteError if it is too large. */
+  writeRow(writer: Writer): void;
+  /** Ends the chunk that began at `start`. `isLast` marks the end of the result. */
+  end(writer: Writer, start: number, isLast: boolean): void;
+}
+
+export class RowEncoder implements RowWriter {
+  readonly #statement: Statement;
+  readonly #sqlite: Sqlite;
+  readonly #layout: ValueLayout;
+  readonly maxRowBytes: number;
+  #generation = -1;
+  #columnCount = 0;
+  /** Whether the client wants values as SQLite stores them. */
+  #isStored = false;
+  /** How the declared type of each column changes its values. */
+  #declared: DeclaredKind[] = [];
+  /** The encoded columns, with which every message begins. */
+  #columns: Uint8Array = new Uint8Array(0);
+
+  constructor(statement: Statement, maxRowBytes: number) {
+    this.#statement = statement;
+    const { sqlite } = statement.connection;
+    this.#sqlite = sqlite;
+    assert(sqlite.valueLayout !== undefined, 'a connection is open');
+    this.#layout = sqlite.valueLayout;
+    this.maxRowBytes = maxRowBytes;
+  }
+
+  get columnCount(): number {
+    return this.#columnCount;
+  }
+
+  refresh(isStored: boolean): void {
+    const { generation, columnCount } = this.#statement;
+    const isSame = generation === this.#generation && columnCount === this.#columnCount && isStored === this.#isStored;
+    if (isSame) return;
+    this.#generation = generation;
+    this.#columnCount = columnCount;
+    this.#isStored = isStored;
+    const names: Uint8Array[] = [];
+    const types: Uint8Array[] = [];
+    this.#declared = [];
+    for (let column = 0; column < columnCount; column++) {
+      const type = this.#statement.columnDeclaredType(column);
+      names.push(this.#statement.columnName(column));
+      if (isStored) types.push(encodeUtf8(type ?? ''));
+      this.#declared.push(isStored ? declaredKind.other : declaredKindOf(type));
+    }
+    const writer = new Writer();
+    writeColumns(writer, names, types);
+    this.#columns = writer.copy();
+  }
+
+  begin(writer: Writer): number {
+    const start = beginMessage(writer, responseType.rows, this.#isStored ? STORED_ROWS_SCHEMA : 0);
+    writer.raw(this.#columns);
+    return start;
+  }
+
+  end(writer: Writer, start: number, isLast: boolean): void {
+    writeRowsEnd(writer, isLast);
+    endMessage(writer, start);
+  }
+
+  writeRow(writer: Writer): void {
+    const { exports, heap } = this.#sqlite;
+    const { size, flags } = this.#layout;
+    const header = beginRow(writer, this.#columnCount);
+    let value = exports.sqlite3_column_value(this.#statement.pointer, 0);
+    let { words } = heap;
+    for (let column = 0; column < this.#columnCount; column++, value += size) {
+      let kind = words[(value + flags) >> 2]! & VALUE_FLAGS;
+      if (!isPlain(kind)) {
+        kind = this.#settle(column);
+        // The heap may have grown.
+        ({ words } = heap);
+      }
+      setColumnType(writer, header, column, this.#writeValue(writer, column, words, value, kind));
+      if (writer.offset - header > this.maxRowBytes) {
+        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.maxRowBytes} bytes`);
+      }
+    }
+  }
+
+  /** Writes a value and returns its type on the wire. `words` is SQLite's heap. */
+  #writeValue(writer: Writer, column: number, words: Int32Array, value: Pointer, kind: number): ValueType {
+    const { number, pointer, length } = this.#layout;
+    const declared = this.#declared[column]!;
+    switch (kind) {
+      case VALUE_INTEGER:
+        writer.words(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
+        return integerType(declared);
+      case VALUE_FLOAT:
+        writer.words(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
+        return valueType.float;
+      case CONVERTED_FLOAT:
+        writer.double(this.#sqlite.exports.sqlite3_column_double(this.#statement.pointer, column));
+        return valueType.float;
+      case VALUE_TEXT: {
+        const start = writer.offset;
+        const [text, size] = [words[(value + pointer) >> 2]!, words[(value + length) >> 2]!];
+        const isWhole = writeText(writer, this.#sqlite.heap, text, size);
+        if (isWhole || !this.#isStored) return declared === declaredKind.date ? valueType.iso8601 : valueType.text;
+        writer.offset = start;
+        writeBlob(writer, this.#sqlite.heap, text, size);
+        return valueType.countedText;
+      }
+      case VALUE_BLOB:
+        writeBlob(writer, this.#sqlite.heap, words[(value + pointer) >> 2]!, words[(value + length) >> 2]!);
+        return valueType.blob;
+      case VALUE_NULL:
+      default:
+        // NULL in a date column is sent as an empty string, and in a BOOLEAN column as 0. Each is eight zero bytes.
+        writer.words(0, 0);
+        return nullType(declared);
+    }
+  }
+
+  /** Makes SQLite load a value that is held in two representations or only partly loaded. Returns its kind. */
+  #settle(column: number): number {
+    const { exports } = this.#sqlite;
+    const { pointer, connection } = this.#statement;
+    switch (exports.sqlite3_column_type(pointer, column)) {
+      case TYPE_INTEGER:
+        return VALUE_INTEGER;
+      case TYPE_FLOAT:
+        return CONVERTED_FLOAT;
+      case TYPE_TEXT:
+        if (exports.sqlite3_column_text(pointer, column) === 0) throw connection.error(SQLITE_NOMEM);
+        return VALUE_TEXT;
+      case TYPE_BLOB:
+        if (exports.sqlite3_column_blob(pointer, column) === 0 && exports.sqlite3_column_bytes(pointer, column) > 0) {
+          throw connection.error(SQLITE_NOMEM);
+        }
+        return VALUE_BLOB;
+      case TYPE_NULL:
+      default:
+        return VALUE_NULL;
+    }
+  }
+}
+
+/** Whether exactly one flag is set, and `#writeValue` knows it. */
+function isPlain(kind: number): boolean {
+  return kind <= VALUE_BLOB && kind > 0 && (kind & (kind - 1)) === 0;
+}
+
+/** Writes text up to its first NUL, which terminates it on the wire. Returns whether the whole text was written. */
+function writeText(writer: Writer, heap: Heap, text: Pointer, size: number): boolean {
+  const { bytes: source, view } = heap;
+  if (size > SHORT_TEXT) {
+    const end = source.subarray(text, text + size).indexOf(0);
+    writer.textBytes(source.subarray(text, end < 0 ? text + size : text + end));
+    return end < 0;
+  }
+  const padded = pad8(size + 1);
+  writer.reserve(padded);
+  const { bytes, offset, view: target } = writer;
+  let length = 0;
+  for (; length + 4 <= size; length += 4) {
+    const word = view.getInt32(text + length, true);
+    // One of the four bytes is a NUL (Hacker's Delight, "Find First 0-Byte").
+    if (((word - 0x01010101) & ~word & 0x80808080) !== 0) break;
+    target.setInt32(offset + length, word, true);
+  }
+  for (; length < size; length++) {
+    const byte = source[text + length]!;
+    if (byte === 0) break;
+    bytes[offset + length] = byte;
+  }
+  const end = pad8(length + 1);
+  for (let i = length; i < end; i++) bytes[offset + i] = 0;
+  writer.offset = offset + end;
+  return length === size;
+}
+
+function writeBlob(writer: Writer, heap: Heap, blob: Pointer, size: number): void {
+  writer.reserve(WORD_SIZE + pad8(size));
+  writer.safeUint64(size);
+  writer.raw(heap.bytes.subarray(blob, blob + size));
+  writer.zeros(pad8(size) - size);
+}
+
+function integerType(declared: DeclaredKind): ValueType {
+  if (declared === declaredKind.date) return valueType.unixtime;
+  return declared === declaredKind.boolean ? valueType.boolean : valueType.integer;
+}
+
+function nullType(declared: DeclaredKind): ValueType {
+  if (declared === declaredKind.date) return valueType.iso8601;
+  return declared === declaredKind.boolean ? valueType.boolean : valueType.null;
+}

@@ -1,0 +1,223 @@
+/**
+ * Runs one statement to completion. Every execution path shares these rules: the client's counters (such as
+ * `changes()`), time limits, the statement savepoint and the foreign key guard. A write's rows are buffered, so that a
+ * slow reader cannot hold the write lock (design rules, "Slow clients").
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import {
+  SQLITE_CONSTRAINT,
+  SQLITE_CONSTRAINT_CHECK,
+  SQLITE_CONSTRAINT_FOREIGNKEY,
+  SQLITE_CONSTRAINT_NOTNULL,
+  SQLITE_CONSTRAINT_PRIMARYKEY,
+  SQLITE_CONSTRAINT_TRIGGER,
+  SQLITE_CONSTRAINT_UNIQUE,
+  SQLITE_DONE,
+  SQLITE_INTERRUPT,
+  SQLITE_OK,
+  SQLITE_ROW,
+  SQLITE_TOOBIG,
+} from '../../../base/lib/sqlite-codes.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import type { ParameterCursor } from '../../../protocol/wire/index.ts';
+import {
+  FACT_EDITS_SCHEMA,
+  FACT_KEY_ACTION,
+  SqliteError,
+  type ClientCounters,
+  type Statement,
+  type TimeLimits,
+} from '../../sqlite/index.ts';
+import { keysStayOn, rowsFromExec } from '../failure.ts';
+import type { ExecutionRequest } from '../request.ts';
+import type { UnreadAnswers } from '../unread.ts';
+import { bindParameters } from './bind.ts';
+import { Cursor } from './cursor.ts';
+import { rowWriter } from './row-writer.ts';
+import { editSchema } from './schema-edit.ts';
+
+export interface StatementRules extends TimeLimits {
+  /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
+  readonly keepsChildren?: boolean;
+}
+
+export interface RequestRules extends StatementRules {
+  readonly kind: StatementKind;
+  /** Whether a transaction is open. If so, a failed write must leave no partial changes in the transaction. */
+  readonly inTransaction: boolean;
+  /** The maximum size of the buffered rows. A statement with a larger result fails with SQLITE_TOOBIG. */
+  readonly maxSpoolBytes: number;
+}
+
+/**
+ * The result or the error of a statement. Afterwards, the connection holds the client's updated counters, and
+ * `Sqlite.wasLate` reports whether the statement hit a time limit.
+ */
+export type Outcome<T> =
+  | { readonly result: T; readonly error: undefined }
+  | { readonly result: undefined; readonly error: SqliteError };
+
+/** The client's row format, and its counters as they were before the statement. */
+export interface RequestClient extends ClientCounters {
+  readonly storedValues: boolean;
+}
+
+/** Runs a statement. `bind` binds its parameters, and `step` steps it to completion. `isAtomic` forces a savepoint. */
+export function runStatement<T>(
+  statement: Statement,
+  counters: ClientCounters,
+  rules: StatementRules,
+  bind: () => void,
+  step: (statement: Statement) => T,
+  isAtomic = false,
+): Outcome<T> {
+  const { connection, facts } = statement;
+  const isGuarded = rules.keepsChildren === true && (facts & FACT_KEY_ACTION) !== 0;
+  const work = (): T => {
+    bind();
+    if ((facts & FACT_EDITS_SCHEMA) !== 0)
+      return inSavepoint(statement, counters, () => editSchema(statement, step), false);
+    return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step(statement);
+  };
+  connection.continueCounting(counters);
+  try {
+    return { result: connection.sqlite.limited(rules, work, statement), error: undefined };
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    return { result: undefined, error };
+  }
+}
+
+/**
+ * Runs one statement of a request, and returns its encoded rows, if any. `parameters` holds the values that earlier
+ * statements did not consume. The statement fails if its rows would exceed the memory limit for unread responses
+ * (`unread`).
+ */
+export function runRequest(
+  statement: Statement,
+  request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>,
+  parameters: ParameterCursor | undefined,
+  client: RequestClient,
+  rules: RequestRules,
+  unread?: UnreadAnswers,
+): Outcome<Writer | undefined> {
+  const { form, mode } = request;
+  const { kind, inTransaction } = rules;
+  const hasColumns = statement.columnCount > 0;
+  const hasRows = form === undefined ? mode === 'query' : hasColumns;
+  const bind = (): void => bindParameters(statement, request, parameters);
+  const step = hasRows ? (): Writer => spool(statement, form, client, rules, unread) : stepWithoutRows;
+  // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting the
+  // statement would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
+  const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
+  return runStatement<Writer | undefined>(statement, client, rules, bind, step, isAtomic);
+}
+
+function stepWithoutRows(statement: Statement): undefined {
+  for (;;) {
+    const code = statement.step();
+    if (code === SQLITE_DONE) return undefined;
+    if (code !== SQLITE_ROW) throw statement.connection.error(code);
+    // `PRAGMA incremental_vacuum` returns SQLITE_ROW, although it has no columns.
+    if (statement.columnCount > 0) throw rowsFromExec();
+  }
+}
+
+function spool(
+  statement: Statement,
+  form: ExecutionRequest['form'],
+  { storedValues }: RequestClient,
+  { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules,
+  unread: UnreadAnswers | undefined,
+): Writer {
+  const { sqlite } = statement.connection;
+  const cursor = new Cursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
+  // A replay compares these bytes.
+  cursor.cutsByTime = false;
+  const endMs = maxStepMs === 0 ? Infinity : sqlite.lookedAtMs + maxStepMs;
+  const rows = new Writer(512);
+  while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
+    if (rows.offset > maxSpoolBytes) {
+      throw new SqliteError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
+    }
+    // The time limit covers all steps together, because other clients are blocked until the last step is done.
+    if (sqlite.lookedAtMs > endMs) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+  }
+  unread?.admit(rows.offset);
+  return rows;
+}
+
+/**
+ * Runs a write inside a savepoint, and rolls back to the savepoint if the write fails and SQLite does not undo it.
+ * Throws SqliteError.
+ */
+function inSavepoint<T>(
+  statement: Statement,
+  before: ClientCounters,
+  step: (statement: Statement) => T,
+  keepsChildren: boolean,
+): T {
+  const { connection } = statement;
+  connection.savepoint('begin');
+  // Full-text tables write internal rows when a savepoint begins or ends. Exclude those rows from the client's
+  // counters.
+  connection.continueCounting(before);
+  let result: T | undefined;
+  let failure: SqliteError | undefined;
+  try {
+    result = step(statement);
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    failure = error;
+  }
+  const isRefusedBySqlite = statement.reset() !== SQLITE_OK;
+  const after = countersOf(connection);
+  // Some errors end the whole transaction, and the savepoint with it.
+  if (failure !== undefined && connection.autocommit) throw failure;
+  try {
+    if (failure !== undefined && !undoesItself(failure)) throw failure;
+    // `changes` counts only the statement's direct changes, including the rows that DROP TABLE deletes.
+    if (keepsChildren && after.totalChanges - before.totalChanges > after.changes) throw keysStayOn();
+    // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
+    connection.savepoint('release');
+    connection.continueCounting(after);
+  } catch (error) {
+    // A disk error during RELEASE can end the transaction too.
+    if (!(error instanceof SqliteError) || connection.autocommit) throw error;
+    connection.savepoint('rollBack');
+    connection.savepoint('release');
+    // If the statement itself succeeded, SQLite has counted its changes, although they are rolled back here.
+    const isCounted = !isRefusedBySqlite || error !== failure;
+    connection.continueCounting(isCounted ? { ...after, changes: 0, totalChanges: before.totalChanges } : after);
+    throw error;
+  }
+  if (failure !== undefined) throw failure;
+  return result as T;
+}
+
+/** Returns a copy of the counters, because a connection updates them with each statement. */
+export const countersOf = ({ lastInsertId, changes, totalChanges }: ClientCounters): ClientCounters => ({
+  lastInsertId,
+  changes,
+  totalChanges,
+});
+
+/**
+ * Errors that need no cleanup: SQLite undoes the statement or, under OR FAIL, keeps the rows changed before the error.
+ * Other errors can leave partial changes in a transaction, because SQLite keeps a statement journal only if it expects
+ * a failure. SQLITE_CONSTRAINT_DATATYPE (a wrong type in a STRICT table) is such an error, so it is not listed.
+ */
+const SELF_UNDOING: ReadonlySet<number> = new Set([
+  SQLITE_CONSTRAINT, // R-Tree tables
+  SQLITE_CONSTRAINT_CHECK,
+  SQLITE_CONSTRAINT_FOREIGNKEY,
+  SQLITE_CONSTRAINT_NOTNULL,
+  SQLITE_CONSTRAINT_PRIMARYKEY,
+  SQLITE_CONSTRAINT_TRIGGER, // RAISE
+  SQLITE_CONSTRAINT_UNIQUE,
+]);
+
+/** Whether a statement that fails with this error has the same effect inside a transaction as outside one. */
+export const undoesItself = ({ code }: SqliteError): boolean => SELF_UNDOING.has(code);

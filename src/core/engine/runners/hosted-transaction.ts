@@ -1,0 +1,283 @@
+/**
+ * An interactive transaction on a write runner (design rules, "Long transactions"). Its connection stays open between
+ * steps, while the runner serves other writes.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import {
+  FACT_DEFINES,
+  FACT_DELETE_DATABASE,
+  FACT_JOURNAL_MODE,
+  FACT_MAY_WRITE,
+  FACT_RANDOM,
+  SqliteError,
+  type Connection,
+  type Sqlite,
+  type Statement,
+} from '../../sqlite/index.ts';
+import { SchemaSize } from '../database/schema-size.ts';
+import { refuseTail } from '../request.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { describeStatement } from '../rows/form.ts';
+import { countersOf } from '../rows/run-statement.ts';
+import { compile } from '../text/compile.ts';
+import { rightRefusal } from '../text/refusal.ts';
+import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
+import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
+import {
+  isComparable,
+  replay,
+  requestOf,
+  runInTransaction,
+  settleFailedWrite,
+  VerifiableQuery,
+  type Limits,
+} from './replay.ts';
+import { failureOf, type RunnerClock } from './runner-clock.ts';
+import { needsDedicatedConnection, type RunnerStore } from './runner-store.ts';
+import { isMaintenance, timeLimitOf } from './time-limit.ts';
+import type { RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
+import { beginStatement, setQuerying } from './write-meter.ts';
+
+/** SQLite's default. Only the first transaction on a thread gets the large cache, so that all of them fit in its heap. */
+const SMALL_CACHE_KIB = 2000;
+
+const CANNOT_RETURN = 'this transaction has moved to a worker thread because of a long statement';
+
+const NO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
+
+interface TransactionHost {
+  readonly sqlite: Sqlite;
+  readonly clock: RunnerClock;
+  readonly settings: WriteSettings;
+}
+
+/** A query whose rows the client is reading. */
+interface OpenQuery {
+  readonly rows: VerifiableQuery;
+  readonly maxMs: number;
+  readonly wallMs: number;
+  /** The CPU time of its chunks so far. */
+  computedMs: number;
+}
+
+type Reply = { -readonly [Key in keyof StepResult]?: StepResult[Key] };
+
+export class HostedTransaction {
+  readonly #host: TransactionHost;
+  readonly #store: RunnerStore;
+  readonly #meter: Uint32Array;
+  readonly #hasSmallCache: boolean;
+  readonly #schemaSize = new SchemaSize();
+  #connection: Connection | undefined = undefined;
+  /** The request of the latest statement. */
+  #job: ReadJob | undefined = undefined;
+  #query: OpenQuery | undefined = undefined;
+  /** The time limit of each statement in the current step; 0 means none. */
+  #maxMs = 0;
+  /** A maintenance statement has lifted the time limit. */
+  #isUnlimited = false;
+  #usesTemporaryObjects = false;
+  /** An error has made it unsafe to continue or to commit. */
+  #isDoomed = false;
+  #computedMs = 0;
+
+  constructor(host: TransactionHost, store: RunnerStore, meter: Uint32Array, hasSmallCache: boolean) {
+    this.#host = host;
+    this.#store = store;
+    this.#meter = meter;
+    this.#hasSmallCache = hasSmallCache;
+  }
+
+  step(action: TransactionAction, maxMs: number): StepResult {
+    const { sqlite, clock } = this.#host;
+    const startMs = clock.monotonicMs();
+    const reply: Reply = {};
+    sqlite.vfs.traffic = this.#meter;
+    this.#maxMs = maxMs;
+    if (this.#isUnlimited) this.#liftLimit();
+    if (action.kind !== 'more') this.#endQuery();
+    try {
+      sqlite.limited({ maxStepMs: this.#maxMs, refusal: 'pages' }, () => this.#perform(action, reply));
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      reply.failure = failureOf(error);
+      this.#isDoomed ||= action.kind === 'replay';
+    }
+    if (reply.hasMore !== true) this.#endQuery();
+    const connection = this.#connection;
+    const counters = connection === undefined ? NO_COUNTERS : countersOf(connection);
+    const isOpen = !this.#isDoomed && connection?.autocommit === false;
+    const flags = connection?.flags ?? 0;
+    // Nothing reads the pages again, so SQLite need not restore them.
+    if (this.#isDoomed && connection !== undefined) connection.file.doomed = true;
+    const changed = isOpen ? undefined : sqlite.limited({ maxStepMs: 0 }, () => this.#store.close(!this.#isDoomed));
+    // The clock of a canceled step is at infinity.
+    const ms = clock.monotonicMs() - startMs;
+    if (Number.isFinite(ms)) this.#computedMs += ms;
+    const nothing = { failure: undefined, isRefused: false, tail: 0, parameterCount: 0, rows: undefined };
+    return { ...nothing, ...reply, counters, flags, isOpen, changed, computedMs: this.#computedMs };
+  }
+
+  #perform(action: TransactionAction, reply: Reply): void {
+    switch (action.kind) {
+      case 'replay':
+        if (action.opens !== undefined) this.#open(action.opens.needsBegin);
+        for (const recorded of action.statements) {
+          this.#considerMaintenance(recorded.job.sql, recorded.offset);
+          replay(this.#connection!, recorded, this.#limits);
+        }
+        return;
+      case 'run':
+        return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
+      case 'more':
+        // Other connections have drawn random numbers since the previous chunk.
+        return this.#fill(reply, (this.#query!.rows.cursor.statement.facts & FACT_RANDOM) === 0);
+      case 'close':
+        this.#isDoomed = true;
+    }
+  }
+
+  #open(needsBegin: boolean): void {
+    const connection = (this.#connection = this.#store.connect(this.#host.sqlite));
+    if (this.#hasSmallCache) connection.execute(`PRAGMA cache_size=-${SMALL_CACHE_KIB}`);
+    if (needsBegin) connection.execute('BEGIN IMMEDIATE');
+  }
+
+  get #limits(): Limits {
+    const { maxSpoolBytes, maxRowBytes } = this.#host.settings;
+    return { maxStepMs: this.#maxMs, maxSpoolBytes, maxRowBytes };
+  }
+
+  #considerMaintenance(sql: Uint8Array, offset: number): void {
+    if (!this.#isUnlimited && this.#host.settings.exemptsMaintenance && isMaintenance(sql, offset)) this.#liftLimit();
+  }
+
+  #liftLimit(): void {
+    this.#isUnlimited = true;
+    this.#maxMs = 0;
+    this.#host.clock.liftLimit();
+  }
+
+  /** Compiles and runs the client's next statement. Throws SqliteError. */
+  #run(action: RunAction, job: ReadJob, reply: Reply): void {
+    const connection = this.#connection!;
+    const { mode, offset, mayHaveTail } = action;
+    const kind = statementKind(job.sql, offset);
+    beginStatement(this.#meter, offset);
+    connection.flags = action.flags;
+    connection.continueCounting(action.counters);
+    const compiled = compile(connection, job, offset, false);
+    let { statement } = compiled;
+    if (statement === undefined) return;
+    try {
+      const { facts, isReadOnly, parameterCount, columnCount } = statement;
+      const isRead = isReadOnly && (facts & FACT_MAY_WRITE) === 0 && kind !== 'pragma';
+      const isQuery = isRead && mode === 'query' && columnCount > 0;
+      Object.assign(reply, { traits: { facts, isReadOnly, isQuery }, tail: compiled.tail, parameterCount });
+      reply.isRefused = needsDedicatedConnection(statement) && !this.#mayStay(statement, action, job);
+      if (reply.isRefused) return;
+      if ((facts & FACT_JOURNAL_MODE) !== 0) {
+        statement.finalize();
+        statement = connection.prepareOwn("SELECT 'wal' AS journal_mode");
+      }
+      if (mode === 'prepare' || mode === 'query') refuseTail({ mode, sql: job.sql, mayHaveTail }, compiled.tail);
+      if (mode === 'prepare') reply.description = job.form && describeStatement(statement);
+      else if (isQuery) this.#beginQuery(statement, action, job, reply);
+      else this.#execute(statement, action, job, kind, reply);
+    } finally {
+      reply.work ??= statement.takeWork();
+      if (this.#query === undefined) statement.finalize();
+    }
+  }
+
+  /**
+   * Decides about a statement that would leave state on this connection, which ends with the transaction. Returns false
+   * if the transaction should return to the client's connection. Throws SqliteError if there is no way to run it.
+   */
+  #mayStay({ facts }: Statement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
+    if (mayReturn) return false;
+    const name = statementName(sql, offset);
+    if ((facts & FACT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
+      // A pragma has taken effect during compilation.
+      this.#isDoomed = true;
+      throw new SqliteError(SQLITE_ERROR, `${CANNOT_RETURN}, where this ${name} cannot run. Run it after the COMMIT`);
+    }
+    this.#usesTemporaryObjects = true;
+    return true;
+  }
+
+  #execute(statement: Statement, action: RunAction, job: ReadJob, kind: StatementKind, reply: Reply): void {
+    const { connection, needsLock, facts } = statement;
+    const { offset, refusal } = action;
+    if (refusal !== undefined && (needsLock || kind === 'commit' || kind === 'release')) {
+      throw new SqliteError(refusal.code, refusal.message);
+    }
+    let denial = needsLock ? rightRefusal(action, statement, kind) : undefined;
+    if ((facts & FACT_DEFINES) !== 0) {
+      denial ??= this.#schemaSize.refusal(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
+    }
+    if (denial !== undefined) throw denial;
+    if (needsLock) this.#considerMaintenance(job.sql, offset);
+    // A failed allocation or page read would roll back the transaction, which only a write may do.
+    const limits = { ...this.#limits, refusal: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
+    const { result, error } = runInTransaction(statement, { ...action, job }, limits);
+    reply.hasRun = true;
+    reply.rows = result?.copy();
+    // SQLite may have continued after the time limit made an allocation or a page read fail.
+    this.#isDoomed = connection.sqlite.wasLate && (limits.refusal === 'pages' || kind !== 'pragma');
+    if (this.#isDoomed) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    reply.hasNoEffect = settleFailedWrite(statement, error);
+    if (error !== undefined) throw error;
+    if (connection.autocommit && this.#usesTemporaryObjects) this.#refuseTemporaryObjects(connection);
+  }
+
+  /** Temporary objects that outlive the transaction would be lost, and their names could resolve to other tables. */
+  #refuseTemporaryObjects(connection: Connection): void {
+    this.#isDoomed = true;
+    const probe = connection.prepareOwn("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
+    if (probe.step() === SQLITE_ROW) {
+      const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
+      throw new SqliteError(SQLITE_ERROR, `${CANNOT_RETURN}, where temporary objects cannot outlive it. ${advice}`);
+    }
+    this.#isDoomed = false;
+  }
+
+  #beginQuery(statement: Statement, { moment, mode }: RunAction, job: ReadJob, reply: Reply): void {
+    const maxMs = this.#maxMs === 0 ? 0 : timeLimitOf(job.sql, this.#maxMs);
+    const rows = new VerifiableQuery(statement, job, { ...this.#limits, maxStepMs: maxMs });
+    this.#query = { rows, maxMs, wallMs: moment.wallMs, computedMs: 0 };
+    setQuerying(this.#meter, true);
+    bindParameters(statement, requestOf(job, mode));
+    this.#host.sqlite.at(moment, () => this.#fill(reply, true));
+  }
+
+  #fill(reply: Reply, isRepeatable: boolean): void {
+    const { sqlite, clock, settings } = this.#host;
+    const query = this.#query!;
+    const { cursor } = query.rows;
+    const chunk = new Writer(512);
+    const startMs = clock.monotonicMs();
+    clock.wallMs = query.wallMs;
+    try {
+      // A failed allocation or page read would roll back the transaction.
+      const limits = { maxStepMs: query.maxMs, refusal: 'nothing' } as const;
+      reply.hasMore = !sqlite.limited(limits, () => cursor.fill(chunk, CHUNK_SIZE));
+    } finally {
+      reply.rows = chunk.copy();
+      reply.work = cursor.statement.takeWork();
+    }
+    query.computedMs += clock.monotonicMs() - startMs;
+    // A replay may run on the main thread, so it verifies only the rows that take well below its time limit.
+    const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
+    if (isRepeatable && isFast && isComparable(cursor.statement)) reply.read = query.rows.answer(!reply.hasMore);
+  }
+
+  #endQuery(): void {
+    this.#query?.rows.cursor.statement.finalize();
+    this.#query = undefined;
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * Runs a client's reads in its own thread, on the pages of an embedded node (`src/core/in-process`). Rows are encoded as the
+ * messages that the node would send, so the client handles both the same way.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import type { ParameterTuple } from '../../../protocol/wire/index.ts';
+import { FACT_CHECK, FACT_LONG, SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { maxValueOf, readAtOnce } from '../rows/quick-read.ts';
+import { RowEncoder } from '../rows/row-encoder.ts';
+import { compile } from '../text/compile.ts';
+import { hasStatement, sqlText, type SqlText } from '../text/sql-text.ts';
+import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
+
+/** Slower reads run on the node. */
+const MAX_MS = 10;
+/** Must differ from `MAX_MS`, so that `Sqlite.limited` counts CPU time rather than wall time. */
+const MAX_STEP_MS = 2 * MAX_MS;
+/** The row buffer is reused unless it has grown beyond this size. */
+const KEPT_BYTES = 1024 * 1024;
+/** Statements with larger rows run on the node instead. */
+const MAX_ROW_BYTES = 1024 * 1024;
+
+interface Replica extends ReadableReplica {
+  close(): void;
+}
+
+interface Known {
+  readonly connection: Connection;
+  readonly statement: Statement | undefined;
+  /** Undefined if only the node can run the SQL, because it is not a short read or does not compile. */
+  readonly read?: { readonly encoder: RowEncoder; readonly maxValueBytes: number };
+}
+
+export class LocalReader {
+  readonly #replica: Replica;
+  readonly #writer = new Writer();
+  readonly #statements: LocalStatementCache<Known>;
+
+  constructor(replica: Replica) {
+    this.#replica = replica;
+    this.#statements = new LocalStatementCache(replica);
+  }
+
+  /**
+   * Returns a statement's rows as messages, which are valid until the next call. Returns undefined if the node must run
+   * the statement.
+   */
+  query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined {
+    const text = sqlText(sql, strictNames);
+    if (!this.#statements.accepts(text.key)) return undefined;
+    const run = (): 'done' | 'new' | 'elsewhere' | undefined =>
+      this.#replica.read(connection => this.#run(connection, text.key, parameters));
+    try {
+      let outcome = run();
+      if (outcome === 'new') {
+        if (this.#statements.compile(text.key, connection => examine(connection, text)) === undefined) return undefined;
+        outcome = run();
+      }
+      return outcome === 'done' ? this.#writer.written() : undefined;
+    } catch (error) {
+      // The node will hit the same error and report it in the usual way.
+      if (error instanceof SqliteError) return undefined;
+      throw error;
+    }
+  }
+
+  /** Encodes the rows of a statement, if it is cached. Throws SqliteError. */
+  #run(connection: Connection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
+    const known = this.#statements.get(key, connection.file.schemaCookie);
+    if (known === undefined) return 'new';
+    const { statement, read } = known;
+    if (statement === undefined || read === undefined) return 'elsewhere';
+    const { encoder, maxValueBytes } = read;
+    const writer = this.#writer;
+    if (writer.bytes.length > KEPT_BYTES) writer.renew();
+    writer.clear();
+    try {
+      bindParameters(statement, { parameters, form: undefined, mode: 'query' });
+      const cursor = new Cursor(statement, encoder, MAX_STEP_MS, true);
+      return readAtOnce(cursor, writer, { maxMs: MAX_MS, maxValueBytes }) ? 'done' : 'elsewhere';
+    } finally {
+      if (connection.sqlite.broken === undefined) statement.finish(true);
+    }
+  }
+
+  close(): void {
+    this.#replica.close();
+  }
+}
+
+function examine(connection: Connection, text: SqlText): Known {
+  let statement: Statement | undefined;
+  try {
+    const compiled = compile(connection, text, 0, true);
+    ({ statement } = compiled);
+    const isSingle = statement !== undefined && !hasStatement(text.sql, compiled.tail);
+    if (isSingle && isShortRead(statement!)) {
+      const read = { encoder: new RowEncoder(statement!, MAX_ROW_BYTES), maxValueBytes: maxValueOf(statement!) };
+      return { connection, statement, read };
+    }
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+  }
+  statement?.finalize();
+  return { connection, statement: undefined };
+}
+
+const isShortRead = ({ isReadOnly, facts, columnCount }: Statement): boolean =>
+  isReadOnly && (facts & (FACT_LONG | FACT_CHECK)) === 0 && columnCount > 0;

@@ -1,0 +1,190 @@
+/**
+ * The code of a read runner, a thread that runs long reads on its own SQLite instance. It reads pages in place, from
+ * shared memory. Each result has its own connection, so the runner can serve other clients while one reads slowly.
+ */
+
+import type { ThreadHost, ThreadMain, ThreadPort } from '../../../base/host/types.ts';
+import { assert } from '../../../base/lib/assert.ts';
+import { decodeUtf8, encodeUtf8, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_ERROR, SQLITE_NOTADB } from '../../../base/lib/sqlite-codes.ts';
+import { attachPool, PinnedPages } from '../../pages/index.ts';
+import { ParameterTuple } from '../../../protocol/wire/index.ts';
+import {
+  Connection,
+  FACT_CHECK,
+  FACT_RANDOM,
+  InstanceBroken,
+  ReadSet,
+  Sqlite,
+  SqliteError,
+  withStandIns,
+  type Statement,
+} from '../../sqlite/index.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { explain, EXPLAIN_MS } from '../statistics/explain.ts';
+import { compile } from '../text/compile.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { rowWriter } from '../rows/row-writer.ts';
+import { failureOf, RunnerClock } from './runner-clock.ts';
+import { MORE_TIME } from './time-limit.ts';
+import { CHUNK_SIZE } from './read-messages.ts';
+import type { Broken, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
+
+/** The thread's entry point. The first message is always `begin`. */
+export const main: ThreadMain = (port, host) => {
+  let program: ReadProgram;
+  return message => {
+    const request = message as ToReadRunner;
+    if (request.kind === 'begin') program = new ReadProgram(port, host, request);
+    else program.receive(request);
+  };
+};
+
+interface RunningRead {
+  readonly job: ReadJob;
+  readonly cursor: Cursor;
+  readonly connection: Connection;
+  readonly isRepeatable: boolean;
+  readonly readSet: ReadSet | undefined;
+}
+
+class ReadProgram {
+  readonly #port: ThreadPort;
+  readonly #host: ThreadHost;
+  readonly #sqlite: Sqlite;
+  readonly #maxRowBytes: number;
+  readonly #clock: RunnerClock;
+  readonly #jobs = new Map<number, RunningRead>();
+  readonly #writer = new Writer(CHUNK_SIZE);
+
+  constructor(port: ThreadPort, host: ThreadHost, begin: ToReadRunner & { kind: 'begin' }) {
+    this.#port = port;
+    this.#host = host;
+    this.#clock = new RunnerClock(host, begin.control);
+    this.#sqlite = new Sqlite(this.#clock.environment(begin.spill), begin.limits);
+    this.#maxRowBytes = begin.maxRowBytes;
+  }
+
+  receive(request: Exclude<ToReadRunner, { kind: 'begin' }>): void {
+    const { job } = request;
+    try {
+      if (request.kind === 'run' && request.start?.explains !== undefined) {
+        this.#explain(job, Math.min(request.maxMs || Infinity, EXPLAIN_MS), request.start);
+      } else if (request.kind === 'run') {
+        this.#run(job, request.maxMs, request.start);
+      } else {
+        this.#end(job);
+        this.#send({ kind: 'dropped' });
+      }
+    } catch (error) {
+      if (error instanceof InstanceBroken) {
+        this.#send({ kind: 'broken', message: error.message });
+        return;
+      }
+      if (!(error instanceof SqliteError)) throw error;
+      const work = this.#jobs.get(job)?.cursor.statement.takeWork();
+      this.#end(job);
+      this.#send({ kind: 'failed', work, ...failureOf(error, MORE_TIME) });
+    }
+  }
+
+  #run(number: number, maxMs: number, start: ReadStart | undefined): void {
+    const startMs = this.#clock.begin(number);
+    if (start !== undefined) {
+      this.#clock.wallMs = start.wallMs;
+      const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
+      this.#sqlite.run(() => this.#sqlite.limited(limits, () => this.#start(number, start, maxMs)));
+    }
+    const running = this.#jobs.get(number);
+    assert(running !== undefined, 'a job that runs was started');
+    const { cursor, job, isRepeatable, readSet } = running;
+    this.#sqlite.vfs.readSet = readSet;
+    this.#clock.wallMs = job.wallMs;
+    const writer = this.#writer;
+    writer.clear();
+    const limits = { maxStepMs: maxMs, refusal: refusalOf(cursor.statement) };
+    const isLast = this.#sqlite.limited(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
+    const { rows } = cursor;
+    const work = cursor.statement.takeWork();
+    if (isLast) this.#end(number);
+    const bytes = writer.copy();
+    if (writer.bytes.length > 16 * CHUNK_SIZE) writer.renew();
+    const computedMs = this.#clock.monotonicMs() - startMs;
+    const dependencies = isLast ? readSet?.dependencies : undefined;
+    const piece = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
+    this.#send(piece, [bytes.buffer as ArrayBuffer]);
+  }
+
+  /** Compiles the statement on a new connection to its version. Throws SqliteError. */
+  #start(number: number, start: ReadStart, maxMs: number): void {
+    const { version, parameters, form, storedValues, skippedRows, ...job } = start;
+    const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
+    // Record from the start, because a virtual table reads its configuration when the statement is compiled.
+    const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
+    const connection = new Connection(this.#sqlite, store, 'session');
+    if (job.flags !== undefined) connection.flags = job.flags;
+    try {
+      const { statement } =
+        job.checksFile === true ? compileFileCheck(connection, job.sql) : compile(connection, job, 0, false);
+      assert(statement !== undefined && statement.isReadOnly, 'a runner runs reads');
+      const tuple =
+        parameters === undefined ? undefined : ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
+      bindParameters(statement, { parameters: tuple, form, mode: 'query' });
+      const cursor = new Cursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
+      const isRepeatable = (statement.facts & FACT_RANDOM) === 0;
+      this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
+      this.#sqlite.limited({ maxStepMs: maxMs, refusal: refusalOf(statement) }, () => cursor.skip(skippedRows, maxMs));
+    } catch (error) {
+      if (!this.#jobs.has(number)) connection.close();
+      throw error;
+    }
+  }
+
+  #explain(number: number, maxMs: number, { version, sql, explains }: ReadStart): void {
+    this.#clock.begin(number);
+    const sqlite = this.#sqlite;
+    sqlite.vfs.readSet = undefined;
+    const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
+    const work = (): string => {
+      const connection = new Connection(sqlite, store, 'session');
+      const explanation = explain(connection, decodeUtf8(sql), explains!, maxMs);
+      connection.close();
+      return JSON.stringify(explanation);
+    };
+    const bytes = encodeUtf8(sqlite.run(() => sqlite.limited({ maxStepMs: maxMs, refusal: 'pages' }, work)));
+    this.#send({
+      kind: 'piece',
+      bytes,
+      rows: 0,
+      isLast: true,
+      computedMs: 0,
+      isRepeatable: true,
+      dependencies: undefined,
+    });
+  }
+
+  #end(number: number): void {
+    const running = this.#jobs.get(number);
+    this.#jobs.delete(number);
+    if (running !== undefined) this.#sqlite.run(() => running.connection.close());
+  }
+
+  #send(message: FromReadRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
+    this.#port.post(message, transferred);
+  }
+}
+
+/** Only the file's structure matters, so CHECK constraints are skipped, and the application's functions return NULL. */
+function compileFileCheck(connection: Connection, sql: Uint8Array): { statement: Statement | undefined } {
+  const { sqlite, pointer } = connection;
+  try {
+    connection.execute('PRAGMA ignore_check_constraints = ON');
+    return withStandIns(sqlite, pointer, sqlite.nullCallback, () => connection.prepare(sql));
+  } catch (error) {
+    const isPlain = error instanceof SqliteError && error.code === SQLITE_ERROR;
+    throw isPlain ? new SqliteError(SQLITE_NOTADB, error.message) : error;
+  }
+}
+
+/** Only an interrupt may stop an integrity check, which would report a denied read or allocation as corruption. */
+const refusalOf = ({ facts }: Statement): 'nothing' | 'pages' => ((facts & FACT_CHECK) === 0 ? 'pages' : 'nothing');

@@ -1,0 +1,50 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { nodeHost, silentLogger } from '../../../base/host/index.ts';
+import { Writer } from '../../../base/lib/bytes.ts';
+import { UnreadAnswers } from '../unread.ts';
+import type { ReadJob } from './read-messages.ts';
+import { RemoteRead } from './remote-read.ts';
+
+const MIB = 1024 * 1024;
+const { clock } = nodeHost();
+
+function start(unread: UnreadAnswers): { readonly result: RemoteRead; readonly wanted: () => number } {
+  let wanted = 0;
+  const scheduler = { clock, unread, wants: () => void wanted++, drop() {} };
+  const version = { shared: () => assert.fail('it is not read'), release() {} };
+  const result = new RemoteRead(1, {} as ReadJob, version, scheduler);
+  result.want();
+  return { result, wanted: () => wanted };
+}
+
+test('only small pieces are produced before the client has taken the last one', () => {
+  const unread = new UnreadAnswers(10 * MIB, clock, silentLogger);
+  const { result, wanted } = start(unread);
+  result.received(new Uint8Array(1000), false);
+  assert.equal(wanted(), 2);
+  result.received(new Uint8Array(4 * MIB), false);
+  assert.equal(unread.bytes, 4 * MIB + 1000);
+  const writer = new Writer();
+  result.fill(writer);
+  result.fill(writer);
+  assert.equal(unread.bytes, 0);
+  assert.equal(wanted(), 2, 'the client has not taken the large piece yet');
+  let isFilled = false;
+  result.whenFilled(() => (isFilled = true));
+  assert.equal(wanted(), 3);
+  result.received(new Uint8Array(8), true);
+  assert.equal(isFilled, true);
+  assert.equal(result.fill(writer), true);
+});
+
+test('a piece for which there is no room ends the result with an error', () => {
+  const unread = new UnreadAnswers(10 * MIB, clock, silentLogger);
+  const first = start(unread).result;
+  first.received(new Uint8Array(8 * MIB), false);
+  const { result } = start(unread);
+  result.received(new Uint8Array(4 * MIB), false);
+  assert.throws(() => result.fill(new Writer()), /maxUnreadBytes/);
+  first.close();
+  assert.equal(unread.bytes, 0);
+});

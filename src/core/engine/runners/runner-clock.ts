@@ -1,0 +1,80 @@
+/** A runner's clock. It measures CPU time, and lets the node interrupt a job. */
+
+import type { ThreadHost } from '../../../base/host/types.ts';
+import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
+import type { Environment, SqliteError } from '../../sqlite/index.ts';
+import { CONTROL, type Failure, type SpillOptions } from './read-messages.ts';
+
+const COMPUTED_TOO_LONG = 'the statement exceeded its time limit (maxStatementMs)';
+
+/**
+ * Converts an SqliteError for the node. Runners have their own time limit option, and `advice` explains how to raise
+ * it.
+ */
+export function failureOf({ code, message, offset }: SqliteError, advice: string = ''): Failure {
+  if (message === TOO_SLOW) return { code: SQLITE_INTERRUPT, message: COMPUTED_TOO_LONG + advice, offset };
+  return { code, message, offset };
+}
+
+/** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */
+const SAMPLE_MS = 100;
+
+/** SQLite's clocks on a runner. The monotonic clock is CPU time, and the wall clock is set by the current job. */
+export class RunnerClock {
+  /** The time that SQL sees, for example in `datetime('now')`. */
+  wallMs = 0;
+  readonly #host: ThreadHost & Pick<Environment, 'sourceOf'>;
+  readonly #control: Int32Array;
+  #job = 0;
+  #sampledAtMs = -Infinity;
+  #sampleMs = 0;
+
+  constructor(host: ThreadHost, control: Int32Array) {
+    this.#host = host;
+    this.#control = control;
+  }
+
+  /** What SQLite needs from this thread. */
+  environment(spill: SpillOptions | undefined): Environment {
+    const { random, sameBytes, temporaryFile, sourceOf } = this.#host;
+    return {
+      wallMs: () => this.wallMs,
+      monotonicMs: () => this.monotonicMs(),
+      fillRandom: bytes => random.fill(bytes),
+      sameBytes,
+      sourceOf,
+      spill: spill && temporaryFile && { afterBytes: spill.afterBytes, open: () => temporaryFile(spill.directory) },
+    };
+  }
+
+  /** Starts or resumes a job. Returns the CPU time so far. */
+  begin(job: number): number {
+    this.#job = job;
+    Atomics.store(this.#control, CONTROL.present, job);
+    return this.#computedMs();
+  }
+
+  /** Tells the node's watchdog that the current job has no time limit. */
+  liftLimit(): void {
+    Atomics.store(this.#control, CONTROL.unlimited, this.#job);
+  }
+
+  /**
+   * Returns the CPU time of this thread. Returns Infinity for a job that must stop, so that SQLite finds its time limit
+   * exceeded.
+   */
+  monotonicMs(): number {
+    Atomics.add(this.#control, CONTROL.looks, 1);
+    return Atomics.load(this.#control, CONTROL.stopped) === this.#job ? Infinity : this.#computedMs();
+  }
+
+  #computedMs(): number {
+    const nowMs = this.#host.clock.monotonicMs();
+    if (nowMs - this.#sampledAtMs >= SAMPLE_MS) {
+      this.#sampledAtMs = nowMs;
+      this.#sampleMs = this.#host.computedMs();
+    }
+    return this.#sampleMs + nowMs - this.#sampledAtMs;
+  }
+}

@@ -1,0 +1,69 @@
+/**
+ * The base class of the read and write runner pools. It stops idle threads, and disables the pool if a thread cannot
+ * start.
+ */
+
+import type { Clock, Logger, Timer } from '../../../base/host/types.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import type { EngineOptions } from '../options.ts';
+import type { SpillOptions } from './read-messages.ts';
+
+/** Stopping an idle thread frees 19 MiB, plus the memory that its statements used. */
+const IDLE_MS = 60_000;
+
+export class RunnerPool<Runner extends { stop(): void }> {
+  readonly clock: Clock;
+  readonly options: EngineOptions;
+  spill: SpillOptions | undefined = undefined;
+  protected readonly logger: Logger;
+  protected readonly runners: Set<Runner> = new Set();
+  protected isClosed = false;
+  isAvailable = true;
+  #lastNumber = 0;
+  #idleTimer: Timer | undefined = undefined;
+
+  constructor(clock: Clock, options: EngineOptions, logger: Logger) {
+    this.clock = clock;
+    this.options = options;
+    this.logger = logger;
+  }
+
+  nextNumber(): number {
+    return ++this.#lastNumber;
+  }
+
+  /** Must be called whenever a runner starts or finishes its work. */
+  protected updateIdle(isIdle: (runner: Runner) => boolean): void {
+    if (![...this.runners].every(isIdle)) this.#cancelIdle();
+    else if (this.runners.size > 0) this.#idleTimer ??= this.clock.setTimer(IDLE_MS, () => this.endIdle());
+  }
+
+  /** Stops the threads now, unless one of them has work. */
+  endIdle(): void {
+    if (this.#idleTimer === undefined) return;
+    this.#cancelIdle();
+    for (const runner of this.runners) runner.stop();
+    this.runners.clear();
+  }
+
+  #cancelIdle(): void {
+    this.#idleTimer?.cancel();
+    this.#idleTimer = undefined;
+  }
+
+  /** Stops using threads, because one could not be started. A client's retry then runs on the main thread. */
+  protected giveUp(error: unknown, what: string, waiting: Iterable<{ failed(error: SqliteError): void }>): void {
+    this.isAvailable = false;
+    const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;
+    this.logger.error({}, `${reason}. Long-running ${what} will run on the node's main thread`);
+    for (const job of waiting) job.failed(new SqliteError(SQLITE_ERROR, `${reason}; try again`));
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.#cancelIdle();
+    for (const runner of this.runners) runner.stop();
+  }
+}

@@ -1,0 +1,51 @@
+/** What a write runner needs for every write: a private store, and a connection that may write to it. */
+
+import type { ThreadHost } from '../../../base/host/types.ts';
+import { attachPool, PageStore } from '../../pages/index.ts';
+import {
+  Connection,
+  FACT_DELETE_DATABASE,
+  FACT_SETTING,
+  FACT_STICKY,
+  type Sqlite,
+  type Statement,
+} from '../../sqlite/index.ts';
+import type { PagesStart, WriteResult } from './write-messages.ts';
+
+export class RunnerStore {
+  readonly #store: PageStore;
+  #connection: Connection | undefined = undefined;
+
+  /** `spare` is the memory for changed pages, which `close` returns for the next write. */
+  constructor(start: PagesStart, host: ThreadHost, spare: Uint8Array[]) {
+    const pool = attachPool(start.version, host.blockingFile, spare, start.claim);
+    pool.databasePages = start.otherPages;
+    pool.limits = start.limits;
+    this.#store = new PageStore(pool, start.version);
+    this.#store.mayShrink = start.mayShrink;
+  }
+
+  /** Throws SqliteError. */
+  connect(sqlite: Sqlite): Connection {
+    const connection = (this.#connection = new Connection(sqlite, this.#store, 'session'));
+    connection.lookAt('newest');
+    connection.useJournalFiles();
+    connection.file.ticket = true;
+    return connection;
+  }
+
+  /** Rolls back an open transaction. Returns the committed changes, if there are any and the node wants them. */
+  close(wantsChanges: boolean): WriteResult['changed'] {
+    const connection = this.#connection;
+    const hasChanged = wantsChanges && connection !== undefined && connection.file.published > 0;
+    connection?.close();
+    const changed = hasChanged ? this.#store.exportBatch() : undefined;
+    this.#store.pool.slabs.clear();
+    return changed;
+  }
+}
+
+/** Whether a statement leaves state on its connection that is not in `Connection.flags`, or deletes the database. */
+export function needsDedicatedConnection({ facts }: Statement): boolean {
+  return (facts & FACT_DELETE_DATABASE) !== 0 || (facts & (FACT_STICKY | FACT_SETTING)) === FACT_STICKY;
+}

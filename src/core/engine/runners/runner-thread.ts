@@ -1,0 +1,105 @@
+/**
+ * The node's handle to a runner thread. Some of SQLite's loops cannot be interrupted, so a watchdog terminates a runner
+ * that stops responding.
+ */
+
+import type { Clock, Thread, ThreadProgram, Threads, Timer } from '../../../base/host/types.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
+import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import { CONTROL, type Broken } from './read-messages.ts';
+
+/** The watchdog's interval. A runner counts as unresponsive if it has not read its clock since the last check. */
+const WATCH_MS = 500;
+/** How long a runner may keep running after its statement's time limit has expired. */
+const REACTION_MS = 3000;
+/** The watchdog terminates a runner that has not started its statement after this time. */
+const BEGIN_MS = 60_000;
+
+const DID_NOT_STOP =
+  'the statement exceeded its time limit (maxStatementMs) and did not stop, so its worker thread was terminated';
+
+export abstract class RunnerThread<Request, Reply extends { readonly kind: string }> {
+  readonly #clock: Clock;
+  readonly #thread: Thread;
+  /** The memory that the runner shares with the node (`CONTROL`). */
+  protected readonly control: Int32Array = new Int32Array(new SharedArrayBuffer(4 * CONTROL.size));
+  #watchdog: Timer | undefined = undefined;
+  /** Why the node terminated the thread. */
+  #cause: SqliteError | undefined = undefined;
+  hasAnswered = false;
+
+  constructor(threads: Threads, program: ThreadProgram, clock: Clock) {
+    this.#clock = clock;
+    this.#thread = threads.start(program, {
+      received: message => {
+        this.hasAnswered = true;
+        const reply = message as Broken;
+        if (reply.kind === 'broken') this.#terminate(new SqliteError(SQLITE_ERROR, reply.message));
+        else this.received(message as Reply);
+      },
+      ended: error => {
+        this.unwatch();
+        this.ended(error);
+      },
+    });
+  }
+
+  protected abstract received(reply: Reply): void;
+
+  /** `error` is undefined if `stop` ended the thread. */
+  protected abstract ended(error: Error | undefined): void;
+
+  protected post(request: Request): void {
+    this.#thread.post(request);
+  }
+
+  stop(): void {
+    this.#thread.stop();
+  }
+
+  #terminate(cause: SqliteError): void {
+    this.#cause = cause;
+    this.stop();
+  }
+
+  /** Returns the error for the statement that was running when the thread ended. */
+  failure(error: Error | undefined): SqliteError {
+    const reason = error === undefined ? 'it was stopped' : messageOf(error);
+    return this.#cause ?? new SqliteError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`);
+  }
+
+  /** Asks the runner to stop a job, and terminates it if it does not. */
+  interrupt(job: number): void {
+    Atomics.store(this.control, CONTROL.stopped, job);
+    this.watch(job, 0);
+  }
+
+  /** Terminates the runner if it spends more than `limitMs` on a job and stops reading its clock. */
+  protected watch(job: number, limitMs: number): void {
+    const askedMs = this.#clock.monotonicMs();
+    let beganMs: number | undefined;
+    let looks = -1;
+    const look = (): void => {
+      const hasBegun = Atomics.load(this.control, CONTROL.present) === job;
+      const computedMs = this.#thread.computedMs();
+      if (hasBegun) beganMs ??= computedMs;
+      // A limit of 0 means that the job was canceled.
+      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL.unlimited) === job;
+      const isLate =
+        beganMs === undefined
+          ? this.#clock.monotonicMs() - askedMs >= BEGIN_MS
+          : computedMs - beganMs >= limitMs + REACTION_MS;
+      const reacts = looks !== (looks = Atomics.load(this.control, CONTROL.looks));
+      if (isLate && !isExempt && !reacts) this.#terminate(new SqliteError(SQLITE_INTERRUPT, DID_NOT_STOP));
+      else this.#watchdog = this.#clock.setTimer(WATCH_MS, look);
+    };
+    this.unwatch();
+    this.#watchdog = this.#clock.setTimer(WATCH_MS, look);
+  }
+
+  protected unwatch(): void {
+    this.#watchdog?.cancel();
+    this.#watchdog = undefined;
+  }
+}

@@ -1,0 +1,42 @@
+/**
+ * The time limits on runners. An occasional report may need more time than other reads should get, so a read
+ * can request it with MySQL's hint: `MAX_EXECUTION_TIME(600000)`, in milliseconds, in a comment that begins with `/*+`.
+ */
+
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { defaultEngineOptions } from '../options.ts';
+import { statementName } from '../text/sql-text.ts';
+
+/** The advice appended to the error when a read exceeds its time limit. */
+export const MORE_TIME =
+  '. To raise the limit (up to one hour), add a hint: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
+/** The highest limit that a read can request: one hour. */
+const MAX_ASKED_MS = 3_600_000;
+/** Matches the hint before or after the first keyword. */
+const ASKED = /^\s*(?:\w+\s*)?\/\*\+\s*MAX_EXECUTION_TIME\s*\(\s*(\d+)\s*\)\s*\*\//i;
+/** The hint must end within this many bytes. */
+const HEAD_BYTES = 200;
+
+/**
+ * Returns the time limit of a read; 0 means none. If the node's `maxStatementMs` is below the default, a hint cannot
+ * exceed it.
+ */
+export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
+  const asked = ASKED.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
+  if (asked === undefined) return maxStatementMs;
+  const most = isGenerous(maxStatementMs) ? Math.max(MAX_ASKED_MS, maxStatementMs) : maxStatementMs;
+  return Math.min(Math.max(1, Number(asked)), most);
+}
+
+/** Whether the limit is at least the default. A lower one is a deliberate choice, and has no exceptions. */
+export function isGenerous(maxStatementMs: number): boolean {
+  return maxStatementMs === 0 || maxStatementMs >= defaultEngineOptions.maxStatementMs;
+}
+
+/**
+ * Whether a statement is maintenance that takes time in proportion to the data. Only owners can run one. It lifts the
+ * limit for the rest of its transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
+ */
+export function isMaintenance(sql: Uint8Array, offset: number): boolean {
+  return /^(?:VACUUM|REINDEX|ANALYZE|CREATE|ALTER|DROP)\b/.test(statementName(sql, offset));
+}

@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { TRAFFIC } from '../../sqlite/index.ts';
+import { beginStatement, newMeter, readMeter } from './write-meter.ts';
+
+test('estimates the fraction of a VACUUM from both of its passes, and of no other statement', () => {
+  const sql = encodeUtf8('VACUUM; CREATE UNIQUE INDEX i ON t (a)');
+  const meter = newMeter(0);
+  const fractionAt = (readKib: number, writtenKib: number): number | undefined => {
+    meter[TRAFFIC.read] = readKib;
+    meter[TRAFFIC.written] = writtenKib;
+    return readMeter(meter, sql, 100).fraction;
+  };
+  // The second pass reads the pages again before it overwrites them.
+  assert.deepEqual(
+    [fractionAt(0, 0), fractionAt(200, 0), fractionAt(600, 200), fractionAt(900, 500)],
+    [0, 0.25, 0.75, 1],
+  );
+  beginStatement(meter, 'VACUUM;'.length);
+  const { statement, fraction } = readMeter(meter, sql, 100);
+  assert.deepEqual([statement, fraction], ['CREATE INDEX', undefined]);
+});

@@ -1,0 +1,243 @@
+/**
+ * The code of a write runner. The runner has its own SQLite instance and reads pages in place, from shared memory. It
+ * returns a copy of the changed pages or, if they have spilled, a version in the page file. A write therefore has no
+ * effect until the node publishes it.
+ */
+
+import type { ThreadHost, ThreadMain, ThreadPort } from '../../../base/host/types.ts';
+import type { Writer } from '../../../base/lib/bytes.ts';
+import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
+import type { ParameterCursor } from '../../../protocol/wire/index.ts';
+import {
+  FACT_DEFINES,
+  FACT_JOURNAL_MODE,
+  FLAG_DEFER_FOREIGN_KEYS,
+  InstanceBroken,
+  SharedBudget,
+  Sqlite,
+  SqliteError,
+  type Connection,
+  type Statement,
+  type StatementWork,
+} from '../../sqlite/index.ts';
+import { parametersAfter } from '../rows/bind.ts';
+import { ScriptRecorder } from '../statistics/meter.ts';
+import { compile } from '../text/compile.ts';
+import { rightRefusal } from '../text/refusal.ts';
+import { refuseTail, type ExecutionRequest } from '../request.ts';
+import { countersOf, runRequest } from '../rows/run-statement.ts';
+import { SchemaSize } from '../database/schema-size.ts';
+import { isMaintenance } from './time-limit.ts';
+import { statementKind } from '../text/sql-text.ts';
+import { wantsKeysOff } from '../text/useless-pragma.ts';
+import type { Broken, Failure } from './read-messages.ts';
+import { failureOf, RunnerClock } from './runner-clock.ts';
+import { HostedTransaction } from './hosted-transaction.ts';
+import { requestOf } from './replay.ts';
+import { needsDedicatedConnection, RunnerStore } from './runner-store.ts';
+import type {
+  FromWriteRunner,
+  StepResult,
+  ToWriteRunner,
+  TransactionStep,
+  WriteJob,
+  WriteResult,
+  WriteStart,
+} from './write-messages.ts';
+import { beginStatement } from './write-meter.ts';
+
+/** The thread's entry point. The first message is always `begin`. */
+export const main: ThreadMain = (port, host) => {
+  let program: WriteProgram;
+  return message => {
+    const request = message as ToWriteRunner;
+    if (request.kind === 'begin') program = new WriteProgram(port, host, request);
+    else program.receive(request);
+  };
+};
+
+class WriteProgram {
+  readonly #port: ThreadPort;
+  readonly #host: ThreadHost;
+  /** The memory for changed pages, which the next write uses again. */
+  readonly #spare: Uint8Array[] = [];
+  /** The open interactive transactions, by number. */
+  readonly #transactions = new Map<number, HostedTransaction>();
+  /** When the running write must end, in CPU time. */
+  #endMs = Infinity;
+  readonly #settings: ToWriteRunner & { kind: 'begin' };
+  readonly #clock: RunnerClock;
+  readonly #sqlite: Sqlite;
+
+  constructor(port: ThreadPort, host: ThreadHost, settings: ToWriteRunner & { kind: 'begin' }) {
+    const { control, limits, spill, tempUsed, place } = settings;
+    this.#port = port;
+    this.#host = host;
+    this.#settings = settings;
+    this.#clock = new RunnerClock(host, control);
+    this.#sqlite = new Sqlite(this.#clock.environment(spill), limits);
+    this.#sqlite.tempBudget = new SharedBudget(limits.tempBytes, tempUsed, place);
+  }
+
+  receive({ job, maxMs, start }: ToWriteRunner & { kind: 'run' }): void {
+    const startMs = this.#clock.begin(job);
+    try {
+      const result = this.#sqlite.run(() => {
+        if ('action' in start) return this.#step(start, maxMs);
+        const done = this.#sqlite.limited({ maxStepMs: maxMs, refusal: 'pages' }, () => this.#run(start, maxMs));
+        return { ...done, computedMs: this.#clock.monotonicMs() - startMs };
+      });
+      const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
+      this.#send({ kind: 'done', ...result }, transferred);
+    } catch (error) {
+      if (!(error instanceof InstanceBroken)) throw error;
+      this.#send({ kind: 'broken', message: error.message });
+    }
+  }
+
+  #step({ transaction: number, action }: TransactionStep, maxMs: number): StepResult {
+    const transactions = this.#transactions;
+    if (action.kind === 'replay' && action.opens !== undefined) {
+      const { pages } = action.opens;
+      const host = { sqlite: this.#sqlite, clock: this.#clock, settings: this.#settings };
+      const store = new RunnerStore(pages, this.#host, this.#spare);
+      transactions.set(number, new HostedTransaction(host, store, pages.meter, transactions.size > 0));
+    }
+    const result = transactions.get(number)!.step(action, maxMs);
+    if (!result.isOpen) transactions.delete(number);
+    return result;
+  }
+
+  #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
+    this.#clock.wallMs = start.wallMs;
+    this.#sqlite.vfs.traffic = start.meter;
+    const store = new RunnerStore(start, this.#host, this.#spare);
+    const progress = new WriteProgress(start);
+    let connection: Connection | undefined;
+    let failure: Failure | undefined;
+    let isRefused = false;
+    this.#endMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
+    try {
+      connection = store.connect(this.#sqlite);
+      connection.flags = start.flags;
+      do {
+        isRefused = !this.#runOne(connection, start, progress);
+      } while (!isRefused && !connection.autocommit);
+      // Only the dedicated connection may change settings, except `defer_foreign_keys`, which SQLite resets itself.
+      const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
+      if (start.isTransaction && changed !== 0) isRefused = true;
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      failure = failureOf(error);
+    }
+    const { counters, tail, parameterCount, rows, work, script } = progress;
+    const isOpen = connection?.autocommit === false;
+    if (isOpen) connection?.rollBack();
+    const flags = connection?.flags ?? start.flags;
+    const changed = store.close(!isRefused);
+    return {
+      counters,
+      flags,
+      failure,
+      isOpen,
+      isRefused,
+      tail,
+      parameterCount,
+      rows: rows?.copy(),
+      changed,
+      work,
+      script: script.work,
+    };
+  }
+
+  /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqliteError. */
+  #runOne(connection: Connection, start: WriteStart, progress: WriteProgress): boolean {
+    const { sql, mode, isTransaction } = start;
+    // All statements share one time limit.
+    const restMs = (): number => (this.#endMs === Infinity ? 0 : Math.max(1, this.#endMs - this.#clock.monotonicMs()));
+    const offset = progress.tail;
+    beginStatement(start.meter, offset);
+    const kind = statementKind(sql, offset);
+    const compiled = this.#sqlite.limited({ maxStepMs: restMs() }, () => compile(connection, start, offset, false));
+    const { statement, tail } = compiled;
+    if (statement === undefined || (isTransaction && needsClient(statement))) return false;
+    if (mode !== 'script') refuseTail(start, tail);
+    const refusal = this.#refusal(start, statement, kind, tail - offset);
+    if (refusal !== undefined) throw refusal;
+    if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
+      this.#endMs = Infinity;
+      this.#clock.liftLimit();
+    }
+    // A failed VACUUM publishes nothing, and the connection is closed afterwards. A journal would be one more copy.
+    if (kind === 'vacuum' && connection.autocommit) connection.dropJournal();
+    const { result, error } = runRequest(
+      statement,
+      progress.request,
+      progress.parameters,
+      { ...progress.counters, storedValues: start.storedValues },
+      {
+        kind,
+        inTransaction: !connection.autocommit,
+        keepsChildren: progress.wantsKeysOff,
+        maxSpoolBytes: this.#settings.maxSpoolBytes,
+        maxStepMs: restMs(),
+      },
+    );
+    progress.counters = countersOf(connection);
+    progress.parameterCount += statement.parameterCount;
+    progress.rows = result;
+    progress.work = statement.takeWork();
+    if (error !== undefined) throw error;
+    // In autocommit, SQLite has already rejected the commit. In a transaction, stop before the next statement.
+    if (this.#sqlite.wasLate && !connection.autocommit) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (isTransaction && kind === 'pragma' && start.storedValues) {
+      progress.wantsKeysOff = wantsKeysOff(sql, offset, tail, progress.wantsKeysOff);
+    }
+    statement.finalize();
+    progress.tail = tail;
+    if (connection.autocommit) return true;
+    progress.script.add(start, offset, tail, progress.counters.totalChanges, progress.work);
+    progress.work = undefined;
+    return true;
+  }
+
+  #refusal(start: WriteStart, statement: Statement, kind: StatementKind, length: number): SqliteError | undefined {
+    const { connection, facts, needsLock } = statement;
+    const refusal = needsLock ? rightRefusal(start, statement, kind) : undefined;
+    if (refusal !== undefined || (facts & FACT_DEFINES) === 0) return refusal;
+    return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
+  }
+
+  #send(message: FromWriteRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
+    this.#port.post(message, transferred);
+  }
+}
+
+/** What the statements of a job have done so far. */
+class WriteProgress {
+  counters: WriteResult['counters'];
+  tail: number;
+  parameterCount = 0;
+  wantsKeysOff = false;
+  /** The rows of the last statement. */
+  rows: Writer | undefined = undefined;
+  work: StatementWork | undefined = undefined;
+  readonly script = new ScriptRecorder();
+  readonly request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>;
+  /** The parameters that are left for the next statements. */
+  readonly parameters: ParameterCursor | undefined;
+
+  constructor(job: WriteJob) {
+    this.counters = job.counters;
+    this.tail = job.offset;
+    this.request = requestOf(job, job.mode);
+    this.parameters = parametersAfter(this.request.parameters, job.skippedParameters);
+  }
+}
+
+/** Whether a statement in a transaction leaves state on its connection, or is answered by the node itself. */
+function needsClient(statement: Statement): boolean {
+  return (statement.facts & FACT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
+}

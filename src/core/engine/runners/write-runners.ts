@@ -1,0 +1,150 @@
+/**
+ * The pool of threads for long writes (design rules, "Long writes"). It is separate from the read pool because a write
+ * cannot yield, so reads would have to wait for it.
+ */
+
+import type { Clock, Logger, Threads } from '../../../base/host/types.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import type { SqliteLimits } from '../../sqlite/index.ts';
+import { bufferBytesOf, type EngineOptions } from '../options.ts';
+import { RunnerPool } from './runner-pool.ts';
+import type { Guest, LongWrites, RemoteWrite } from './write-messages.ts';
+import { WriteRunner, type WriteRunnerOwner } from './write-runner.ts';
+
+/** Together, these threads may use as much memory as SQL on the main thread. */
+const MAX_THREADS = 4;
+/** Threads with idle transactions count only toward this limit. Beyond it, they run other writes too. */
+const MAX_THREADS_WITH_GUESTS = 8;
+/** The size of `tempUsed`. */
+const THREAD_PLACES = 16;
+
+const isIdle = ({ running, guests }: WriteRunner): boolean => running === undefined && guests.size === 0;
+
+export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
+  readonly limits: SqliteLimits;
+  readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_PLACES));
+  readonly #host: Threads;
+  readonly #waiting = new Queue<RemoteWrite>();
+  #lastPlace = 0;
+  readonly #closeWaiters: (() => void)[] = [];
+
+  constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger) {
+    super(clock, options, logger);
+    this.#host = threads;
+    const { sqlite } = options;
+    const heapBytes = sqlite.heapBytes / MAX_THREADS;
+    const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_THREADS));
+    // With a small cache, a write that changes pages in random order would read and write each one many times.
+    const cacheKib = Math.max(sqlite.cacheKib, cacheBytes / 1024);
+    // The journal of a write contains every page that it changes.
+    this.limits = { ...sqlite, heapBytes, tempBytesPerConnection: sqlite.tempBytes, cacheKib };
+  }
+
+  start(write: RemoteWrite): void {
+    this.#waiting.push(write);
+    this.#dispatch();
+  }
+
+  stop(write: RemoteWrite): boolean {
+    this.#waiting.remove(write);
+    const thread = [...this.runners].find(({ running }) => running === write);
+    thread?.interrupt(write.number);
+    return thread !== undefined;
+  }
+
+  leave(guest: Guest): void {
+    for (const { guests } of this.runners) guests.delete(guest);
+    if (!this.isClosed) this.updateIdle(isIdle);
+  }
+
+  /** Resolves when no thread can write to the page file any more. Its descriptor must stay open until then. */
+  override close(): Promise<void> {
+    super.close();
+    return new Promise(resolve => {
+      this.#closeWaiters.push(resolve);
+      this.#settleClose();
+    });
+  }
+
+  #settleClose(): void {
+    if ([...this.runners].some(({ running }) => running !== undefined)) return;
+    for (const resolve of this.#closeWaiters.splice(0)) resolve();
+  }
+
+  threadFree(thread: WriteRunner, isLarge: boolean): void {
+    // Its memory is needed to replicate the write.
+    if (isLarge && isIdle(thread) && this.#waiting.length === 0) {
+      this.runners.delete(thread);
+      thread.stop();
+    }
+    if (this.isClosed) this.#settleClose();
+    this.#dispatch();
+  }
+
+  threadEnded(thread: WriteRunner, error: Error | undefined): void {
+    this.runners.delete(thread);
+    // The thread reports the loss to its transactions.
+    this.#takeWaiting(({ guest }) => guest !== undefined && thread.guests.has(guest));
+    if (this.isClosed) return this.#settleClose();
+    if (!thread.hasAnswered && error !== undefined) this.#giveUp(error);
+    this.clock.defer(() => this.#dispatch());
+  }
+
+  #dispatch(): void {
+    // Starting a thread can fail, and the callbacks then change the queue.
+    for (let next = this.#next(); next !== undefined; next = this.#next()) {
+      this.#waiting.remove(next.write);
+      next.thread.run(next.write);
+    }
+    this.updateIdle(isIdle);
+  }
+
+  /** Returns the first waiting write that a thread can take now. */
+  #next(): { write: RemoteWrite; thread: WriteRunner } | undefined {
+    if (this.isClosed) return undefined;
+    for (const write of this.#waiting) {
+      const thread = this.#hostOf(write) ?? this.#freeThread();
+      if (thread !== undefined && thread.running === undefined) return { write, thread };
+    }
+    return undefined;
+  }
+
+  #hostOf({ guest }: RemoteWrite): WriteRunner | undefined {
+    return guest && [...this.runners].find(({ guests }) => guests.has(guest));
+  }
+
+  #takeWaiting(isTaken: (write: RemoteWrite) => boolean): RemoteWrite[] {
+    const taken = [...this.#waiting].filter(isTaken);
+    for (const write of taken) this.#waiting.remove(write);
+    return taken;
+  }
+
+  /** Transactions that are open on another thread continue. */
+  #giveUp(error: unknown): void {
+    this.giveUp(
+      error,
+      'writes',
+      this.#takeWaiting(write => this.#hostOf(write) === undefined),
+    );
+  }
+
+  /** A thread with open transactions is the last choice, because their next statements would have to wait. */
+  #freeThread(): WriteRunner | undefined {
+    const free = [...this.runners].filter(({ running }) => running === undefined);
+    const [emptiest] = free.sort((one, other) => one.guests.size - other.guests.size);
+    const busy = this.runners.size - free.length;
+    if (emptiest?.guests.size === 0 || this.runners.size >= MAX_THREADS_WITH_GUESTS) return emptiest;
+    if (busy >= MAX_THREADS) return undefined;
+    try {
+      // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
+      // the main thread.
+      this.#lastPlace = (this.#lastPlace % (THREAD_PLACES - 1)) + 1;
+      const started = new WriteRunner(this.#host, this, this.#lastPlace);
+      this.runners.add(started);
+      return started;
+    } catch (error) {
+      this.#giveUp(error);
+      return undefined;
+    }
+  }
+}

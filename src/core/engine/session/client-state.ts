@@ -1,0 +1,388 @@
+/**
+ * The client state that outlives a request: counters, the transaction, and a dedicated SQLite connection. The
+ * connection is opened on demand, for a write, a transaction or connection state (`last_insert_rowid()`, temporary
+ * tables, pragmas). Autocommit reads run on shared connections (`readers.ts`).
+ *
+ * After the server has ended a transaction, it rejects the client's statements until the client sends ROLLBACK.
+ * Otherwise the client's next INSERT would commit by itself (design rules, "Aborted transactions").
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
+import {
+  FACT_CHECK,
+  FACT_DEFINES,
+  FACT_INTROSPECTS,
+  FACT_SESSION,
+  FACT_SETTING,
+  FACT_STICKY,
+  HARMLESS_FACTS,
+  type ClientCounters,
+  type Connection,
+  type SqliteError,
+} from '../../sqlite/index.ts';
+import { compile, type CompiledSql } from '../text/compile.ts';
+import { ConcurrentTransaction } from './concurrent-transaction.ts';
+import { EarlyAnswers } from './early-answers.ts';
+import { LockConfirmation } from './lock-confirmation.ts';
+import type { LongTransaction } from './long-transaction.ts';
+import type { TransactionRecord } from './transaction-record.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
+import type { Tag } from '../database/receipts.ts';
+import type { LockOwner } from '../database/write-lock.ts';
+import type { Callback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
+import type { StatementMeter } from '../statistics/meter.ts';
+import type { SqlText } from '../text/sql-text.ts';
+import { StatementCache } from '../text/statement-cache.ts';
+
+/** The size of each client's statement cache. */
+const CACHED_STATEMENTS = 64;
+/** Integrity checks cannot be cached, because they start during compilation (`Connection.prepare`). */
+const CACHEABLE_FACTS = (FACT_SESSION | FACT_INTROSPECTS | FACT_DEFINES | HARMLESS_FACTS) & ~FACT_CHECK;
+
+export class ClientState implements ClientCounters {
+  readonly engine: SessionEngine;
+  readonly database: ReplicatedDatabase;
+  /** The session. It owns the write lock while the client's transaction writes. */
+  readonly holder: ConnectionHolder;
+  /** The client wants values as they are stored, with the declared types of their columns. */
+  readonly storedValues: boolean;
+  /** The client only reads this node's local replica, which may be stale. */
+  readonly isLocal: boolean;
+  #connection: Connection | undefined = undefined;
+  #cache = newCache();
+  /** The open transaction may have changed the schema. */
+  #schemaChanged = false;
+  /** The connection has state that a new one would lack. */
+  #isSticky = false;
+  /** Some connection state cannot move to another thread: temporary objects, or settings outside `Connection.flags`. */
+  #isBound = false;
+  /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
+  #abortCause: string | undefined = undefined;
+  /**
+   * `lastInsertId` and `changes` are sent in every RESULT, even after statements that do not set them (wire spec
+   * section 5.10).
+   */
+  lastInsertId = 0n;
+  changes = 0;
+  /** Rows changed by all statements of the client. */
+  totalChanges = 0;
+  #transactionSinceMs: number | undefined = undefined;
+  /** The database's `proposedVersion` when the latest request started. */
+  #proposedBeforeRequest = 0;
+  /** Set from a transaction's first response under the write lock until the client gives up the lock. */
+  #lockConfirmation: LockConfirmation | undefined = undefined;
+  /** Started while the latest request waited for the lock. */
+  #queuedConfirmation: LockConfirmation | undefined = undefined;
+  #earlyAnswers: EarlyAnswers | undefined = undefined;
+  /** `PRAGMA delete_database` was run in the open transaction. */
+  deleteOnCommit = false;
+  /** The open optimistic transaction, until it takes the lock. */
+  concurrent: ConcurrentTransaction | undefined = undefined;
+  /** The statements of the open transaction, once it has some that a replay would need. */
+  record: TransactionRecord | undefined = undefined;
+  /** Set while the open transaction is on a runner. */
+  long: LongTransaction | undefined = undefined;
+  /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
+  wantsKeysOff = false;
+  /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
+  hasPages = false;
+  /** The default base of shipped pages: the index that READINDEX returned in the open transaction. */
+  assumedBase: number | undefined = undefined;
+  /**
+   * The shipped pages change the schema. SQLite must discard its parsed schema, because some statements, such as ALTER
+   * TABLE, do not check whether it is current.
+   */
+  hasNewSchema = false;
+  /** Why shipped pages were rejected. The client may already have sent COMMIT. */
+  pagesRefusal: SqliteError | undefined = undefined;
+  /** The number of successful writes in the open transaction. */
+  transactionWrites = 0;
+  /** What the client may do with the database (LEVEL). */
+  level: number;
+  /** The open transaction has attempted a statement other than a read. */
+  mayHaveWritten = false;
+  /** How long a write waits for the lock; undefined means the engine's default. */
+  lockTimeoutMs: number | undefined = undefined;
+  /** An idle transaction is rolled back only when another writer wants the lock. */
+  keepsIdleLock = false;
+  /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
+  tag: Tag | undefined = undefined;
+  /** The client has half-closed the connection, so its writes do not wait for the lock. */
+  isLeaving = false;
+  /** The client can no longer receive responses. */
+  isGone = false;
+  isClosed = false;
+  /** Measures the running request. */
+  meter: StatementMeter | undefined = undefined;
+
+  constructor(
+    engine: SessionEngine,
+    database: ReplicatedDatabase,
+    holder: ConnectionHolder,
+    storedValues: boolean,
+    isLocal: boolean,
+    level: number,
+  ) {
+    this.level = level;
+    this.engine = engine;
+    this.database = database;
+    this.holder = holder;
+    this.storedValues = storedValues;
+    this.isLocal = isLocal;
+  }
+
+  /**
+   * Calls back, possibly synchronously, when a response that could have seen `version` may be sent
+   * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
+   * optimistic transaction is confirmed by its COMMIT.
+   */
+  whenSendable(version: number, isOwn: boolean, sendable: Callback): void {
+    const { meter } = this;
+    const callback = meter?.untilSendable(sendable) ?? sendable;
+    const isPrivate = this.concurrent !== undefined && version === 0;
+    if (this.isLocal || isPrivate) callback(undefined);
+    else if (!this.#isLocked) this.database.whenSendable(version, isOwn, callback);
+    else {
+      if (version > this.database.store.committed) this.database.answersEarly = false;
+      this.#confirmation().whenSendable(version, callback);
+    }
+    meter?.waitUnlessSendable();
+  }
+
+  requestStarts(): void {
+    this.#proposedBeforeRequest = this.database.proposedVersion;
+    this.#queuedConfirmation = undefined;
+  }
+
+  /** Must be called when a transaction joins the queue for the lock. */
+  queuedForLock(): void {
+    if (!this.database.answersEarly) return;
+    this.#queuedConfirmation = this.#newConfirmation();
+    this.#queuedConfirmation.startInQueue();
+  }
+
+  /** Defined while the transaction holds the lock on a version that is not committed. */
+  get earlyAnswers(): EarlyAnswers | undefined {
+    const { newest, committed } = this.database.store;
+    return newest !== committed && this.#isLocked ? (this.#earlyAnswers ??= new EarlyAnswers(this)) : undefined;
+  }
+
+  /** After BEGIN IMMEDIATE, confirms leadership while the response and the next request are in transit. */
+  requestEnded(): void {
+    if (!this.#isLocked) return;
+    this.database.barrier.raise();
+    if (this.#lockConfirmation === undefined) this.#confirmation().start();
+  }
+
+  get #isLocked(): boolean {
+    return this.inTransaction && this.ownsWriteLock;
+  }
+
+  #confirmation(): LockConfirmation {
+    return (this.#lockConfirmation ??= this.#queuedConfirmation ?? this.#newConfirmation());
+  }
+
+  #newConfirmation(): LockConfirmation {
+    return new LockConfirmation(this.engine, this.database, this.#proposedBeforeRequest);
+  }
+
+  /** Starts recording the transaction that was just opened. */
+  beginConcurrent(): void {
+    const connection = this.#connection!;
+    connection.file.isPrivate = true;
+    this.concurrent = new ConcurrentTransaction(this, connection);
+  }
+
+  /** Stops recording, because the transaction has taken the lock or ended. */
+  endConcurrent(): void {
+    if (this.concurrent === undefined) return;
+    this.concurrent.end();
+    this.concurrent = undefined;
+    if (this.#connection !== undefined) this.#connection.file.isPrivate = false;
+  }
+
+  get abortCause(): string | undefined {
+    return this.#abortCause;
+  }
+
+  get isSticky(): boolean {
+    return this.#isSticky;
+  }
+
+  /** Whether the client's autocommit statements can only run on its own connection. */
+  get isBound(): boolean {
+    return this.#isBound;
+  }
+
+  /** Whether even reads must run on the client's dedicated connection. */
+  get needsOwnConnection(): boolean {
+    return this.#isSticky || this.inTransaction || this.#abortCause !== undefined;
+  }
+
+  get inTransaction(): boolean {
+    return this.#transactionSinceMs !== undefined;
+  }
+
+  /** When the open transaction began, on the monotonic clock. */
+  get transactionSinceMs(): number | undefined {
+    return this.#transactionSinceMs;
+  }
+
+  get ownsWriteLock(): boolean {
+    return this.database.lock.owner === this.holder;
+  }
+
+  /** The client's dedicated connection, if it is open. */
+  get openConnection(): Connection | undefined {
+    return this.#connection;
+  }
+
+  /** Returns the client's dedicated connection, and opens it if necessary. Throws SqliteError. */
+  connection(): Connection {
+    this.#connection ??= this.engine.connections.open(this.holder, this.database.store);
+    return this.#connection;
+  }
+
+  /**
+   * Compiles the statement at `offset`, or takes it from the cache. Returns undefined if no statement follows. Throws
+   * SqliteError.
+   */
+  compile(text: SqlText, offset: number): CompiledSql | undefined {
+    const { key } = text;
+    const connection = this.connection();
+    const cacheable = offset === 0 && this.#cache.accepts(key);
+    const cookie = connection.file.schemaCookie;
+    const cached = cacheable ? this.#cache.get(key, cookie) : undefined;
+    if (cached !== undefined) return cached;
+    const { statement, tail } = compile(connection, text, offset, cacheable);
+    if (statement === undefined) return undefined;
+    if ((statement.facts & FACT_STICKY) !== 0) {
+      this.#isSticky = true;
+      if ((statement.facts & FACT_SETTING) === 0) this.#isBound = true;
+    }
+    const own = { statement, tail, cookie };
+    // Do not cache a statement with any other fact (FACT_*): it acts while SQLite compiles it, or means something else
+    // the next time.
+    if (cacheable && (statement.facts & ~CACHEABLE_FACTS) === 0) this.#cache.set(key, own);
+    return own;
+  }
+
+  /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
+  finish(key: string, own: CompiledSql): void {
+    this.meter?.ran(own.statement, key);
+    own.statement.finish(this.#cache.holds(key, own));
+  }
+
+  /** Copies the counters of a connection that has run a statement of the client. */
+  takeCounters({ lastInsertId, changes, totalChanges }: ClientCounters): void {
+    this.lastInsertId = lastInsertId;
+    this.changes = changes;
+    this.totalChanges = totalChanges;
+  }
+
+  /**
+   * Updates the transaction state, and releases the write lock if it is no longer needed. Must be called after each
+   * statement on the dedicated connection. `changesSchema` is true if the statement may have changed the schema.
+   */
+  statementEnded(kind: StatementKind, error: SqliteError | undefined, changesSchema = false): void {
+    const connection = this.#connection;
+    assert(connection !== undefined, 'a statement ended without a connection');
+    if (changesSchema) this.#schemaChanged = true;
+    // Empty the cache here: until the transaction commits, the schema cookie in the page store does not show the
+    // change.
+    if (changesSchema || (this.#schemaChanged && (kind === 'rollbackTo' || connection.autocommit))) this.#cache.clear();
+    if (connection.autocommit) this.#schemaChanged = false;
+    if (!connection.autocommit) {
+      this.#transactionSinceMs ??= this.engine.clock.monotonicMs();
+    } else if (this.inTransaction) {
+      // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If the
+      // transaction ends in any other way, the client must send ROLLBACK before it can continue.
+      const isWanted = error === undefined || kind === 'rollback' || (error.code & 0xff) === SQLITE_CONSTRAINT;
+      this.#transactionEnded(isWanted ? undefined : error.message);
+    }
+    if (this.ownsWriteLock && !connection.isWriting) this.releaseLock();
+  }
+
+  #transactionEnded(abortCause: string | undefined): void {
+    this.endConcurrent();
+    this.long?.close(abortCause);
+    this.record?.drop();
+    this.long = this.record = undefined;
+    this.#transactionSinceMs = undefined;
+    this.#abortCause = abortCause;
+    this.deleteOnCommit = false;
+    this.wantsKeysOff = false;
+    this.hasPages = false;
+    this.assumedBase = undefined;
+    if (this.hasNewSchema) this.#connection?.forgetSchema();
+    this.hasNewSchema = false;
+    this.pagesRefusal = undefined;
+    this.transactionWrites = 0;
+    this.mayHaveWritten = false;
+  }
+
+  /**
+   * Rejects statements until ROLLBACK. Used when a transaction fails while it is not open on this connection, because
+   * the client may have pipelined further statements.
+   */
+  refuseUntilRollback(cause: string): void {
+    if (!this.inTransaction) this.#abortCause ??= cause;
+  }
+
+  /** Accepts statements again, because the client has sent ROLLBACK for the transaction that the server had ended. */
+  acknowledgeAbort(): void {
+    this.#abortCause = undefined;
+  }
+
+  releaseLock(): void {
+    this.#leaveLock();
+    this.database.lock.release(this.holder);
+  }
+
+  passLock(owner: LockOwner): void {
+    this.#leaveLock();
+    this.database.lock.pass(this.holder, owner);
+  }
+
+  #leaveLock(): void {
+    if (this.#connection !== undefined) this.#connection.file.ticket = false;
+    this.#lockConfirmation = undefined;
+    this.#earlyAnswers?.end();
+    this.#earlyAnswers = undefined;
+  }
+
+  /**
+   * Ends the transaction and keeps the connection. Returns false if the connection is lost, or still in a transaction.
+   */
+  rollBack(cause: string): boolean {
+    const connection = this.#connection!;
+    this.engine.guard(() => connection.rollBack());
+    if (connection.closed || !connection.autocommit) return false;
+    this.#cache.clear();
+    this.#schemaChanged = false;
+    this.#transactionEnded(cause);
+    this.releaseLock();
+    return true;
+  }
+
+  /** Closes the client's dedicated connection, which rolls back an open transaction. Releases the write lock. */
+  dropConnection(cause: string): void {
+    if (this.inTransaction) this.#transactionEnded(cause);
+    this.closeConnection();
+    this.releaseLock();
+  }
+
+  /** Closes the client's dedicated connection. The next request that needs one opens a new one. */
+  closeConnection(): void {
+    const connection = this.#connection;
+    this.#connection = undefined;
+    this.#cache = newCache();
+    this.#schemaChanged = false;
+    if (connection !== undefined) this.engine.connections.close(connection);
+  }
+}
+
+const newCache = (): StatementCache<CompiledSql> =>
+  new StatementCache(({ statement }) => statement.finalize(), CACHED_STATEMENTS);

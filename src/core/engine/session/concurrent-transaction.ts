@@ -1,0 +1,371 @@
+/**
+ * An optimistic transaction (`BEGIN CONCURRENT`; design rules, "Concurrent transactions").
+ *
+ * Its statements run on the committed version without the write lock, and change only private pages. Each statement is
+ * recorded with its answer. At COMMIT the private pages are dropped and the record is replayed on the newest version,
+ * under the write lock. If every answer is the same, the transaction takes effect at that point. Otherwise it conflicts.
+ *
+ * A statement that cannot be recorded triggers the same replay early. The transaction then continues with the lock, as if
+ * it had begun with BEGIN IMMEDIATE.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
+import {
+  FACT_KEY_ACTION,
+  FACT_RANDOM,
+  FACT_INTROSPECTS,
+  FACT_SESSION,
+  SqliteError,
+  type ClientCounters,
+  type Connection,
+  type Moment,
+  type Statement,
+} from '../../sqlite/index.ts';
+import type { SessionEngine } from '../interfaces.ts';
+import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
+import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { rowWriter } from '../rows/row-writer.ts';
+import {
+  countersOf,
+  runRequest,
+  runStatement,
+  type Outcome as StatementOutcome,
+  type RequestClient,
+} from '../rows/run-statement.ts';
+import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
+import { executionRequest, type ExecutionRequest } from '../request.ts';
+import { answerOf, isRepeatable } from '../runners/replay.ts';
+import type { CompiledSql } from '../text/compile.ts';
+import type { TransactionRecord } from './transaction-record.ts';
+
+interface Compiler {
+  compile(request: ExecutionRequest, offset: number): CompiledSql | undefined;
+  finish(key: string, own: CompiledSql): void;
+}
+
+/** The client as its transaction sees it. */
+interface Client extends ClientCounters, Compiler {
+  readonly engine: SessionEngine;
+  readonly database: { readonly store: PageStore };
+  readonly storedValues: boolean;
+  readonly isSticky: boolean;
+  takeCounters(counters: ClientCounters): void;
+}
+
+/** One statement of a request. */
+export interface Part {
+  readonly request: ExecutionRequest;
+  /** Its position in the text. */
+  readonly offset: number;
+  /** The number of parameters that earlier statements consumed. */
+  readonly usedParameters: number;
+  readonly kind: StatementKind;
+}
+
+interface Recorded {
+  /** Holds a copy of the request, which outlives the message. */
+  readonly part: Part;
+  /** The time and the random numbers that the statement saw. */
+  readonly moment: Moment;
+  /** A digest of the answer, without the rowid. */
+  readonly answer: string;
+  readonly hasFailed: boolean;
+  /** `last_insert_rowid()` after the first run, and after the latest replay. */
+  readonly rowid: bigint;
+  replayedRowid: bigint;
+}
+
+type Outcome = StatementOutcome<Writer | undefined>;
+
+/** Statements with any other flag are not recorded. */
+const PRIVATE_FACTS = FACT_SESSION | FACT_INTROSPECTS | FACT_RANDOM | FACT_KEY_ACTION;
+const PRIVATE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
+
+/** The memory for one recorded statement, in addition to its text and parameters. */
+const RECORD_BYTES = 300;
+
+const conflict = (): SqliteError =>
+  new SqliteError(
+    SQLITE_BUSY_SNAPSHOT,
+    'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it',
+  );
+
+export class ConcurrentTransaction {
+  readonly #client: Client;
+  /** The client's counters and settings at BEGIN. */
+  readonly #before: ClientCounters;
+  readonly #flags: number;
+  readonly #recorded: Recorded[] = [];
+  /** For each request that was answered with RESULT, the length of the record at that point. */
+  readonly #results: number[] = [];
+  /** How many of those results have a rowid that the application may have seen. */
+  #seenResults = Infinity;
+  /** The memory for the record and the private pages. */
+  #bytes = 0;
+  #pageBytes = 0;
+  /** The request that was recorded last, and the copy of it that outlives its message. */
+  #lastRequest: ExecutionRequest | undefined = undefined;
+  #lastCopy: ExecutionRequest | undefined = undefined;
+  /** The total run time of the statements. */
+  #computedMs = 0;
+  /** A statement uses connection state, such as `changes()` or a savepoint. */
+  #needsConnection = false;
+  /**
+   * Set to the version that the transaction read if an interrupted statement has damaged or rolled back the private
+   * pages. The transaction can then continue only through a replay.
+   */
+  #tornVersion: number | undefined = undefined;
+  /** The position in the record during a replay. */
+  #position: number | undefined = undefined;
+  /** The client ran an unrecorded read, so COMMIT requires that the version it read is still the newest. */
+  hasReadMore = false;
+  hasWritten = false;
+
+  constructor(client: Client, connection: Connection) {
+    this.#client = client;
+    this.#before = countersOf(client);
+    this.#flags = connection.flags;
+  }
+
+  /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
+  run(statement: Statement, part: Part): Outcome | undefined {
+    const { connection, facts, isReadOnly } = statement;
+    if ((facts & FACT_SESSION) !== 0) this.#needsConnection = true;
+    if (this.#tornVersion !== undefined || !PRIVATE_KINDS.has(part.kind)) return undefined;
+    if ((facts & ~PRIVATE_FACTS) !== 0) return undefined;
+    const { engine } = this.#client;
+    const { maxFastMs, maxFastWriteMs } = engine.options;
+    if (engine.concurrentBytes >= MAX_CONCURRENT_BYTES) return undefined;
+    const moment = engine.sqlite.moment();
+    const { version } = connection.file;
+    const startMs = engine.clock.monotonicMs();
+    const outcome = this.#execute(statement, part, this.#client, moment, isReadOnly ? maxFastMs : maxFastWriteMs, true);
+    this.#computedMs += engine.clock.monotonicMs() - startMs;
+    if (outcome === undefined) {
+      if (!isReadOnly || connection.autocommit) this.#tear(connection, version);
+      return undefined;
+    }
+    this.hasWritten ||= !isReadOnly;
+    this.#client.takeCounters(connection);
+    this.#record(part, moment, outcome);
+    const pageBytes = (connection.file.set?.pageCount ?? 0) * PAGE_SIZE;
+    this.#count(pageBytes - this.#pageBytes);
+    this.#pageBytes = pageBytes;
+    return outcome;
+  }
+
+  #tear(connection: Connection, version: number): void {
+    this.#tornVersion = version;
+    this.hasWritten = true;
+    // If the lock is not granted, the client continues its transaction, so the connection needs an open one.
+    if (connection.autocommit) connection.execute('BEGIN');
+  }
+
+  /** Records that a statement could not be compiled. */
+  refused(part: Part, error: SqliteError): void {
+    this.#record(part, this.#client.engine.sqlite.moment(), { result: undefined, error });
+  }
+
+  /** Notes that the last recorded statement ends a request whose answer is RESULT. */
+  resultSent(): void {
+    this.#results.push(this.#recorded.length);
+  }
+
+  /**
+   * Reads the parameters of COMMIT, which let the replay reassign rowids that the application has not read (wire spec
+   * section 3.2.1). They are ignored if the client's count of results differs from the server's.
+   */
+  allowNewRowids({ parameters }: ExecutionRequest): void {
+    const [count, seen] = integersOf(parameters);
+    if (count === this.#results.length && seen !== undefined && seen >= 0) this.#seenResults = seen;
+  }
+
+  /** The final rowids of the results that the application has not read; undefined if the replay has changed none. */
+  get newRowids(): bigint[] | undefined {
+    const unseen = this.#results.slice(this.#seenResults).map(length => this.#recorded[length - 1]!);
+    const isSame = unseen.every(({ rowid, replayedRowid }) => rowid === replayedRowid);
+    return isSame ? undefined : unseen.map(({ replayedRowid }) => replayedRowid);
+  }
+
+  /** Releases the memory of the record, because the transaction has ended or holds the lock now. */
+  end(): void {
+    this.#client.engine.concurrentBytes -= this.#bytes;
+    this.#bytes = 0;
+  }
+
+  /**
+   * Converts this to a locked transaction on the newest version. The client must hold the write lock. Returns false if
+   * it yielded to other clients and must be called again. Throws SqliteError if a replayed statement returns a
+   * different result.
+   */
+  takeOver(connection: Connection): boolean {
+    const { engine, database } = this.#client;
+    const { file } = connection;
+    if (this.#position === undefined) {
+      const isNewest = !connection.autocommit && (this.#tornVersion ?? file.version) === database.store.newest;
+      if (!isNewest && this.hasReadMore) throw conflict();
+      const mayStay = isNewest && connection.isWriting && this.#tornVersion === undefined;
+      if (!mayStay && !connection.autocommit) connection.rollBack();
+      file.isPrivate = false;
+      file.ticket = true;
+      if (mayStay) {
+        // A replay in a write group that was rolled back may have assigned other rowids.
+        for (const recorded of this.#recorded) recorded.replayedRowid = recorded.rowid;
+        return true;
+      }
+      connection.lookAt('newest');
+      connection.execute('BEGIN IMMEDIATE');
+      // The rollback has reset `defer_foreign_keys`.
+      connection.flags = this.#flags;
+      connection.continueCounting(this.#before);
+      this.#position = 0;
+    }
+    const endMs = engine.clock.monotonicMs() + SLICE_MS;
+    while (this.#position < this.#recorded.length) {
+      if (!this.#replay(connection, this.#position)) throw conflict();
+      this.#position++;
+      if (engine.clock.monotonicMs() >= endMs) return false;
+    }
+    this.#client.takeCounters(connection);
+    return true;
+  }
+
+  /** Copies the record after `takeOver`, so that the locked transaction can still move to a runner. */
+  copyTo(record: TransactionRecord): void {
+    for (const [position, { part, moment, answer, hasFailed, replayedRowid }] of this.#recorded.entries()) {
+      const { request, offset, usedParameters } = part;
+      const counters = position === 0 ? this.#before : undefined;
+      const rowid = hasFailed ? undefined : replayedRowid;
+      const statement = { job: record.jobOf(request), mode: request.mode, offset, usedParameters, moment, counters };
+      record.add({ ...statement, flags: this.#flags, keepsChildren: false, answer, rowid });
+    }
+  }
+
+  /**
+   * Whether the record can be replayed in a write group. Group members must be fast, and the group's connection has
+   * neither the client's settings nor its temporary triggers.
+   */
+  get mayJoin(): boolean {
+    const { engine, isSticky } = this.#client;
+    if (isSticky || this.#needsConnection || this.hasReadMore) return false;
+    return this.#position === undefined && this.#computedMs < engine.options.maxFastWriteMs;
+  }
+
+  /**
+   * Replays the record in the open transaction of a group. If an answer differs, the replay is rolled back and the
+   * outcome has the error.
+   */
+  runInGroup(statements: GroupStatements): GroupOutcome {
+    const { connection } = statements;
+    connection.savepoint('begin');
+    connection.continueCounting(this.#before);
+    const isSame = this.#recorded.every((_, position) => this.#replay(connection, position, statements));
+    const counters = countersOf(connection);
+    // SQLite rolls back the whole group if it runs out of memory or space.
+    if (connection.autocommit) return outcomeOf(counters, conflict(), true);
+    if (!isSame) connection.savepoint('rollBack');
+    connection.savepoint('release');
+    return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, conflict(), false);
+  }
+
+  /** Runs a recorded statement again. Returns whether its answer is the same. */
+  #replay(connection: Connection, position: number, compiler: Compiler = this.#client): boolean {
+    const recorded = this.#recorded[position]!;
+    const { part, moment, answer, hasFailed } = recorded;
+    const { request, offset } = part;
+    let own: CompiledSql | undefined;
+    try {
+      own = compiler.compile(request, offset);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return answerOf({ result: undefined, error }, connection) === answer;
+    }
+    if (own === undefined) return false;
+    const { engine, storedValues } = this.#client;
+    const { lastInsertId, changes, totalChanges } = connection;
+    const client = { lastInsertId, changes, totalChanges, storedValues };
+    // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
+    const outcome = this.#execute(own.statement, part, client, moment, engine.options.maxStepMs, hasFailed);
+    const isSame = outcome !== undefined && answerOf(outcome, connection) === answer;
+    recorded.replayedRowid = connection.lastInsertId;
+    compiler.finish(request.key, own);
+    return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatements);
+  }
+
+  /** How many recorded statements must keep their rowids. */
+  get #seenStatements(): number {
+    return this.#seenResults === 0 ? 0 : (this.#results[this.#seenResults - 1] ?? Infinity);
+  }
+
+  /**
+   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason unrelated to the data. With
+   * `isAtomic`, a failed write leaves no changes, as in a locked transaction.
+   */
+  #execute(
+    statement: Statement,
+    part: Part,
+    client: RequestClient,
+    moment: Moment,
+    grantedMs: number,
+    isAtomic: boolean,
+  ): Outcome | undefined {
+    const { request, usedParameters, kind } = part;
+    const { sqlite, options } = this.#client.engine;
+    const { maxStepMs, maxRowBytes, maxSpoolBytes } = options;
+    const parameters = parametersAfter(request.parameters, usedParameters);
+    const rules = { kind, inTransaction: isAtomic, maxSpoolBytes, maxStepMs, grantedMs };
+    const isRead = request.mode === 'query' && statement.isReadOnly && statement.columnCount > 0;
+    const outcome = sqlite.at(moment, () => {
+      if (!isRead) return runRequest(statement, request, parameters, client, rules);
+      const encoder = rowWriter(statement, maxRowBytes, request.form);
+      const cursor = new Cursor(statement, encoder, maxStepMs, client.storedValues);
+      const rows = new Writer(512);
+      const bind = (): void => bindParameters(statement, request, parameters);
+      const read = (): Writer | undefined => (cursor.fillAtOnce(rows, grantedMs, true) ? rows : undefined);
+      return runStatement(statement, client, rules, bind, read);
+    });
+    if (sqlite.wasLate) return undefined;
+    const { result, error } = outcome;
+    const isRecordable = error === undefined ? !isRead || result !== undefined : isRepeatable(error);
+    return isRecordable ? outcome : undefined;
+  }
+
+  #record(part: Part, moment: Moment, outcome: Outcome): void {
+    const { offset, usedParameters, kind } = part;
+    const rowid = this.#client.lastInsertId;
+    this.#count(RECORD_BYTES);
+    this.#recorded.push({
+      part: { request: this.#copyOf(part.request), offset, usedParameters, kind },
+      moment,
+      answer: answerOf(outcome, this.#client),
+      hasFailed: outcome.error !== undefined,
+      rowid,
+      replayedRowid: rowid,
+    });
+  }
+
+  #copyOf(request: ExecutionRequest): ExecutionRequest {
+    if (this.#lastRequest === request) return this.#lastCopy!;
+    const { sql, key, strictNames, mode, parameters } = request;
+    this.#count(sql.length + (parameters?.bytes.length ?? 0));
+    this.#lastRequest = request;
+    const text = { sql: sql.slice(), key, strictNames };
+    this.#lastCopy = executionRequest(text, mode, parameters?.copy(), request);
+    return this.#lastCopy;
+  }
+
+  #count(bytes: number): void {
+    this.#bytes += bytes;
+    this.#client.engine.concurrentBytes += bytes;
+  }
+}
+
+const outcomeOf = (
+  { lastInsertId, changes, totalChanges }: ClientCounters,
+  error: SqliteError | undefined,
+  isDoubtful: boolean,
+): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isDoubtful });

@@ -1,0 +1,362 @@
+/**
+ * Runs the statements of a request in order on the client's dedicated connection. Autocommit reads see the committed
+ * version of the database, unless the lock barrier is up. All other statements see the newest version, which may not be
+ * committed yet.
+ *
+ * This file compiles each statement and decides what it requires: nothing, the write lock (`lock-wait.ts`), or the
+ * rules of an optimistic transaction (`optimistic-statements.ts`). `statement-step.ts` then runs it.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { isTransactionControl, type StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
+import {
+  FACT_DELETE_DATABASE,
+  FACT_JOURNAL_MODE,
+  LOCK_SHARED,
+  SqliteError,
+  type Connection,
+} from '../../sqlite/index.ts';
+import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
+import { SLICE_MS } from '../options.ts';
+import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
+import { LEVEL } from '../rights.ts';
+import { noRows } from '../rows/cursor.ts';
+import { describeStatement } from '../rows/form.ts';
+import type { CompiledSql } from '../text/compile.ts';
+import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
+import { concurrentBegin, hasStatement, isCachePragma, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
+import type { ClientState } from './client-state.ts';
+import { LockWait, type LockedWork, type LockedWrite } from './lock-wait.ts';
+import { MovedWrite } from './moved-write.ts';
+import { OptimisticStatements } from './optimistic-statements.ts';
+import type { Response } from './response.ts';
+import { stepStatement, type Progress, type RunningRequest } from './statement-step.ts';
+import { TextPosition } from './text-position.ts';
+
+export class DedicatedStatements implements LockedWork {
+  readonly #client: ClientState;
+  readonly #request: ExecutionRequest;
+  readonly #response: Response;
+  /**
+   * Restarts the request from the current statement. Used when the connection was closed, or when the statement may
+   * need a table that is not committed yet.
+   */
+  readonly #restart: () => void;
+  readonly #position: TextPosition;
+  readonly #lock: LockWait;
+  readonly #moved: MovedWrite;
+  readonly #running: RunningRequest;
+  /** Created only if the client is in an optimistic transaction. */
+  #optimisticStatements: OptimisticStatements | undefined = undefined;
+
+  constructor(client: ClientState, request: ExecutionRequest, response: Response, restart: () => void) {
+    this.#client = client;
+    this.#request = request;
+    this.#response = response;
+    this.#restart = restart;
+    this.#position = new TextPosition(request, response.meter);
+    const resume = (): void => this.run();
+    this.#moved = new MovedWrite(client, request, response, this.#position, resume);
+    this.#running = {
+      client,
+      request,
+      response,
+      position: this.#position,
+      moved: this.#moved,
+      resume,
+      isSlowRead: false,
+    };
+    this.#lock = new LockWait(client, request, response, this);
+  }
+
+  get #optimistic(): OptimisticStatements {
+    return (this.#optimisticStatements ??= new OptimisticStatements(this.#running, () => this.run()));
+  }
+
+  /** Whether a script has run its first statement. */
+  get hasBegun(): boolean {
+    return this.#position.offset > 0;
+  }
+
+  /** Runs the request, starting at the current statement. Throws SqliteError. */
+  run(): void {
+    const { database, engine } = this.#client;
+    const { clock } = engine;
+    if (this.#client.concurrent === undefined) {
+      database.closeGroup();
+      this.#response.seesNewest();
+    } else if (!this.hasBegun) {
+      this.#response.seesOnlyCommitted();
+    }
+    const startMs = clock.monotonicMs();
+    while (this.#runOne() === 'next') {
+      if (clock.monotonicMs() - startMs < SLICE_MS) continue;
+      // Yield to other clients between the statements of a long script.
+      clock.defer(() => this.#response.whenReady(() => this.#response.guard(() => this.run())));
+      return;
+    }
+  }
+
+  /**
+   * Stops a write that is waiting for the lock or running on another thread. The caller must then complete or fail the
+   * request.
+   */
+  stop(): void {
+    this.#moved.cancel();
+    this.#lock.stop();
+  }
+
+  /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
+  interrupt(): boolean {
+    return this.#moved.interrupt();
+  }
+
+  #runOne(): Progress {
+    const client = this.#client;
+    const response = this.#response;
+    const { mode, sql } = this.#request;
+    const { offset } = this.#position;
+    const kind = statementKind(sql, offset);
+    response.statementBegins();
+    if (client.abortCause !== undefined && mode !== 'prepare') {
+      if (kind === 'rollback') return this.#acknowledgeAbort();
+      throw abortedError(client, client.abortCause);
+    }
+    if (client.long !== undefined && !isCachePragma(sql, offset)) {
+      this.#moved.interactive.run(kind);
+      return 'stop';
+    }
+    if (this.#moved.mayCompileElsewhere) return this.#runUnseen(kind);
+    if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
+      // After the pause that lets other work run, resume on this connection. Restarting on a shared connection would
+      // compile the long SQL string and block the thread again.
+      response.retryAfterPause(() => response.guard(() => this.run()));
+      return 'stop';
+    }
+    // This statement may change a setting. Take the lock and replay the optimistic transaction first, so that its
+    // earlier statements run with the old setting.
+    if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
+    const connection = client.connection();
+    const { inTransaction } = client;
+    // A read-only client gets a deferred transaction instead of an optimistic one.
+    const isConcurrent = kind === 'begin' && client.level >= LEVEL.write && concurrentBegin(sql, offset) !== undefined;
+    const isBeforeBarrier = response.isBeforeBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
+    // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
+    if (isBeforeBarrier && client.concurrent !== undefined && connection.file.pin === undefined) {
+      response.retryAfterBarrier(() => response.guard(() => this.run()));
+      return 'stop';
+    }
+    // The whole script runs on the newest version, because its first write needs that version.
+    const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
+    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || isBeforeBarrier;
+    if (!inTransaction) connection.lookAt(onNewest ? 'newest' : 'committed');
+    const compiled = this.#compile(kind, onNewest);
+    if (compiled === 'retry') return 'stop';
+    if (compiled === undefined) {
+      if (mode !== 'script') throw emptyStatement();
+      response.succeed(offset === 0);
+      return 'stop';
+    }
+    return mode === 'prepare' ? this.#prepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
+  }
+
+  /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqliteError. */
+  #compile(kind: StatementKind, onNewest: boolean): CompiledSql | 'retry' | undefined {
+    const { clock, pause } = this.#client.engine;
+    const startMs = clock.monotonicMs();
+    let compiled: CompiledSql | undefined;
+    try {
+      compiled = this.#client.compile(this.#request, this.#position.offset);
+    } catch (error) {
+      if (error instanceof SqliteError) this.#optimistic.rejected(kind, error);
+      if (!(error instanceof SqliteError) || onNewest || !this.#response.mayRetry) throw error;
+      this.#response.retryWhenCommitted(this.#restart);
+      return 'retry';
+    } finally {
+      pause.stepped(startMs);
+    }
+    if (compiled === undefined) return compiled;
+    if (this.#moved.staysHere && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
+    // Return "wal" to match C dqlite, which runs in WAL mode.
+    return (compiled.statement.facts & FACT_JOURNAL_MODE) === 0
+      ? compiled
+      : this.#replace(compiled, "SELECT 'wal' AS journal_mode");
+  }
+
+  /** Discards the client's statement, and returns the internal statement `sql` in its place. */
+  #replace(compiled: CompiledSql, sql: string): CompiledSql {
+    this.#finish(compiled);
+    return { ...compiled, statement: compiled.statement.connection.prepareOwn(sql) };
+  }
+
+  #finish(compiled: CompiledSql): void {
+    this.#client.finish(this.#request.key, compiled);
+  }
+
+  #reject(compiled: CompiledSql, error: SqliteError): never {
+    this.#finish(compiled);
+    throw error;
+  }
+
+  #prepared(compiled: CompiledSql, kind: StatementKind): Progress {
+    const { parameterCount } = compiled.statement;
+    // The response depends only on the schema.
+    if (this.#client.earlyAnswers?.admits(compiled.statement, kind) === true) this.#response.seesOnlyCommitted();
+    this.#request.form?.compiled?.(describeStatement(compiled.statement));
+    this.#finish(compiled);
+    refuseTail(this.#request, compiled.tail);
+    this.#response.prepared(parameterCount, compiled.tail);
+    return 'stop';
+  }
+
+  #runCompiled(compiled: CompiledSql, kind: StatementKind, onNewest: boolean): Progress {
+    const client = this.#client;
+    const { mode, sql } = this.#request;
+    const { statement, tail } = compiled;
+    const { connection } = statement;
+    if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTail());
+    if ((statement.facts & FACT_DELETE_DATABASE) !== 0) {
+      this.#finish(compiled);
+      return this.#deleteDatabase(connection, tail);
+    }
+    const { concurrent } = client;
+    const progress = concurrent === undefined ? 'as usual' : this.#optimistic.run(concurrent, compiled, kind);
+    if (progress === 'needs lock') return this.#takeLockEarly(kind);
+    if (progress !== 'as usual') return progress;
+    if (statement.needsLock) return this.#runWithLock(compiled, kind);
+    if (!onNewest) this.#response.seesOnlyCommitted();
+    // Read the schema before the transaction begins. Reading it inside the transaction would pin the current database
+    // version, so a write that had to wait for the lock would fail.
+    if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
+    const mayCommit = kind === 'commit' || kind === 'release';
+    const refusal = mayCommit && client.ownsWriteLock ? commitRefusal(client) : undefined;
+    // A rejected COMMIT leaves the transaction open.
+    if (refusal !== undefined) this.#reject(compiled, refusal);
+    return stepStatement(this.#running, compiled, kind);
+  }
+
+  // --- Writes ---------------------------------------------------------------------------------------------------
+
+  #runWithLock(compiled: CompiledSql, kind: StatementKind): Progress {
+    const client = this.#client;
+    const { store } = client.database;
+    const { file } = compiled.statement.connection;
+    if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
+      // A transaction that has read an old version can never write, so the client must roll back.
+      this.#reject(compiled, new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
+    }
+    const refusal = client.engine.writeRefusal() ?? rightRefusal(client, compiled.statement, kind);
+    if (refusal !== undefined) this.#reject(compiled, refusal);
+    return this.#takeLock({ compiled, kind });
+  }
+
+  /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqliteError. */
+  #runUnseen(kind: StatementKind): Progress {
+    const { database, engine, level } = this.#client;
+    const refusal =
+      engine.writeRefusal() ?? (level < LEVEL.write ? engine.rights.denial(database.key, 'write') : undefined);
+    if (refusal !== undefined) throw refusal;
+    return this.#takeLock({ compiled: undefined, kind });
+  }
+
+  #takeLock(write: LockedWrite): Progress {
+    return this.#lock.take(write) ? this.#runGranted(write) : 'stop';
+  }
+
+  /** Takes the lock for an optimistic transaction, which then replays its recorded statements. */
+  #takeLockEarly(kind: StatementKind): Progress {
+    return this.#takeLock({ compiled: undefined, kind, isTakeover: true });
+  }
+
+  lockGranted(write: LockedWrite): void {
+    if (this.#runGranted(write) === 'next') this.run();
+  }
+
+  startAgain(): void {
+    this.#client.releaseLock();
+    this.#response.whenReady(this.#restart);
+  }
+
+  /** Runs a write once the client holds the lock. */
+  #runGranted({ compiled, kind, isTakeover = false }: LockedWrite): Progress {
+    if (isTakeover) return this.#optimistic.takeOver(kind);
+    if (compiled === undefined) {
+      this.#moved.begin(kind);
+      return 'stop';
+    }
+    const client = this.#client;
+    const { connection } = compiled.statement;
+    if (connection.closed) {
+      // While this write waited, the engine closed the connection to discard uncommitted changes or to restart SQLite.
+      this.startAgain();
+      return 'stop';
+    }
+    const refusal = writeRefusal(client, compiled.statement, kind, compiled.tail - this.#position.offset);
+    if (refusal !== undefined) {
+      this.#finish(compiled);
+      client.statementEnded(kind, undefined);
+      throw refusal;
+    }
+    if (connection.autocommit) connection.lookAt('newest');
+    connection.file.ticket = true;
+    // The previous lock owner may have created newer versions while this write waited.
+    this.#response.seesNewest();
+    const isCurrent = compiled.cookie === connection.file.schemaCookie;
+    return stepStatement(this.#running, isCurrent ? compiled : this.#compileAgain(compiled, kind), kind);
+  }
+
+  /**
+   * Recompiles a write after a schema change. SQLite would do so itself, but it would treat a dropped column in double
+   * quotes as a string, even for clients that have disabled double-quoted strings. Throws SqliteError.
+   */
+  #compileAgain(compiled: CompiledSql, kind: StatementKind): CompiledSql {
+    const client = this.#client;
+    this.#finish(compiled);
+    try {
+      const again = client.compile(this.#request, this.#position.offset);
+      assert(again !== undefined, 'the statement is still there');
+      return again;
+    } catch (error) {
+      client.statementEnded(kind, undefined);
+      throw error;
+    }
+  }
+
+  // --- Statements that SQLite does not run ----------------------------------------------------------------------
+
+  /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect with the COMMIT. */
+  #deleteDatabase(connection: Connection, tail: number): Progress {
+    const refusal = deletionRefusal(this.#client, connection.isWriting);
+    if (refusal !== undefined) throw refusal;
+    this.#client.deleteOnCommit = true;
+    if (this.#position.advance(tail)) return 'next';
+    this.#succeedWithoutRows(false);
+    return 'stop';
+  }
+
+  /** Answers the ROLLBACK of a transaction that the server has already rolled back. */
+  #acknowledgeAbort(): Progress {
+    const client = this.#client;
+    client.connection().lookAt('committed');
+    const compiled = client.compile(this.#request, this.#position.offset);
+    if (compiled === undefined) throw emptyStatement();
+    this.#finish(compiled);
+    if (this.#request.mode === 'query') refuseTail(this.#request, compiled.tail);
+    client.acknowledgeAbort();
+    if (this.#position.advance(compiled.tail)) return 'next';
+    this.#succeedWithoutRows(true);
+    return 'stop';
+  }
+
+  /** Sends RESULT, or ROWS without columns if the request is a QUERY. */
+  #succeedWithoutRows(atOnce: boolean): void {
+    if (needsRows(this.#request)) this.#response.deliverRows(noRows(), atOnce);
+    else this.#response.succeed(atOnce);
+  }
+}
+
+/** A retry cannot succeed on a frozen database, so the error names the freeze. */
+function abortedError({ database: { key }, engine: { rights } }: ClientState, cause: string): SqliteError {
+  return rights.isFrozen(key) ? rights.denial(key, 'write') : transactionAborted(cause);
+}

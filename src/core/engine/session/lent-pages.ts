@@ -1,0 +1,114 @@
+/** The version that a write runner starts from, and the way back for the pages that it changes. */
+
+import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
+import { freePages, unpackPages, type Claim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
+import { databasesFull, SqliteError } from '../../sqlite/index.ts';
+import { DatabaseImage } from '../database/database-image.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
+import { cannotShrink } from '../failure.ts';
+import type { SessionEngine } from '../interfaces.ts';
+import type { PagesStart, WriteResult } from '../runners/write-messages.ts';
+import { isQuerying, newMeter, readMeter, setQuerying, type WriteReport } from '../runners/write-meter.ts';
+
+/** The client that a runner writes for. */
+export interface Lender {
+  readonly engine: SessionEngine;
+  readonly database: ReplicatedDatabase;
+  readonly level: number;
+}
+
+export class LentPages {
+  readonly #client: Lender;
+  /** The client's permission level when the write began. */
+  readonly #level: number;
+  /** Pins the version that the write starts from, for as long as a thread reads it. */
+  #image: DatabaseImage | undefined = undefined;
+  /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
+  #claim: Claim | undefined = undefined;
+  #meter: Uint32Array | undefined = undefined;
+
+  constructor(client: Lender) {
+    this.#client = client;
+    this.#level = client.level;
+  }
+
+  /** Lends the committed version to a runner until `release`. `offset` is the position of its first statement. */
+  lend(offset: number): PagesStart {
+    const { database } = this.#client;
+    const { store } = database;
+    const { pool } = store;
+    this.#image = new DatabaseImage(database);
+    this.#claim = pool.file?.slots.openClaim();
+    this.#meter = newMeter(offset);
+    return {
+      version: this.#image.shared(),
+      claim: this.#claim,
+      meter: this.#meter,
+      mayShrink: store.mayShrink,
+      otherPages: pool.databasePages - store.size,
+      limits: pool.limits,
+    };
+  }
+
+  /** Returns undefined until a runner has taken the write. */
+  report(sql: Uint8Array): WriteReport | undefined {
+    if (this.#meter === undefined) return undefined;
+    const { store } = this.#client.database;
+    return readMeter(this.#meter, sql, store.size - freePages(store.firstPage(store.newest)));
+  }
+
+  stepStarts(): void {
+    if (this.#meter !== undefined) setQuerying(this.#meter, false);
+  }
+
+  get isQuerying(): boolean {
+    return this.#meter !== undefined && isQuerying(this.#meter);
+  }
+
+  /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
+  publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqliteError | undefined {
+    const refusal = this.#refusal('stored' in changed ? changed.stored.size : changed.size, rows);
+    if (refusal === undefined)
+      this.#client.database.changes.publish('stored' in changed ? changed : this.#setOf(changed));
+    return refusal;
+  }
+
+  #setOf({ pages, size }: WrittenPages): WriteSet {
+    const set = this.#client.database.store.begin();
+    set.keepInMemory();
+    unpackPages(pages, set);
+    set.truncate(size);
+    return set;
+  }
+
+  /** Conditions may have changed since the write began. */
+  #refusal(size: number, rows: Uint8Array | undefined): SqliteError | undefined {
+    const { database, engine, level } = this.#client;
+    const { store } = database;
+    const refusal = engine.writeRefusal();
+    if (refusal !== undefined) return refusal;
+    if (level < this.#level) return engine.rights.denial(database.key, 'write');
+    if (size < store.size && !store.mayShrink) return cannotShrink();
+    if (!store.mayHave(size)) return new SqliteError(SQLITE_FULL, databasesFull(store));
+    return admissionRefusal(this.#client, rows);
+  }
+
+  /** Releases the slots and the version that the runner no longer uses. */
+  release(): void {
+    if (this.#claim !== undefined) this.#client.database.store.pool.file!.slots.closeClaim(this.#claim);
+    this.#claim = undefined;
+    this.#image?.release();
+    this.#image = undefined;
+  }
+}
+
+/** Returns an error if the rows of a write would exceed the memory limit for unread responses. */
+export function admissionRefusal({ engine }: Lender, rows: Uint8Array | undefined): SqliteError | undefined {
+  try {
+    if (rows !== undefined) engine.unread.admit(rows.length);
+    return undefined;
+  } catch (error) {
+    if (error instanceof SqliteError) return error;
+    throw error;
+  }
+}

@@ -1,0 +1,121 @@
+/** Acquires the write lock for a request, and keeps the pending write until the lock is granted. */
+
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import type { LockOwner, Waiter } from '../database/write-lock.ts';
+import { databaseLocked } from '../failure.ts';
+import type { ExecutionRequest } from '../request.ts';
+import type { CompiledSql } from '../text/compile.ts';
+import type { ClientState } from './client-state.ts';
+import type { Response } from './response.ts';
+
+export interface LockedWrite {
+  /** Undefined if another thread compiles the write, or it is recompiled later. */
+  readonly compiled: CompiledSql | undefined;
+  readonly kind: StatementKind;
+  /** The transaction is optimistic and must first be converted to a locked one. */
+  readonly isTakeover?: boolean;
+}
+
+/** How a request continues once it has the lock. */
+export interface LockedWork {
+  /** Runs the write. Throws SqliteError. */
+  lockGranted(write: LockedWrite): void;
+  /** Restarts the request from the current statement, because its connection was closed. */
+  startAgain(): void;
+}
+
+export class LockWait implements Waiter {
+  /** The lock belongs to the session, for as long as its transaction writes. */
+  readonly owner: LockOwner;
+  deadlineMs = 0;
+  readonly #client: ClientState;
+  readonly #request: ExecutionRequest;
+  readonly #response: Response;
+  readonly #work: LockedWork;
+  #waiting: LockedWrite | undefined = undefined;
+  /** The deadline, if the client has set its own lock timeout. */
+  #ownEndMs = 0;
+  /** The time and the lock's `grants` when the write joined the queue. */
+  #sinceMs = 0;
+  #grants = 0;
+  #timer: { cancel(): void } | undefined = undefined;
+
+  constructor(client: ClientState, request: ExecutionRequest, response: Response, work: LockedWork) {
+    this.owner = client.holder;
+    this.#client = client;
+    this.#request = request;
+    this.#response = response;
+    this.#work = work;
+  }
+
+  /** Returns whether the client has the lock now. If not, `LockedWork` is called once it does. */
+  take(write: LockedWrite): boolean {
+    const { database, engine, isLeaving, lockTimeoutMs } = this.#client;
+    database.lock.endIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
+    // A group may have begun between two statements of a script, when other clients had their turn.
+    database.closeGroup();
+    if (database.lock.request(this)) return true;
+    this.#waiting = write;
+    this.#sinceMs = engine.clock.monotonicMs();
+    this.#grants = database.lock.grants;
+    this.#response.enter('waitingForLock');
+    if (write.kind === 'begin' || this.#client.inTransaction) this.#client.queuedForLock();
+    if (isLeaving) {
+      this.stop();
+      this.#response.fail(databaseLocked());
+    } else if (lockTimeoutMs === 0) this.#giveUp();
+    else if (lockTimeoutMs !== undefined) {
+      this.#ownEndMs = this.#sinceMs + lockTimeoutMs;
+      this.#timer = engine.clock.setTimer(lockTimeoutMs, () => this.#giveUp());
+    }
+    return false;
+  }
+
+  #giveUp(): void {
+    this.#client.database.lock.withdraw(this);
+    this.#fail();
+  }
+
+  granted(): void {
+    this.#timer?.cancel();
+    const write = this.#waiting!;
+    this.#waiting = undefined;
+    this.#response.enter('running');
+    if (this.#client.engine.sqlite.broken !== undefined) this.#work.startAgain();
+    else this.#response.guard(() => this.#work.lockGranted(write));
+  }
+
+  expired(): void {
+    if (this.#response.state !== 'waitingForLock') return;
+    const nowMs = this.#client.engine.clock.monotonicMs();
+    // Keep waiting if the lock's timeout has expired but the client's has not. After a lock reset, neither has expired.
+    const waitsOn = nowMs >= this.deadlineMs && nowMs < this.#ownEndMs;
+    if (!waitsOn) this.#fail();
+    else if (this.#client.database.lock.request(this)) this.granted();
+  }
+
+  #fail(): void {
+    this.#forget();
+    const { database, engine, storedValues } = this.#client;
+    const { lock } = database;
+    // Applications written for C dqlite match the exact error message.
+    const isPlain = !storedValues && lock.owner?.isUsual !== false;
+    this.#response.fail(
+      engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeWait(this.#sinceMs, this.#grants)),
+    );
+  }
+
+  /** Leaves the queue. */
+  stop(): void {
+    this.#forget();
+    this.#client.database.lock.withdraw(this);
+  }
+
+  #forget(): void {
+    this.#timer?.cancel();
+    const compiled = this.#waiting?.compiled;
+    this.#waiting = undefined;
+    if (compiled !== undefined && !compiled.statement.connection.closed)
+      this.#client.finish(this.#request.key, compiled);
+  }
+}

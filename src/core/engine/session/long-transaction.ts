@@ -1,0 +1,232 @@
+/**
+ * The node's handle to a transaction that has moved to a write runner (design rules, "Long transactions"). It sends one
+ * step at a time, starting with the replay of the record. The client's session keeps the write lock.
+ */
+
+import { Queue } from '../../../base/lib/queue.ts';
+import { SQLITE_BUSY_SNAPSHOT, SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import type { LockOwner } from '../database/write-lock.ts';
+import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
+import type { ReadJob } from '../runners/read-messages.ts';
+import type {
+  Guest,
+  LongWrites,
+  RemoteWrite,
+  RunAction,
+  StepResult,
+  TransactionAction,
+} from '../runners/write-messages.ts';
+import type { WriteReport } from '../runners/write-meter.ts';
+import { statementKind } from '../text/sql-text.ts';
+import { LentPages, type Lender } from './lent-pages.ts';
+import { hasEffect, type TransactionRecord } from './transaction-record.ts';
+
+/** The number of recorded statements in one message. Copying it blocks the main thread for a few milliseconds. */
+const REPLAY_BATCH = 500;
+
+/**
+ * Receives the runner's reply. An error means that the transaction has been aborted. `return` means that the statement
+ * has not run, and that the transaction must return to the client's connection.
+ */
+export type StepCallback = (reply: StepResult | SqliteError | 'return') => void;
+
+export interface Step {
+  readonly action: TransactionAction;
+  /** Undefined for the replay, and if the client no longer waits for the reply. */
+  callback: StepCallback | undefined;
+}
+
+export class LongTransaction implements Guest {
+  readonly pages: LentPages;
+  readonly #client: Lender & { readonly holder: LockOwner };
+  readonly #runners: LongWrites;
+  readonly #record: TransactionRecord;
+  readonly #number: number;
+  readonly #steps = new Queue<Step>();
+  #current: { readonly step: Step; readonly write: RemoteWrite } | undefined = undefined;
+  /** All earlier versions are committed, so the runner may read them. */
+  #mayStart = false;
+  /** A runner has the transaction open, or is about to open it. */
+  #isHosted = false;
+  /** The request whose text the runner has. */
+  #job: ReadJob | undefined = undefined;
+  #computedMs = 0;
+  /** A statement has taken longer than the main thread allows. */
+  #hasSlowStatement = false;
+  /** Why the transaction was lost. */
+  #error: SqliteError | undefined = undefined;
+  #isClosed = false;
+  /** The replay on the runner has returned a different answer. */
+  hasDiverged = false;
+
+  constructor(client: Lender & { readonly holder: LockOwner }, record: TransactionRecord) {
+    this.#client = client;
+    this.#runners = client.engine.writeRunners!;
+    this.#record = record;
+    this.#number = this.#runners.nextNumber();
+    this.pages = new LentPages(client);
+    const statements = record.statements!;
+    for (let start = 0; start === 0 || start < statements.length; start += REPLAY_BATCH) {
+      const action = { kind: 'replay', statements: statements.slice(start, start + REPLAY_BATCH) } as const;
+      this.#steps.push({ action, callback: undefined });
+    }
+  }
+
+  /** Starts the replay when everything before the transaction is committed, because that cannot be undone. */
+  begin(): void {
+    const { database, engine } = this.#client;
+    database.whenAllCommitted(error => {
+      if (error !== undefined) return this.lost(engine.writeRefusal() ?? notLeader());
+      this.#mayStart = true;
+      this.#sendNext();
+    });
+  }
+
+  /** Whether the main thread could replay the transaction within its time limit. */
+  get mayReturn(): boolean {
+    return this.#record.statements !== undefined && !this.#hasSlowStatement;
+  }
+
+  report(): WriteReport | undefined {
+    return this.#job && this.pages.report(this.#job.sql);
+  }
+
+  /** Calls back once and asynchronously, unless the step is canceled. */
+  send(action: RunAction | { readonly kind: 'more' }, callback: StepCallback): Step {
+    const step = { action, callback };
+    if (this.#isClosed) this.#failLater(step);
+    else this.#steps.push(step);
+    this.#sendNext();
+    return step;
+  }
+
+  /** Whether the runner is executing this step, and it is a query. */
+  isQuerying(step: Step): boolean {
+    return this.#current?.step === step && this.pages.isQuerying;
+  }
+
+  /** Stops a step. That aborts the transaction, unless the step turns out to have had no effect. */
+  cancel(step: Step): void {
+    step.callback = undefined;
+    this.#steps.remove(step);
+    if (this.#current?.step === step) this.#stopCurrent();
+  }
+
+  /** Must be called when the transaction has ended on the node, or has returned to it. */
+  close(cause = 'it has ended'): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#error ??= this.#client.engine.writeRefusal() ?? transactionAborted(cause);
+    for (const step of this.#steps.drain()) this.#failLater(step);
+    if (this.#current === undefined) return this.#sendNext();
+    this.#failLater(this.#current.step);
+    this.#stopCurrent();
+  }
+
+  lost(error: SqliteError): void {
+    this.#isHosted = false;
+    const step = this.#current?.step;
+    this.#current = undefined;
+    if (step !== undefined) this.#steps.unshift(step);
+    if (this.#isClosed) return this.#sendNext();
+    if (!this.#runners.isAvailable) this.#tryReturn();
+    this.#abort(error);
+  }
+
+  /** Lets the waiting statement run on the main thread, if the transaction can return there. That closes this object. */
+  #tryReturn(step: Step | undefined = this.#steps.peekLast()): void {
+    if (step?.action.kind === 'run' && this.mayReturn) this.#reply(step, 'return');
+  }
+
+  #abort(error: SqliteError): void {
+    if (this.#isClosed) return;
+    this.#error = error;
+    this.#client.holder.abort(error);
+    this.close();
+  }
+
+  #failLater(step: Step): void {
+    this.#client.engine.clock.defer(() => this.#reply(step, this.#error!));
+  }
+
+  #reply(step: Step, reply: StepResult | SqliteError | 'return'): void {
+    const { callback } = step;
+    step.callback = undefined;
+    callback?.(reply);
+  }
+
+  #stopCurrent(): void {
+    if (this.#runners.stop(this.#current!.write)) return;
+    // No runner has seen the step.
+    this.#current = undefined;
+    this.#sendNext();
+  }
+
+  #sendNext(): void {
+    if (this.#current !== undefined) return;
+    if (this.#isClosed && !this.#isHosted) {
+      this.pages.release();
+      return this.#runners.leave(this);
+    }
+    if (!this.#mayStart) return;
+    const step: Step | undefined = this.#isClosed
+      ? { action: { kind: 'close' }, callback: undefined }
+      : this.#steps.shift();
+    if (step === undefined) return;
+    const { maxStatementMs, maxStepMs } = this.#client.engine.options;
+    const write: RemoteWrite = {
+      number: this.#runners.nextNumber(),
+      guest: this,
+      // A move must not lower the limit.
+      maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
+      start: () => ({ transaction: this.#number, action: this.#start(step.action) }),
+      done: result => this.#done(step, result),
+      failed: error => this.lost(error),
+    };
+    this.#current = { step, write };
+    this.pages.stepStarts();
+    this.#runners.start(write);
+  }
+
+  #start(action: TransactionAction): TransactionAction {
+    if (action.kind === 'replay' && !this.#isHosted) {
+      this.#isHosted = true;
+      return { ...action, opens: { pages: this.pages.lend(0), needsBegin: this.#record.needsBegin } };
+    }
+    if (action.kind !== 'run') return action;
+    if (action.job === this.#job) return { ...action, job: undefined };
+    this.#job = action.job;
+    return action;
+  }
+
+  #done(step: Step, result: StepResult): void {
+    const { isOpen, failure, traits, computedMs } = result;
+    const { kind } = step.action;
+    const { maxStepMs } = this.#client.engine.options;
+    const { action } = step;
+    const hasChanged =
+      action.kind === 'run' &&
+      traits !== undefined &&
+      (result.isRefused ||
+        (result.hasRun === true && hasEffect(traits, statementKind(action.job!.sql, action.offset), undefined)));
+    if (hasChanged && computedMs - this.#computedMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
+    this.#computedMs = computedMs;
+    this.#isHosted = isOpen;
+    this.#current = undefined;
+    if (this.#isClosed) return this.#sendNext();
+    if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
+    // The main thread has a larger heap, and the statistics that the statements were first planned with.
+    if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryReturn(kind === 'replay' ? undefined : step);
+    const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
+    if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);
+    // A reply that ends the transaction has closed it by now.
+    if (!isOpen || (hasChanged && !isAnswered)) {
+      this.#abort(
+        kind === 'run' || failure === undefined ? statementCanceled() : new SqliteError(failure.code, failure.message),
+      );
+    }
+    if (step.callback !== undefined) this.#failLater(step);
+    this.#sendNext();
+  }
+}

@@ -1,0 +1,183 @@
+/**
+ * A slow autocommit write, or a whole transaction in one SQL string. It runs on a runner and holds the write lock until
+ * its changed pages are published here (design rules, "Long writes"). Until then it has no effect, so it can be
+ * canceled at any time.
+ */
+
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { FACT_DEFINES, SqliteError, type Statement } from '../../sqlite/index.ts';
+import type { ClientState } from './client-state.ts';
+import { notLeader } from '../failure.ts';
+import type { LockOwner } from '../database/write-lock.ts';
+import { LentPages } from './lent-pages.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { countersOf } from '../rows/run-statement.ts';
+import { readJobOf } from '../runners/read-job.ts';
+import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
+import type { WriteReport } from '../runners/write-meter.ts';
+import { isLongChange, statementName } from '../text/sql-text.ts';
+
+/** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_PAGES` pages. */
+const READS_ALL: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
+const LARGE_PAGES = 4096;
+
+export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
+  readonly error: SqliteError | undefined;
+  /** The version that the write has made; 0 if none. */
+  readonly version: number;
+}
+
+/**
+ * Whether an autocommit write can run on another thread. Temporary tables and some settings are on the client's
+ * connection only.
+ */
+export function mayMove(
+  { engine: { writeRunners }, isBound }: Pick<ClientState, 'engine' | 'isBound'>,
+  { isReadOnly }: Statement,
+  kind: StatementKind,
+): boolean {
+  if (writeRunners?.isAvailable !== true || isBound || isReadOnly) return false;
+  return kind === 'change' || kind === 'vacuum' || kind === 'other';
+}
+
+/** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
+export function mayCompileElsewhere(
+  { engine: { writeRunners }, isBound, isLocal, inTransaction }: ClientState,
+  { mode, sql }: Pick<WriteJob, 'mode' | 'sql'>,
+  offset: number,
+): boolean {
+  if (isBound || isLocal || inTransaction || mode === 'prepare') return false;
+  return writeRunners?.isAvailable === true && isLongChange(sql, offset);
+}
+
+/** Whether the write at `offset` is known to be slow, so that it need not be tried on this thread. */
+export function isKnownAsLong(
+  { database, engine }: ClientState,
+  { facts }: Statement,
+  { sql, key }: ExecutionRequest,
+  offset: number,
+): boolean {
+  if (engine.options.maxFastWriteMs === 0 || (offset === 0 && database.longTexts.has(key))) return true;
+  if (database.store.size <= LARGE_PAGES) return false;
+  const name = statementName(sql, offset);
+  // With IF NOT EXISTS there may be nothing to create.
+  return READS_ALL.has(name) && (name !== 'CREATE INDEX' || (facts & FACT_DEFINES) !== 0);
+}
+
+/** Returns what a thread needs to run the write, or transaction, at `offset`. */
+export function writeJobOf(
+  client: ClientState,
+  request: ExecutionRequest,
+  offset: number,
+  skippedParameters: number,
+  isTransaction: boolean,
+): WriteJob {
+  const { engine, database, storedValues, level } = client;
+  return {
+    ...readJobOf(request, storedValues, engine.clock.wallMs()),
+    offset,
+    isTransaction,
+    skippedParameters,
+    mode: request.mode,
+    counters: countersOf(client),
+    level,
+    database: { key: database.key },
+    flags: client.connection().flags,
+  };
+}
+
+export class LongWrite implements RemoteWrite, LockOwner {
+  readonly idleSince = undefined;
+  readonly isUsual = false;
+  readonly number: number;
+  readonly #client: ClientState;
+  readonly #job: WriteJob;
+  readonly #ended: (outcome: LongWriteOutcome) => void;
+  readonly #pages: LentPages;
+  #isOver = false;
+
+  /** `ended` is called once, unless `cancel` is called before. */
+  constructor(client: ClientState, job: WriteJob, ended: (outcome: LongWriteOutcome) => void) {
+    this.number = client.engine.writeRunners!.nextNumber();
+    this.#client = client;
+    this.#job = job;
+    this.#ended = ended;
+    this.#pages = new LentPages(client);
+  }
+
+  /** Runs the write when everything before it is committed. The client must have passed its write lock to it. */
+  begin(): void {
+    const { database, engine } = this.#client;
+    // The thread reads pages for a long time, so they must not be undone.
+    database.whenAllCommitted(error => {
+      if (this.#isOver) return;
+      if (error === undefined && database.lock.owner === this) engine.writeRunners!.start(this);
+      else this.abort(engine.writeRefusal() ?? notLeader());
+    });
+  }
+
+  describe(): string {
+    const { sql, offset, isTransaction } = this.#job;
+    return `${isTransaction ? 'a transaction' : statementName(sql, offset)} has been running`;
+  }
+
+  /** Returns undefined until a runner has taken the write. */
+  report(): WriteReport | undefined {
+    return this.#pages.report(this.#job.sql);
+  }
+
+  /** Ends the write, and does not call `ended`. It has changed nothing. */
+  cancel(): void {
+    if (this.#isOver) return;
+    this.#isOver = true;
+    const { database, engine } = this.#client;
+    engine.writeRunners!.stop(this);
+    database.lock.release(this);
+  }
+
+  /** Ends the write with an error. It has changed nothing. */
+  abort(error: SqliteError): void {
+    if (this.#isOver) return;
+    this.cancel();
+    const { counters, flags, isTransaction, offset } = this.#job;
+    const nothing = { isRefused: false, tail: offset, parameterCount: 0, rows: undefined, version: 0 };
+    this.#ended({ ...nothing, counters, flags, error, isOpen: isTransaction, computedMs: Infinity });
+  }
+
+  // --- From the thread ------------------------------------------------------------------------------------------
+
+  start(): WriteStart {
+    this.#client.meter?.runnerStarted();
+    return { ...this.#job, ...this.#pages.lend(this.#job.offset) };
+  }
+
+  done(result: WriteResult): void {
+    const { changed } = result;
+    const isWanted = !this.#isOver && changed !== undefined;
+    const refusal = isWanted ? this.#pages.publish(changed, result.rows) : undefined;
+    this.#pages.release();
+    const version = isWanted && refusal === undefined ? this.#client.database.store.newest : 0;
+    if (!this.#isOver) this.#finish(result, refusal, version);
+  }
+
+  /** Responds before releasing the lock, so that responses follow the order of their versions. */
+  #finish({ failure, ...result }: WriteResult, refusal: SqliteError | undefined, version: number): void {
+    this.#isOver = true;
+    let error = refusal;
+    if (error === undefined && failure !== undefined) {
+      error = new SqliteError(failure.code, failure.message, failure.offset);
+      error.keptRows = version > 0;
+    }
+    // SQLite counts in the same way when a commit fails.
+    const { totalChanges } = this.#job.counters;
+    const { counters } = result;
+    const after = refusal === undefined ? counters : { ...counters, changes: 0, totalChanges };
+    this.#ended({ ...result, counters: after, error, version });
+    this.#client.database.lock.release(this);
+  }
+
+  failed(error: SqliteError): void {
+    this.#pages.release();
+    this.abort(error);
+  }
+}

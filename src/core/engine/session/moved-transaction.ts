@@ -1,0 +1,331 @@
+/**
+ * Runs the statements of a request while its transaction is on a runner (`long-transaction.ts`), and moves the
+ * transaction there and back. Meanwhile the client's dedicated connection holds an empty write transaction, so the
+ * session treats its lock, its timeouts and its settings as usual.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { Writer } from '../../../base/lib/bytes.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
+import { FACT_SETTING, SqliteError, type Connection } from '../../sqlite/index.ts';
+import { emptyStatement, statementCanceled, transactionAborted } from '../failure.ts';
+import { defaultEngineOptions, SLICE_MS } from '../options.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { countersOf } from '../rows/run-statement.ts';
+import type { Failure } from '../runners/read-messages.ts';
+import { RemoteRead } from '../runners/remote-read.ts';
+import { answerOf, isUnrepeatable, NO_EFFECT, replay } from '../runners/replay.ts';
+import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
+import { wantsKeysOff } from '../text/useless-pragma.ts';
+import type { ClientState } from './client-state.ts';
+import { admissionRefusal } from './lent-pages.ts';
+import { LongTransaction, type Step } from './long-transaction.ts';
+import { RemoteRows } from './moving-rows.ts';
+import type { Response } from './response.ts';
+import type { TextPosition } from './text-position.ts';
+import { hasEffect, TransactionRecord } from './transaction-record.ts';
+
+const errorOf = ({ code, message, offset }: Failure): SqliteError => new SqliteError(code, message, offset);
+
+export class MovedTransaction {
+  readonly #client: ClientState;
+  readonly #request: ExecutionRequest;
+  readonly #response: Response;
+  readonly #position: TextPosition;
+  /** Resumes the request at the current statement. */
+  readonly #resume: () => void;
+  /** Stops what the request is waiting for. */
+  #cancel: (() => void) | undefined = undefined;
+  /** The step that the request is waiting for. */
+  #step: Step | undefined = undefined;
+  /** The client has sent an INTERRUPT, which could not stop the request at once. */
+  #isInterrupted = false;
+  #interruptTimer: { cancel(): void } | undefined = undefined;
+
+  constructor(
+    client: ClientState,
+    request: ExecutionRequest,
+    response: Response,
+    position: TextPosition,
+    resume: () => void,
+  ) {
+    this.#client = client;
+    this.#request = request;
+    this.#response = response;
+    this.#position = position;
+    this.#resume = resume;
+  }
+
+  /** Moves the transaction to a runner, and runs the current statement there. Throws SqliteError. */
+  begin(kind: StatementKind): void {
+    const client = this.#client;
+    const connection = client.connection();
+    const record = (client.record ??= new TransactionRecord(client, true));
+    // An interrupted statement has rolled the transaction back, which resets `defer_foreign_keys`.
+    const flags = connection.autocommit ? record.flags : connection.flags;
+    this.#restart(connection, kind, true);
+    connection.flags = flags;
+    client.mayHaveWritten = true;
+    record.exempt(record.jobOf(this.#request));
+    const long = (client.long = new LongTransaction(client, record));
+    this.#send(long, kind);
+    long.begin();
+  }
+
+  /** Replaces the transaction on the client's connection by an empty one. Throws SqliteError. */
+  #restart(connection: Connection, kind: StatementKind, needsBegin: boolean, reloadsStatistics = false): void {
+    try {
+      connection.sqlite.limited({ maxStepMs: 0 }, () => {
+        connection.rollBack();
+        if (reloadsStatistics) connection.forgetSchema();
+        connection.lookAt('newest');
+        if (needsBegin) connection.execute('BEGIN IMMEDIATE');
+      });
+    } catch (error) {
+      if (error instanceof SqliteError) this.#client.statementEnded(kind, error, true);
+      throw error;
+    }
+  }
+
+  /** Runs the current statement of a transaction that has moved. Throws SqliteError. */
+  run(kind: StatementKind): void {
+    const { long, record } = this.#client;
+    if (!long!.mayReturn) record!.drop();
+    // Without its record, the transaction could never return. So far the main thread was fast enough for it.
+    const isEnding = kind === 'commit' || kind === 'rollback';
+    if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#return(long!, kind);
+    else this.#send(long!, kind);
+  }
+
+  #send(long: LongTransaction, kind: StatementKind): void {
+    const client = this.#client;
+    const { engine, database, level } = client;
+    const { mode, mayHaveTail } = this.#request;
+    const { offset, usedParameters } = this.#position;
+    const { wallMs, seed } = engine.sqlite.moment();
+    const statement = {
+      job: client.record!.jobOf(this.#request),
+      mode,
+      offset,
+      usedParameters,
+      moment: { wallMs, seed: seed.slice() },
+      counters: countersOf(client),
+      flags: client.connection().flags,
+      keepsChildren: client.wantsKeysOff,
+    };
+    const error = engine.writeRefusal();
+    const refusal = error && { code: error.code, message: error.message, offset: -1 };
+    const rights = { level, database: { key: database.key }, refusal };
+    this.#response.enter('inLongWrite');
+    this.#response.meter.runnerStarted();
+    const step = long.send({ kind: 'run', ...statement, ...rights, mayHaveTail, mayReturn: long.mayReturn }, reply => {
+      if (reply !== 'return' && !(reply instanceof SqliteError)) this.#response.meter.runnerReplied(reply.work);
+      this.#proceed(() => {
+        if (reply === 'return') this.#return(long, kind);
+        else if (!(reply instanceof SqliteError)) this.#ran(long, statement, kind, reply);
+        // The transaction was aborted while the ROLLBACK waited, which must still succeed.
+        else if (kind === 'rollback') this.#resume();
+        else this.#fail(reply);
+      });
+    });
+    this.#step = step;
+    this.#cancel = () => long.cancel(step);
+    if (this.#isInterrupted) this.#cancelLater();
+  }
+
+  /**
+   * Handles an INTERRUPT. Returns true if the caller may cancel the request now. Canceling a write aborts its transaction,
+   * so a write first gets as much time as on the main thread, where it cannot be interrupted.
+   */
+  interrupt(): boolean {
+    if (this.#cancel === undefined) return true;
+    if (this.#step !== undefined && this.#client.long?.isQuerying(this.#step) === true) return true;
+    this.#isInterrupted = true;
+    if (this.#step !== undefined) this.#cancelLater();
+    return false;
+  }
+
+  #cancelLater(): void {
+    const { clock, options } = this.#client.engine;
+    this.#interruptTimer ??= clock.setTimer(options.maxStepMs || defaultEngineOptions.maxStepMs, () => {
+      this.cancel();
+      if (this.#response.state !== 'ended') this.#response.failNow(new SqliteError(SQLITE_INTERRUPT, 'interrupted'));
+    });
+  }
+
+  /** The caller must end the request or fail it. */
+  cancel(): void {
+    const cancel = this.#cancel;
+    this.#stopWaiting();
+    cancel?.();
+  }
+
+  #stopWaiting(): void {
+    this.#interruptTimer?.cancel();
+    this.#cancel = this.#step = this.#interruptTimer = undefined;
+  }
+
+  #proceed(work: () => void): void {
+    this.#stopWaiting();
+    if (this.#response.state === 'ended') return;
+    this.#response.enter('running');
+    this.#response.guard(work);
+  }
+
+  #fail(error: SqliteError): void {
+    // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
+    if (error.code === SQLITE_IOERR_NOT_LEADER) this.#response.failNow(error);
+    else this.#response.fail(error);
+  }
+
+  // --- Replies --------------------------------------------------------------------------------------------------
+
+  #ran(long: LongTransaction, statement: TransactionStatement, kind: StatementKind, result: StepResult): void {
+    const client = this.#client;
+    const response = this.#response;
+    const position = this.#position;
+    const { mode, form } = this.#request;
+    const { traits, tail, parameterCount, description, isOpen } = result;
+    const rows = result.rows && writerOf(result.rows);
+    const error = this.#takeEffects(long, statement, kind, result, rows);
+    if (isOpen && traits?.isQuery === true && mode === 'query' && (result.hasMore === true || error !== undefined)) {
+      return response.stream(new RemoteRows(client.engine, this.#restOfRows(long, statement, result)), () => {});
+    }
+    if (error !== undefined) return this.#fail(error);
+    if (traits === undefined) {
+      if (mode !== 'script') throw emptyStatement();
+      return response.succeed(false);
+    }
+    if (mode === 'prepare') {
+      if (description !== undefined) form?.compiled?.(description);
+      return response.prepared(parameterCount, tail);
+    }
+    position.goTo(position.offset, position.usedParameters + parameterCount);
+    if (position.advance(tail)) this.#resume();
+    else if (rows === undefined || mode !== 'query') response.succeed(false);
+    else response.deliverRows(rows, false, traits.isQuery);
+  }
+
+  /** Updates the client's state and the database, like `noteEffects`. Returns the statement's error. */
+  #takeEffects(
+    long: LongTransaction,
+    statement: TransactionStatement,
+    kind: StatementKind,
+    result: StepResult,
+    rows: Writer | undefined,
+  ): SqliteError | undefined {
+    const client = this.#client;
+    const connection = client.connection();
+    const { sql, key } = this.#request;
+    const { traits, tail, counters, changed, isOpen, hasRun } = result;
+    let error = result.failure && errorOf(result.failure);
+    if (traits !== undefined && (traits.facts & FACT_SETTING) !== 0) {
+      // Compiling a setting applies it, and marks the connection as one that must be kept.
+      client.finish(key, client.compile(this.#request, statement.offset)!);
+    }
+    const record = client.record!;
+    if (result.read !== undefined) record.addAdmitted({ ...statement, ...result.read, rowid: undefined });
+    if (hasRun === true && traits !== undefined) {
+      client.takeCounters(counters);
+      if (result.hasNoEffect === true) record.addAdmitted({ ...statement, answer: NO_EFFECT, rowid: undefined });
+      else if (isUnrepeatable(traits, error)) record.drop();
+      if (isOpen && hasEffect(traits, kind, error)) {
+        const answer = answerOf(error === undefined ? { result: rows, error } : { result: undefined, error }, counters);
+        record.addAdmitted({ ...statement, answer, rowid: error === undefined ? counters.lastInsertId : undefined });
+      }
+      if (error === undefined && !traits.isReadOnly) client.transactionWrites++;
+      if (kind === 'pragma' && client.storedValues) {
+        client.wantsKeysOff = wantsKeysOff(sql, statement.offset, tail, client.wantsKeysOff);
+      }
+      // The runner cannot undo this statement alone any more.
+      const refusal = isOpen ? admissionRefusal(client, result.rows) : undefined;
+      error = refusal ?? error;
+      if (refusal !== undefined) connection.rollBack();
+    }
+    if (isOpen && !connection.autocommit) connection.flags = result.flags;
+    else connection.rollBack();
+    if (changed !== undefined) {
+      error = long.pages.publish(changed, undefined);
+      if (error === undefined) this.#response.published(client.database.store.newest, tail);
+    }
+    client.statementEnded(kind, error, true);
+    return error;
+  }
+
+  /** Returns the result of a query whose first chunk has arrived. */
+  #restOfRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RemoteRead<undefined> {
+    const { engine, record } = this.#client;
+    const { clock, unread } = engine;
+    let step: Step | undefined;
+    const receive = (reply: StepResult | SqliteError | 'return'): void => {
+      step = undefined;
+      assert(reply !== 'return', 'a query needs nothing from the main thread');
+      if (reply instanceof SqliteError) return read.failed(reply);
+      const { rows, hasMore, failure } = reply;
+      if (reply !== first && reply.read !== undefined) record!.amend(reply.read);
+      if (reply !== first) this.#response.meter.runnerReplied(reply.work);
+      if (failure === undefined) read.received(rows!, hasMore !== true);
+      else read.failedAfter(rows, errorOf(failure));
+    };
+    const read: RemoteRead<undefined> = new RemoteRead(0, job, undefined, {
+      clock,
+      unread,
+      wants: () => void (step = long.send({ kind: 'more' }, receive)),
+      drop: () => step && long.cancel(step),
+    });
+    receive(first);
+    return read;
+  }
+
+  // --- The way back ---------------------------------------------------------------------------------------------
+
+  /** Replays the transaction on the client's connection, and then runs the current statement there. */
+  #return(long: LongTransaction, kind: StatementKind): void {
+    const client = this.#client;
+    const { engine, holder, record } = client;
+    const connection = client.connection();
+    const { flags } = connection;
+    const statements = record!.statements!.values();
+    client.long = undefined;
+    long.close();
+    record!.drop();
+    // Plan with the statistics that produced the recorded answers. Old ones are reloaded after the transaction.
+    client.hasNewSchema ||= long.hasDiverged;
+    this.#restart(connection, kind, record!.needsBegin, !long.hasDiverged);
+    const replaySlice = (): void => {
+      if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');
+      const startMs = engine.clock.monotonicMs();
+      try {
+        for (const recorded of statements) {
+          replay(connection, recorded, engine.options);
+          if (engine.clock.monotonicMs() - startMs >= SLICE_MS) return this.#yield(startMs, replaySlice);
+        }
+        // Keep reading this version, even if no statement has written and the lock is released.
+        connection.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
+      } catch (error) {
+        if (error instanceof SqliteError) holder.abort(error);
+        throw error;
+      }
+      connection.flags = flags;
+      client.statementEnded(kind, undefined, true);
+      this.#resume();
+    };
+    replaySlice();
+  }
+
+  /** Lets other clients run. A partly replayed transaction is aborted if its request ends meanwhile. */
+  #yield(startMs: number, next: () => void): void {
+    const { engine, holder } = this.#client;
+    this.#response.enter('inLongWrite');
+    this.#cancel = () => holder.abort(statementCanceled());
+    engine.pause.stepped(startMs);
+    engine.pause.whenOver(() => this.#response.whenReady(() => this.#proceed(next)));
+  }
+}
+
+function writerOf(bytes: Uint8Array): Writer {
+  const writer = new Writer(bytes.length);
+  writer.raw(bytes);
+  return writer;
+}

@@ -1,0 +1,171 @@
+/**
+ * Restarts a slow write on a runner (`long-write.ts`). If the same SQL string began its transaction, the whole
+ * transaction restarts.
+ */
+
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
+import type { Statement } from '../../sqlite/index.ts';
+import { clientLeft } from '../failure.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { isLongChange } from '../text/sql-text.ts';
+import type { ClientState } from './client-state.ts';
+import { LongWrite, mayCompileElsewhere, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
+import { MovedTransaction } from './moved-transaction.ts';
+import { mayMoveTransaction } from './recorded-step.ts';
+import type { Response } from './response.ts';
+import type { TextPosition } from './text-position.ts';
+import { TextTransaction } from './text-transaction.ts';
+
+/** A longer INSERT, REPLACE, UPDATE or DELETE can take a second to compile, which justifies moving its transaction. */
+const MOVING_CHANGE_SIZE = 4 * 1024 * 1024;
+
+export class MovedWrite {
+  readonly #client: ClientState;
+  readonly #request: ExecutionRequest;
+  readonly #response: Response;
+  readonly #position: TextPosition;
+  /** Resumes the request at the current statement, on the client's connection. */
+  readonly #goOn: () => void;
+  /** The write, while it runs on another thread. */
+  #long: LongWrite | undefined = undefined;
+  /** The open transaction, if this request began it. */
+  #transaction: TextTransaction | undefined = undefined;
+  #interactive: MovedTransaction | undefined = undefined;
+  /** The request's transaction turned out to need the dedicated connection. It already holds the write lock. */
+  staysHere = false;
+
+  constructor(
+    client: ClientState,
+    request: ExecutionRequest,
+    response: Response,
+    position: TextPosition,
+    goOn: () => void,
+  ) {
+    this.#client = client;
+    this.#request = request;
+    this.#response = response;
+    this.#position = position;
+    this.#goOn = goOn;
+  }
+
+  /** Handles a transaction that spans several requests. */
+  get interactive(): MovedTransaction {
+    this.#interactive ??= new MovedTransaction(this.#client, this.#request, this.#response, this.#position, this.#goOn);
+    return this.#interactive;
+  }
+
+  /** Whether the current statement may move to a runner if it is slow. */
+  mayMove(statement: Statement, kind: StatementKind): boolean {
+    if (!this.#client.inTransaction) return mayMove(this.#client, statement, kind);
+    return this.#transaction?.mayMove(kind, this.#position.offset) === true;
+  }
+
+  /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
+  get mayCompileElsewhere(): boolean {
+    const { offset } = this.#position;
+    if (!this.#client.inTransaction) return mayCompileElsewhere(this.#client, this.#request, offset);
+    const { sql, mode } = this.#request;
+    if (this.#transaction?.mayMove('change', offset) === true) return isLongChange(sql, offset);
+    if (sql.length - offset <= MOVING_CHANGE_SIZE || mode === 'prepare') return false;
+    return mayMoveTransaction(this.#client) && isLongChange(sql, offset, MOVING_CHANGE_SIZE);
+  }
+
+  /** Must be called after each autocommit statement, and each BEGIN. */
+  autocommitEnded(kind: StatementKind): void {
+    const { mode, sql } = this.#request;
+    const { offset, usedParameters } = this.#position;
+    const isBegun = kind === 'begin' && mode === 'script' && !this.staysHere;
+    this.#transaction = isBegun ? new TextTransaction(this.#client, sql, offset, usedParameters) : undefined;
+  }
+
+  /** Restarts the current write on a runner. It must have changed nothing here. Throws SqliteError. */
+  begin(kind: StatementKind): void {
+    const client = this.#client;
+    const position = this.#position;
+    const connection = client.connection();
+    const transaction = client.inTransaction ? this.#transaction : undefined;
+    if (client.inTransaction && transaction?.mayMove(kind, position.offset) !== true)
+      return this.interactive.begin(kind);
+    transaction?.rollBack(connection);
+    const { offset, usedParameters } = transaction ?? position;
+    position.goTo(offset, usedParameters);
+    const isTransaction = transaction !== undefined;
+    const ended = (): void => client.statementEnded(isTransaction ? 'rollback' : kind, undefined);
+    connection.letGo();
+    if (client.isLeaving) {
+      ended();
+      throw clientLeft();
+    }
+    this.#response.enter('inLongWrite');
+    const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
+    const long = new LongWrite(client, job, outcome => this.#ended(outcome, isTransaction));
+    this.#long = long;
+    client.passLock(long);
+    // First end the statement here: the write may fail before `begin` returns.
+    ended();
+    long.begin();
+  }
+
+  /** Handles an INTERRUPT. Returns true if the caller may cancel the request now. */
+  interrupt(): boolean {
+    return this.#interactive?.interrupt() ?? true;
+  }
+
+  /** Cancels the write, if any. The caller must end the request or fail it. */
+  cancel(): void {
+    this.#interactive?.cancel();
+    this.#long?.cancel();
+    this.#long = undefined;
+  }
+
+  #ended(outcome: LongWriteOutcome, isTransaction: boolean): void {
+    const { error, version, computedMs } = outcome;
+    const client = this.#client;
+    const { database, engine, holder } = client;
+    const response = this.#response;
+    const long = this.#long!;
+    this.#long = undefined;
+    const { maxStepMs, maxFastWriteMs } = engine.options;
+    // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock
+    // and let the statement fail again on this thread, if it was fast enough.
+    const runsAgain = outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity));
+    if (outcome.script !== undefined) {
+      if (!runsAgain) response.meter.scriptRan(outcome.script);
+      response.meter.runnerReplied(outcome.work);
+    }
+    response.enter('running');
+    if (runsAgain) {
+      this.staysHere = true;
+      database.lock.pass(long, holder);
+      response.whenReady(() => response.guard(this.#goOn));
+      return;
+    }
+    client.takeCounters(outcome.counters);
+    if (client.openConnection !== undefined) client.openConnection.flags = outcome.flags;
+    if (version > 0) response.published(version, outcome.tail);
+    if (!isTransaction && computedMs < maxFastWriteMs / 2) database.longTexts.delete(this.#request.key);
+    if (error === undefined) return this.#succeeded(outcome);
+    // The transaction was rolled back on the client's connection before it moved. An undo may have closed that since.
+    if (outcome.isOpen) client.refuseUntilRollback(error.message);
+    // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
+    if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
+    else response.fail(error);
+  }
+
+  #succeeded({ rows, tail, parameterCount }: LongWriteOutcome): void {
+    const response = this.#response;
+    const position = this.#position;
+    position.goTo(position.offset, position.usedParameters + parameterCount);
+    if (position.advance(tail)) {
+      this.#client.engine.clock.defer(() => response.whenReady(() => response.guard(this.#goOn)));
+    } else if (rows === undefined || this.#request.mode !== 'query') {
+      response.succeed(false);
+    } else {
+      const spool = new Writer(rows.length);
+      spool.raw(rows);
+      response.deliverRows(spool, false);
+    }
+  }
+}

@@ -1,0 +1,148 @@
+/** Runs the statements of a request while its client is in an optimistic transaction (`concurrent-transaction.ts`). */
+
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SqliteError, type Statement } from '../../sqlite/index.ts';
+import { nestedBegin } from '../failure.ts';
+import { needsRows } from '../request.ts';
+import type { CompiledSql } from '../text/compile.ts';
+import { commitRefusal, rightRefusal } from '../text/refusal.ts';
+import { hasStatement } from '../text/sql-text.ts';
+import { ConcurrentCommit } from './concurrent-commit.ts';
+import type { ConcurrentTransaction, Part } from './concurrent-transaction.ts';
+import type { Progress, RunningRequest } from './statement-step.ts';
+import { TransactionRecord } from './transaction-record.ts';
+
+export class OptimisticStatements {
+  readonly #running: RunningRequest;
+  /** Resumes the request at its current statement. */
+  readonly #resume: () => void;
+  /** The COMMIT has already been attempted in a write group. */
+  #commitsAlone = false;
+
+  constructor(running: RunningRequest, resume: () => void) {
+    this.#running = running;
+    this.#resume = resume;
+  }
+
+  /**
+   * Runs a statement without the lock. Returns `as usual` if the caller must run it like any other statement. Returns
+   * `needs lock` if the statement was discarded, and the caller must take the lock and call `takeOver`. Throws
+   * SqliteError.
+   */
+  run(
+    transaction: ConcurrentTransaction,
+    compiled: CompiledSql,
+    kind: StatementKind,
+  ): Progress | 'as usual' | 'needs lock' {
+    const { client, request } = this.#running;
+    if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
+    const { statement, tail } = compiled;
+    // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
+    const refusal =
+      kind === 'begin' ? nestedBegin() : statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
+    if (refusal === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
+    client.finish(request.key, compiled);
+    if (refusal !== undefined) throw refusal;
+    transaction.allowNewRowids(request);
+    return this.#commitInGroup(transaction, tail) ? 'stop' : 'needs lock';
+  }
+
+  /** Must be called if the current statement could not be compiled. */
+  rejected(kind: StatementKind, error: SqliteError): void {
+    this.#running.client.concurrent?.refused(this.#part(kind), error);
+  }
+
+  /**
+   * Converts the transaction to a locked one. The request then resumes at its current statement. Throws SqliteError.
+   */
+  takeOver(kind: StatementKind): Progress {
+    const { client, response } = this.#running;
+    const { concurrent } = client;
+    if (concurrent === undefined) {
+      // The server aborted the transaction in the meantime.
+      client.releaseLock();
+      return 'next';
+    }
+    response.seesNewest();
+    try {
+      const refusal = commitRefusal(client);
+      if (refusal !== undefined) throw refusal;
+      if (!concurrent.takeOver(client.connection())) {
+        const proceed = (): void => {
+          if (this.takeOver(kind) === 'next') this.#resume();
+        };
+        client.engine.clock.defer(() => response.whenReady(() => response.guard(proceed)));
+        return 'stop';
+      }
+    } catch (error) {
+      if (error instanceof SqliteError) {
+        if (!client.connection().autocommit) client.connection().rollBack();
+        client.statementEnded(kind, error);
+      }
+      throw error;
+    }
+    response.newRowids = concurrent.newRowids;
+    client.record = new TransactionRecord(client, true);
+    // A transaction rarely continues after its COMMIT has failed.
+    if (kind === 'commit') client.record.drop();
+    else concurrent.copyTo(client.record);
+    client.endConcurrent();
+    return 'next';
+  }
+
+  #record(
+    transaction: ConcurrentTransaction,
+    compiled: CompiledSql,
+    kind: StatementKind,
+  ): Progress | 'as usual' | 'needs lock' {
+    const { client, request, response, position } = this.#running;
+    const { statement, tail } = compiled;
+    const outcome = transaction.run(statement, this.#part(kind));
+    // Only reads may go unrecorded. A replay would lose anything else, including temporary tables and ATTACH.
+    if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
+      statement.reset();
+      transaction.hasReadMore = true;
+      return 'as usual';
+    }
+    client.finish(request.key, compiled);
+    if (outcome === undefined) return 'needs lock';
+    if (!statement.isReadOnly) {
+      client.mayHaveWritten = true;
+      if (outcome.error === undefined) client.transactionWrites++;
+    }
+    position.goTo(position.offset, position.usedParameters + statement.parameterCount);
+    client.statementEnded(kind, outcome.error);
+    if (outcome.error !== undefined) throw outcome.error;
+    if (position.advance(tail)) return 'next';
+    if (outcome.result === undefined || request.mode !== 'query') {
+      transaction.resultSent();
+      response.succeed(false);
+    } else {
+      response.deliverRows(outcome.result, false);
+    }
+    return 'stop';
+  }
+
+  /** Commits the transaction together with the writes of other clients. Returns false if it needs the lock. */
+  #commitInGroup(transaction: ConcurrentTransaction, tail: number): boolean {
+    const { client, request, response, position } = this.#running;
+    const { lock, store } = client.database;
+    const isOnly = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
+    // If no other client has written since the transaction began, its private pages can be published as they are.
+    const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
+    if (!isOnly || isNewest || this.#commitsAlone) return false;
+    return new ConcurrentCommit(client, transaction, response, () => {
+      this.#commitsAlone = true;
+      this.#resume();
+    }).join();
+  }
+
+  #part(kind: StatementKind): Part {
+    const { request, position } = this.#running;
+    return { request, offset: position.offset, usedParameters: position.usedParameters, kind };
+  }
+}
+
+/** Whether a statement returns rows and changes nothing, not even on its connection. */
+const isRead = (statement: Statement): boolean =>
+  statement.isReadOnly && !statement.needsLock && statement.columnCount > 0;

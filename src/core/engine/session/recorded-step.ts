@@ -1,0 +1,182 @@
+/** Records the statements that a transaction runs on the main thread, and decides when it may move to a runner. */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { FACT_EDITS_SCHEMA, FACT_MAY_WRITE, type Connection, type Statement } from '../../sqlite/index.ts';
+import { MAX_RECORD_BYTES, TRANSACTION_PATIENCE } from '../options.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { countersOf, runStatement } from '../rows/run-statement.ts';
+import {
+  answerOf,
+  isComparable,
+  isUnrepeatable,
+  NO_EFFECT,
+  settleFailedWrite,
+  VerifiableQuery,
+  type RowsOutcome,
+} from '../runners/replay.ts';
+import type { RecordedStatement } from '../runners/write-messages.ts';
+import type { ClientState } from './client-state.ts';
+import type { TextPosition } from './text-position.ts';
+import { hasEffect, TransactionRecord } from './transaction-record.ts';
+
+interface Running {
+  readonly client: ClientState;
+  readonly request: ExecutionRequest;
+  readonly position: TextPosition;
+}
+
+/** What a replay compares. */
+type Answer = Pick<RecordedStatement, 'answer' | 'rowid' | 'maxRows'>;
+
+/**
+ * Returns how long a statement may run on the main thread before its transaction moves to a runner. Returns undefined
+ * if the transaction cannot move.
+ */
+export function moveAfterMs({ client, request }: Running, kind: StatementKind): number | undefined {
+  // Until its first write, a transaction may still get shipped pages, which only the main thread can take.
+  if (!client.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
+  if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
+  const { maxFastWriteMs, maxStepMs } = client.engine.options;
+  // Such a statement is slow because of its size, and a move would copy it twice.
+  if ((request.parameters?.bytes.length ?? 0) > MAX_RECORD_BYTES / 2) return maxStepMs || undefined;
+  return Math.min(TRANSACTION_PATIENCE * maxFastWriteMs, maxStepMs || Infinity);
+}
+
+/**
+ * Whether a transaction that may move must do so before this statement. A connection keeps the ANALYZE statistics that it
+ * has read, even outdated ones, until a schema change is rolled back. After that, no thread could plan the earlier
+ * statements the same way.
+ */
+export function mustMoveBefore({ connection, isReadOnly, facts }: Statement, kind: StatementKind): boolean {
+  const changesSchema = (kind === 'other' && !isReadOnly) || (facts & FACT_EDITS_SCHEMA) !== 0;
+  return changesSchema && connection.mayHaveOldStatistics;
+}
+
+export function mayMoveTransaction(client: ClientState): boolean {
+  const { engine, database, record } = client;
+  if (!client.ownsWriteLock || !isRecorded(client) || engine.writeRunners?.isAvailable !== true) return false;
+  if (client.hasPages || client.deleteOnCommit || client.isLeaving || client.long !== undefined) return false;
+  // A transaction that has read an old version must fail, instead of starting again on the newest one.
+  const isCurrent = client.connection().file.version === database.store.newest;
+  return isCurrent && (record === undefined || record.statements !== undefined);
+}
+
+/** An optimistic transaction keeps its own record until it takes the lock. */
+const isRecorded = ({ inTransaction, isBound, concurrent }: ClientState): boolean =>
+  inTransaction && !isBound && concurrent === undefined;
+
+/**
+ * Runs a statement through `run`, and records it if it is part of a transaction. With `mayMove`, the caller moves the
+ * transaction if the statement is late.
+ */
+export function runRecorded(
+  running: Running,
+  statement: Statement,
+  kind: StatementKind,
+  mayMove: boolean,
+  run: () => RowsOutcome,
+): RowsOutcome {
+  const { client } = running;
+  const opens = kind === 'savepoint' && !client.inTransaction;
+  if (!opens && (kind === 'commit' || !isRecorded(client))) return run();
+  const { connection, needsLock } = statement;
+  const record = client.record ?? new TransactionRecord(client, !opens);
+  const outcome = runAndRecord(running, record, statement, run, done => {
+    const { error } = done;
+    if (connection.sqlite.wasLate || (mayMove && error?.message === TOO_SLOW)) {
+      // SQLite has continued after a failed allocation, which a replay could not reproduce.
+      if (!mayMove && error === undefined) record.drop();
+      return undefined;
+    }
+    if (settleFailedWrite(statement, error)) return { answer: NO_EFFECT, rowid: undefined };
+    // What `PRAGMA optimize` analyzes depends on the history of its connection.
+    const isLocal = isUnrepeatable(statement, error) || (statement.facts & FACT_MAY_WRITE) !== 0;
+    if (isLocal && connection.isWriting) record.drop();
+    // A write that has failed without getting the lock has done nothing.
+    if (connection.autocommit || (needsLock && !connection.isWriting) || !hasEffect(statement, kind, error))
+      return undefined;
+    return { answer: answerOf(done, connection), rowid: error === undefined ? connection.lastInsertId : undefined };
+  });
+  if (!opens || !connection.autocommit) client.record = record;
+  return outcome;
+}
+
+/**
+ * Runs a query in a transaction that may move, and records a digest of its rows, so that a replay can be verified
+ * against what the client has seen. Returns `long` if it is slow. Returns undefined if the query must be
+ * streamed instead: the transaction cannot move, the result is large, or the client must get the rows that precede an error.
+ */
+export function readRecorded(
+  running: Running,
+  statement: Statement,
+  kind: StatementKind,
+): RowsOutcome | 'long' | undefined {
+  const { client, request, position } = running;
+  const maxMs = moveAfterMs(running, kind);
+  if (maxMs === undefined) return undefined;
+  const { sqlite, clock, pause, options } = client.engine;
+  const { maxStepMs } = options;
+  if (maxMs === 0) return 'long';
+  const query = new VerifiableQuery(statement, { form: request.form, storedValues: client.storedValues }, options);
+  const rows = new Writer(512);
+  const bind = (): void => bindParameters(statement, request, position.parameters);
+  const read = (): Writer | undefined => (query.cursor.fillAtOnce(rows, maxMs, false) ? rows : undefined);
+  const run = (): RowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
+  const record = (client.record ??= new TransactionRecord(client, true));
+  const startMs = clock.monotonicMs();
+  const outcome = runAndRecord(running, record, statement, run, ({ result }) =>
+    result !== undefined && isComparable(statement) ? { ...query.answer(true), rowid: undefined } : undefined,
+  );
+  pause.stepped(startMs);
+  if (outcome.result !== undefined) return outcome;
+  if (sqlite.wasLate) return 'long';
+  if (statement.connection.autocommit) return outcome;
+  statement.reset();
+  // These rows cannot be verified, and only statistics could make the earlier writes turn out differently.
+  if (outcome.error === undefined && record.statements?.length !== 0 && hasStatistics(statement.connection))
+    record.drop();
+  position.goTo(position.offset, position.usedParameters);
+  return undefined;
+}
+
+function hasStatistics(connection: Connection): boolean {
+  const probe = connection.prepareOwn("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'");
+  const isFound = probe.step() === SQLITE_ROW;
+  probe.finalize();
+  return isFound;
+}
+
+/** `answerFor` returns undefined if a replay does not need the statement. */
+function runAndRecord(
+  { client, request, position: { offset, usedParameters } }: Running,
+  record: TransactionRecord,
+  { connection }: Statement,
+  run: () => RowsOutcome,
+  answerFor: (outcome: RowsOutcome) => Answer | undefined,
+): RowsOutcome {
+  if (record.statements === undefined) return run();
+  const { sqlite } = client.engine;
+  const moment = sqlite.moment();
+  const flags = (record.flags = connection.flags);
+  const outcome = sqlite.at(moment, run);
+  const answer = answerFor(outcome);
+  if (answer === undefined) return outcome;
+  record.add({
+    job: record.jobOf(request),
+    mode: request.mode,
+    offset,
+    usedParameters,
+    moment,
+    counters: countersOf(client),
+    flags,
+    keepsChildren: client.wantsKeysOff,
+    answer: answer.answer,
+    rowid: answer.rowid,
+    maxRows: answer.maxRows,
+  });
+  return outcome;
+}

@@ -1,0 +1,382 @@
+/**
+ * Decides when the response to a request may be sent, and delivers it.
+ *
+ * A response is sent once the newest version that it could have seen is committed, and this node is known to have been
+ * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
+ * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
+ * reveals nothing about the data. A transaction that holds the write lock confirms leadership only once
+ * (`lock-confirmation.ts`), and may be answered early (`early-answers.ts`).
+ */
+
+import type { Writer } from '../../../base/lib/bytes.ts';
+import { AssertionError } from '../../../base/lib/assert.ts';
+import {
+  SQLITE_ERROR,
+  SQLITE_INTERRUPT,
+  SQLITE_IOERR_NOT_LEADER,
+  SQLITE_READONLY,
+} from '../../../base/lib/sqlite-codes.ts';
+import { InstanceBroken, SqliteError } from '../../sqlite/index.ts';
+import type { ClientState } from './client-state.ts';
+import { PendingReceipt } from '../database/receipts.ts';
+import type { Cursor } from '../rows/cursor.ts';
+import { leadershipLost, resultUnwanted } from '../failure.ts';
+import type { Callback, StreamResponse } from '../interfaces.ts';
+import type { Answer, ExecutionRequest } from '../request.ts';
+import type { Move } from '../rows/move.ts';
+import { StatementMeter } from '../statistics/meter.ts';
+import type { RemoteRows } from './moving-rows.ts';
+import { RowProducer } from './row-stream.ts';
+
+export type RequestState =
+  | 'running'
+  | 'waitingToRetry'
+  | 'inGroup'
+  | 'waitingForLock'
+  | 'inLongWrite'
+  | 'waitingForCommit'
+  | 'streaming'
+  | 'ended';
+
+/**
+ * The states that may follow each state. Any state may follow `running`, and any state may be followed by the final
+ * state, `ended`.
+ */
+const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly RequestState[]>> = {
+  /**
+   * The request restarts after a pause, or after a commit: if it failed to compile and may refer to an uncommitted
+   * table, or if it waits at the lock barrier.
+   */
+  waitingToRetry: ['running'],
+  /** Its statement is part of a write group. */
+  inGroup: ['running', 'waitingForCommit'],
+  waitingForLock: ['running', 'waitingForCommit'],
+  /** Another thread runs its statement. */
+  inLongWrite: ['running'],
+  /** The answer is known. */
+  waitingForCommit: [],
+  /** The client reads rows while they are produced. */
+  streaming: [],
+  /** The request is over, with or without an answer. */
+  ended: [],
+};
+
+export class Response implements StreamResponse {
+  readonly #client: ClientState;
+  readonly #answer: Answer;
+  readonly meter: StatementMeter;
+  readonly #onlyCompiles: boolean;
+  #state: RequestState = 'running';
+  /** Whether the request has ever been in the queue for the write lock. */
+  hasWaitedForLock = false;
+  /** The rowids that the COMMIT of an optimistic transaction has reassigned. */
+  newRowids: readonly bigint[] | undefined = undefined;
+  #stream: RowProducer | undefined = undefined;
+  /** The newest version that the answer could depend on. */
+  #version: number;
+  /** The last statement created that version, so its commit also confirms leadership. */
+  #isOwnVersion = false;
+  /** A statement of the request has created a version. */
+  #hasPublished = false;
+  /** A statement before the current one has created a version. */
+  #isPartial = false;
+  /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
+  #undoCount: number;
+  #hasRetried = false;
+  /** The request waits only once, because lock holders that come later started after it. */
+  #hasPassedBarrier = false;
+  /** The current statement's receipt. Set if the statement created a version and the client has a tag. */
+  #receipt: PendingReceipt | undefined = undefined;
+
+  constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
+    this.#client = client;
+    this.#answer = answer;
+    this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
+    this.#onlyCompiles = request.mode === 'prepare';
+    this.#version = client.isLocal ? 0 : client.database.store.newest;
+    this.#undoCount = client.database.undoCount;
+  }
+
+  get state(): RequestState {
+    return this.#state;
+  }
+
+  enter(state: RequestState): void {
+    // Do not use `assert`: it would build the message on every call.
+    if (state === this.#state || (this.#state !== 'running' && !TRANSITIONS[this.#state].includes(state))) {
+      throw new AssertionError(`a request went from ${this.#state} to ${state}`);
+    }
+    this.#state = state;
+    if (state === 'running') this.meter.resume();
+    if (state !== 'waitingForLock') return;
+    this.hasWaitedForLock = true;
+    this.meter.wait('lock');
+  }
+
+  /** Ends the request. Does nothing if it has ended. */
+  end(): void {
+    if (this.#state === 'ended') return;
+    this.#state = 'ended';
+    this.meter.end(this.#onlyCompiles);
+    this.#client.meter = undefined;
+    this.#client.holder.requestEnded();
+  }
+
+  /** Runs `work`, and sends any SqliteError that it throws to the client. */
+  guard(work: () => void): void {
+    const { engine } = this.#client;
+    try {
+      engine.sqlite.run(work);
+    } catch (error) {
+      if (error instanceof InstanceBroken) {
+        engine.instanceBroken(error);
+        // If the connection had state, the session has ended, and has answered this request.
+        if (this.#state !== 'ended') this.failNow(new SqliteError(SQLITE_ERROR, error.message));
+      } else if (error instanceof SqliteError) {
+        this.fail(error);
+      } else {
+        throw error;
+      }
+    }
+  }
+
+  // --- What the answer depends on -------------------------------------------------------------------------------
+
+  /** Makes the response depend on the newest version. Throws SqliteError if part of the request was undone. */
+  seesNewest(): void {
+    const { database, engine } = this.#client;
+    if (this.#undoCount !== database.undoCount) {
+      if (this.#hasPublished) throw engine.writeRefusal() ?? leadershipLost();
+      this.#undoCount = database.undoCount;
+      this.#version = 0;
+    }
+    this.#version = Math.max(this.#version, database.store.newest);
+  }
+
+  seesOnlyCommitted(): void {
+    this.#version = 0;
+  }
+
+  /** Lets a lock holder's response leave before the newest version is committed (`early-answers.ts`). */
+  answerEarly(): void {
+    this.seesOnlyCommitted();
+    this.#client.database.answersEarly = true;
+  }
+
+  statementBegins(): void {
+    this.#isOwnVersion = false;
+    this.#isPartial = this.#hasPublished;
+    this.#receipt = undefined;
+  }
+
+  /**
+   * Records that the current statement, which ends at `tail`, has created `version`. The client's counters must be up
+   * to date. With `isQuery`, the client treats the statement as a read, so its tag belongs to the next write.
+   */
+  published(version: number, tail: number, isQuery = false): void {
+    this.#version = version;
+    this.#isOwnVersion = true;
+    this.#hasPublished = true;
+    if (!isQuery) this.#issueReceipt(version, tail);
+  }
+
+  /** Whether the request's changes are being replicated. Only a change of leader can stop them now. */
+  get isCommitting(): boolean {
+    return this.#state === 'waitingForCommit' && this.#isOwnVersion;
+  }
+
+  /** Records that the statement ran in a group that ended at `version`. `isOwn` is true if the group created it. */
+  groupPublished(version: number, isOwn: boolean): void {
+    this.#version = Math.max(this.#version, version);
+    this.#isOwnVersion = isOwn;
+    if (isOwn) this.#issueReceipt(version, 0);
+  }
+
+  #issueReceipt(version: number, tail: number): void {
+    const client = this.#client;
+    if (client.tag === undefined) return;
+    this.#receipt = new PendingReceipt(client.tag, version, tail, client);
+    client.database.receipts.push(this.#receipt);
+  }
+
+  // --- Answers --------------------------------------------------------------------------------------------------
+
+  prepared(parameterCount: number, tail: number): void {
+    this.#send(() => this.#answer.prepared(parameterCount, tail));
+  }
+
+  /** Sends RESULT. Pass `atOnce` only if the response reveals nothing about the database. */
+  succeed(atOnce: boolean): void {
+    const { lastInsertId, changes } = this.#client;
+    const deliver = (): void => this.#answer.result(lastInsertId, changes, this.newRowids);
+    if (!atOnce) {
+      this.#send(deliver);
+      return;
+    }
+    this.end();
+    deliver();
+  }
+
+  /**
+   * Sends buffered rows. Pass `atOnce` only if they reveal nothing about the database, and `mayStop` only if their
+   * statement has changed nothing.
+   */
+  deliverRows(rows: Writer, atOnce: boolean, mayStop = false): void {
+    this.enter('waitingForCommit');
+    this.#receipt?.returned(rows.written());
+    let isSent = false;
+    this.#answer.rows({
+      mayStop,
+      fill: writer => {
+        if (!isSent) writer.raw(rows.written());
+        isSent = true;
+        return true;
+      },
+      whenSendable: callback =>
+        atOnce ? callback(undefined) : this.#client.whenSendable(this.#version, this.#isOwnVersion, callback),
+      close: () => this.end(),
+    });
+  }
+
+  /**
+   * Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a
+   * runner.
+   */
+  stream(cursor: Cursor | RemoteRows, statementEnded: Callback, move?: Move): void {
+    this.enter('streaming');
+    this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
+    if (this.#client.isGone) this.#stream.terminate(resultUnwanted());
+    this.#answer.rows(this.#stream);
+  }
+
+  /** Whether a version that this request may have read or written has been undone. */
+  get #isUndone(): boolean {
+    const { database } = this.#client;
+    return this.#undoCount !== database.undoCount && this.#version > database.store.committed;
+  }
+
+  whenSendable(callback: Callback): void {
+    const { database, engine } = this.#client;
+    if (this.#isUndone) {
+      // This happens to rows from a runner, which can arrive after an undo.
+      this.meter.fail();
+      callback(engine.writeRefusal() ?? leadershipLost());
+      return;
+    }
+    const stream = this.#stream!;
+    if (this.#version <= database.store.committed) {
+      this.#client.whenSendable(this.#version, false, callback);
+      return;
+    }
+    stream.isHeldBack = true;
+    this.#client.whenSendable(this.#version, false, error => {
+      stream.letGo();
+      callback(error);
+    });
+  }
+
+  /** The monotonic time when rows began waiting for the client. Undefined while the client waits for this node. */
+  get idleSince(): number | undefined {
+    return this.#stream?.idleSince;
+  }
+
+  /** Aborts the result that the client is reading. */
+  endStream(error: SqliteError): void {
+    this.#stream?.terminate(error);
+  }
+
+  fail(error: SqliteError): void {
+    this.#receipt?.failed(error);
+    // The client sends a statement that a local replica cannot run to the leader, which counts it.
+    if (this.#client.isLocal && error.code === SQLITE_READONLY) this.meter.discard();
+    this.meter.fail();
+    // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
+    // get "not leader" instead and retry the statement.
+    if (error.code === SQLITE_INTERRUPT && !this.#isPartial) this.failNow(error);
+    else this.#send(() => this.#answer.failed(error));
+  }
+
+  failNow(error: SqliteError): void {
+    this.meter.fail();
+    this.end();
+    // Clients retry a request after "not leader", because it means that nothing was done. That does not hold here,
+    // because the next leader may still commit earlier statements of this script.
+    const isDoubtful = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
+    this.#answer.failed(isDoubtful ? leadershipLost() : error);
+  }
+
+  // --- Waiting --------------------------------------------------------------------------------------------------
+
+  /** Delivers the response once it may be sent. */
+  #send(deliver: () => void): void {
+    const { engine } = this.#client;
+    if (this.#isUndone) {
+      this.failNow(engine.writeRefusal() ?? leadershipLost());
+      return;
+    }
+    this.enter('waitingForCommit');
+    this.#client.whenSendable(this.#version, this.#isOwnVersion, error => {
+      if (this.#state === 'ended') return;
+      if (error !== undefined) {
+        this.failNow(error);
+        return;
+      }
+      this.end();
+      deliver();
+    });
+  }
+
+  /** Whether a failed compilation may succeed once everything is committed: the SQL may refer to a new table. */
+  get mayRetry(): boolean {
+    return !this.#hasRetried && !this.#client.isLocal && this.#client.database.hasUncommitted;
+  }
+
+  /** Restarts the request once everything executed so far is committed. */
+  retryWhenCommitted(start: () => void): void {
+    const { database } = this.#client;
+    this.#hasRetried = true;
+    this.meter.wait('commit');
+    this.enter('waitingToRetry');
+    database.whenSendable(database.store.newest, false, error => {
+      if (this.#state === 'ended') return;
+      this.enter('running');
+      if (error === undefined) this.whenReady(start);
+      else this.fail(error);
+    });
+  }
+
+  /** Whether a read of the committed version could miss what a lock holder sees (`lock-barrier.ts`). */
+  get isBeforeBarrier(): boolean {
+    const { database, isLocal } = this.#client;
+    return database.barrier.isUp && !isLocal && !this.#hasPassedBarrier;
+  }
+
+  /** Restarts the request from the current statement when the version of the lock barrier is committed or undone. */
+  retryAfterBarrier(start: () => void): void {
+    this.#hasPassedBarrier = true;
+    this.meter.wait('commit');
+    this.enter('waitingToRetry');
+    this.#client.database.barrier.whenPassed(() => {
+      if (this.#state === 'ended') return;
+      this.enter('running');
+      this.whenReady(start);
+    });
+  }
+
+  /** Restarts the request from the current statement when the pause is over (`pause.ts`). */
+  retryAfterPause(start: () => void): void {
+    this.enter('waitingToRetry');
+    this.#client.engine.pause.whenOver(() => {
+      if (this.#state === 'ended') return;
+      this.enter('running');
+      this.whenReady(start);
+    });
+  }
+
+  /** Continues when the engine can run requests, unless this request has ended by then. */
+  whenReady(proceed: () => void): void {
+    this.#client.engine.whenReady(() => {
+      if (this.#state !== 'ended') proceed();
+    });
+  }
+}

@@ -1,0 +1,155 @@
+/**
+ * Produces a statement's rows chunk by chunk as the client reads them, either on the main thread (`dedicated-rows.ts`)
+ * or, for a slow read, on a runner (`moving-rows.ts`).
+ */
+
+import type { Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
+import { InstanceBroken, SqliteError } from '../../sqlite/index.ts';
+import type { Cursor } from '../rows/cursor.ts';
+import type { Callback, OldReader, StreamEngine, StreamResponse } from '../interfaces.ts';
+import type { RowSource } from '../request.ts';
+import type { Move } from '../rows/move.ts';
+import { MovingRows, RemoteRows } from './moving-rows.ts';
+import { DedicatedRows } from './dedicated-rows.ts';
+
+export class RowProducer implements RowSource, OldReader {
+  readonly mayStop = true;
+  readonly #engine: StreamEngine;
+  readonly #response: StreamResponse;
+  readonly #cursor: Cursor | undefined;
+  readonly #rows: DedicatedRows | RemoteRows;
+  /** Resets the statement; not called if its connection is closed. */
+  readonly #statementEnded: Callback;
+  /**
+   * When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole
+   * result.
+   */
+  #firstFillMs = 0;
+  #lastFillMs = 0;
+  /** The first chunk waits for a commit, so the client cannot read yet. */
+  isHeldBack = false;
+  #isFinished = false;
+  #hasRows = false;
+  /** False if the result consists only of the time limit error. */
+  #revealsData = true;
+  /** Why the server has ended the result. */
+  #terminated: SqliteError | undefined = undefined;
+
+  /** `move` is undefined if the statement cannot run on a runner. */
+  constructor(
+    engine: StreamEngine,
+    source: Cursor | RemoteRows,
+    response: StreamResponse,
+    statementEnded: Callback,
+    move: Move | undefined,
+  ) {
+    this.#engine = engine;
+    this.#response = response;
+    this.#statementEnded = statementEnded;
+    if (source instanceof RemoteRows) {
+      this.#rows = source;
+      return;
+    }
+    this.#cursor = source;
+    this.#rows =
+      move === undefined ? new DedicatedRows(engine, source) : new MovingRows(engine, source, move, statementEnded);
+  }
+
+  fill(writer: Writer, size: number): boolean {
+    if (this.#terminated !== undefined) throw this.#terminated;
+    const start = writer.offset;
+    try {
+      const isComplete = this.#rows.fill(writer, size);
+      this.#hasRows ||= writer.offset > start;
+      if (isComplete) this.#finish(undefined);
+      else if (this.#firstFillMs === 0 || writer.offset > start) this.#continue();
+      return isComplete;
+    } catch (error) {
+      if (error instanceof InstanceBroken) {
+        this.#isFinished = true;
+        this.#response.meter.fail();
+        this.#engine.streams.delete(this);
+        this.#engine.instanceBroken(error);
+        throw new SqliteError(SQLITE_ERROR, error.message);
+      }
+      if (error instanceof SqliteError) {
+        this.#revealsData = error.code !== SQLITE_INTERRUPT || writer.offset > start;
+        this.#finish(error);
+      }
+      throw error;
+    }
+  }
+
+  whenMore(callback: () => void): void {
+    this.#rows.whenMore(callback);
+  }
+
+  whenSendable(callback: Callback): void {
+    this.#rows.whenFilled(() => {
+      // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client
+      // would get "not leader" instead and retry the statement.
+      if (this.#revealsData && !this.#rows.isInterrupted) this.#response.whenSendable(callback);
+      else callback(undefined);
+    });
+  }
+
+  close(): void {
+    // A client that stops after some rows has got what it wanted. One that stops before has canceled the statement.
+    if (!this.#isFinished && !this.#hasRows) this.#response.meter.fail();
+    this.#finish(undefined);
+    this.#response.end();
+  }
+
+  /** When the result began waiting for the client. Undefined while the client waits for this node. */
+  get idleSince(): number | undefined {
+    const isWaiting = this.isHeldBack || this.#firstFillMs === 0 || this.waitsForRunner;
+    return isWaiting ? undefined : this.#lastFillMs;
+  }
+
+  get waitsForRunner(): boolean {
+    return !this.#rows.isFilled;
+  }
+
+  get heapBytes(): number {
+    return this.#rows.heapBytes;
+  }
+
+  /** Records that the first chunk, held back until now, is being sent. */
+  letGo(): void {
+    this.isHeldBack = false;
+    if (this.#firstFillMs > 0) this.#lastFillMs = this.#engine.clock.monotonicMs();
+  }
+
+  get readsSinceMs(): number {
+    return this.#firstFillMs;
+  }
+
+  endRead(cause: string): void {
+    this.terminate(new SqliteError(SQLITE_ERROR, cause));
+  }
+
+  /** Aborts the result. The client gets the error instead of its next chunk. */
+  terminate(error: SqliteError): void {
+    this.#terminated = error;
+    this.#finish(error);
+  }
+
+  #continue(): void {
+    this.#lastFillMs = this.#engine.clock.monotonicMs();
+    if (this.#firstFillMs === 0) {
+      this.#firstFillMs = this.#lastFillMs;
+      this.#engine.streams.add(this);
+    }
+  }
+
+  #finish(error: SqliteError | undefined): void {
+    if (this.#isFinished) return;
+    this.#isFinished = true;
+    if (error !== undefined) this.#response.meter.fail();
+    if (this.#firstFillMs > 0) this.#engine.streams.delete(this);
+    const connection = this.#cursor?.statement.connection;
+    const isOpen = this.#rows.close() && connection?.closed === false && connection.sqlite.broken === undefined;
+    if (isOpen) this.#statementEnded(error);
+  }
+}

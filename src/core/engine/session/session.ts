@@ -1,0 +1,420 @@
+/**
+ * A client's session on one database. It keeps the prepared statements and runs one request at a time.
+ * `client-state.ts` holds the state between requests, and `execution.ts` runs each request.
+ */
+
+import type { Epoch } from '../../../protocol/lease/index.ts';
+import { assert } from '../../../base/lib/assert.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
+import { LOCK_NONE, SqliteError, type ClientCounters } from '../../sqlite/index.ts';
+import { shipPages } from './shipped-pages.ts';
+import type { TransactionStatus } from '../../../protocol/wire/index.ts';
+import { ClientState } from './client-state.ts';
+import type { ReplicatedDatabase } from '../database/database.ts';
+import { Execution } from './execution.ts';
+import { noDatabase, noStatement, resultUnwanted } from '../failure.ts';
+import type { ConnectionHolder, DatabaseUser, SessionEngine } from '../interfaces.ts';
+import type { Answer, ExecutionRequest } from '../request.ts';
+import { LEVEL, lacksRight } from '../rights.ts';
+import { sqlText, type SqlText } from '../text/sql-text.ts';
+
+/** The options that a client negotiated in the handshake. */
+export interface Dialect {
+  /** Rows hold values as they are stored, with the declared types of their columns. */
+  readonly storedValues: boolean;
+  /** A double-quoted name that matches no column is an error, not a string. */
+  readonly strictNames: boolean;
+  /** The client only reads this node's local replica, which may be stale. */
+  readonly isLocal?: boolean;
+  /** The client may only read, regardless of its permissions. */
+  readonly isReader?: boolean;
+  /** The session ends when the database is deleted, so that it cannot create it again. */
+  readonly mustExist?: boolean;
+  /** The epoch of the supervised application that the client belongs to. */
+  readonly epoch?: Epoch | undefined;
+}
+
+const RIGHTS_CHANGED = "this client's permissions have changed";
+
+export class Session implements DatabaseUser, ConnectionHolder {
+  readonly client: ClientState;
+  readonly isUsual = true;
+  readonly #engine: SessionEngine;
+  readonly #database: ReplicatedDatabase;
+  readonly #strictNames: boolean;
+  readonly #isReader: boolean;
+  readonly #mustExist: boolean;
+  readonly #epoch: Epoch | undefined;
+  /** The identity that the client's permissions are granted to. */
+  readonly #user: string;
+  /** The client's address, if it is known. */
+  readonly peer: string | undefined;
+  /**
+   * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). Compilation is
+   * deferred until execution.
+   */
+  readonly #prepared: (SqlText | undefined)[] = [];
+  #preparedCount = 0;
+  #preparedBytes = 0;
+  #execution: Execution | undefined = undefined;
+  /** When the last answer was sent while the client held the write lock, on the monotonic clock. */
+  #idleSinceMs = 0;
+  /** The running request, if it is observed. */
+  #observed: { readonly sql: Uint8Array; readonly startMs: number; readonly changes: number } | undefined = undefined;
+
+  constructor(
+    engine: SessionEngine,
+    database: ReplicatedDatabase,
+    { storedValues, strictNames, isLocal = false, isReader = false, mustExist = false, epoch }: Dialect,
+    user: string,
+    peer?: string,
+  ) {
+    this.peer = peer;
+    this.#engine = engine;
+    this.#database = database;
+    this.#strictNames = strictNames;
+    this.#isReader = isReader;
+    this.#mustExist = mustExist;
+    this.#epoch = epoch;
+    this.#user = user;
+    this.client = new ClientState(engine, database, this, storedValues, isLocal, this.#level);
+    database.addSession(this);
+  }
+
+  get isLocal(): boolean {
+    return this.client.isLocal;
+  }
+
+  get inTransaction(): boolean {
+    return this.client.inTransaction;
+  }
+
+  get transactionStatus(): TransactionStatus {
+    if (this.client.abortCause !== undefined) return 'aborted';
+    return this.client.inTransaction ? 'open' : 'idle';
+  }
+
+  /** Whether a statement that the client sends now is a transaction of its own. */
+  get isAutocommit(): boolean {
+    return !this.client.inTransaction && this.client.abortCause === undefined;
+  }
+
+  get ownsWriteLock(): boolean {
+    return this.client.ownsWriteLock;
+  }
+
+  /** What the client would lose with this session. */
+  get holds(): 'settings' | 'transaction' | 'none' {
+    if (this.client.isSticky) return 'settings';
+    return this.client.needsOwnConnection ? 'transaction' : 'none';
+  }
+
+  get counters(): ClientCounters {
+    return this.client;
+  }
+
+  /** Whether the server has ended the session: the client must open the database again. */
+  get isClosed(): boolean {
+    return this.client.isClosed;
+  }
+
+  // --- Prepared statements --------------------------------------------------------------------------------------
+
+  /** Wraps an SQL string with this client's rule for double-quoted names. */
+  text(sql: Uint8Array): SqlText {
+    return sqlText(sql, this.#strictNames);
+  }
+
+  /** Returns the id of a new prepared statement. */
+  addPrepared(prepared: SqlText): number {
+    const id = this.#preparedCount === this.#prepared.length ? this.#preparedCount : this.#prepared.indexOf(undefined);
+    assert(id >= 0, 'a free statement id');
+    this.#prepared[id] = prepared;
+    this.#preparedCount++;
+    this.#countPrepared(prepared.sql.length);
+    return id;
+  }
+
+  #countPrepared(bytes: number): void {
+    this.#preparedBytes += bytes;
+    this.#engine.preparedBytes += bytes;
+  }
+
+  /** The total size of this client's prepared SQL, in bytes. */
+  get preparedBytes(): number {
+    return this.#preparedBytes;
+  }
+
+  get preparedCount(): number {
+    return this.#preparedCount;
+  }
+
+  prepared(id: number): SqlText | undefined {
+    return this.#prepared[id];
+  }
+
+  /** Forgets a prepared statement. Throws SqliteError if there is none with that id. */
+  finalize(id: number): void {
+    const prepared = this.#prepared[id];
+    if (prepared === undefined) throw noStatement();
+    this.#countPrepared(-prepared.sql.length);
+    this.#prepared[id] = undefined;
+    this.#preparedCount--;
+    while (this.#prepared.length > 0 && this.#prepared[this.#prepared.length - 1] === undefined) this.#prepared.pop();
+  }
+
+  // --- Requests -------------------------------------------------------------------------------------------------
+
+  /** Runs a request. The previous one must have ended. */
+  execute(request: ExecutionRequest, answer: Answer): void {
+    assert(this.#execution === undefined, 'a client has one request at a time');
+    if (this.client.level < LEVEL.read) return answer.failed(lacksRight(this.#database.key, 'read'));
+    if (this.#mustExist && this.#database.committedBytes === 0) {
+      this.forget(noDatabase());
+      return answer.failed(noDatabase());
+    }
+    if (this.#engine.observer !== undefined) {
+      const startMs = this.#engine.clock.monotonicMs();
+      this.#observed = { sql: request.sql, startMs, changes: this.client.totalChanges };
+    }
+    this.client.requestStarts();
+    this.#execution = new Execution(this.client, request, answer);
+    // `keep` may end idle sessions. This one counts as busy now, because its execution is set.
+    this.#engine.heapRoom.keep();
+    this.#execution.start();
+  }
+
+  /** Adds shipped pages to the open transaction. Throws SqliteError. */
+  shipPages(request: Parameters<typeof shipPages>[1], commitIndex: number): void {
+    assert(this.#execution === undefined, 'a client has one request at a time');
+    this.#idleSinceMs = this.#engine.clock.monotonicMs();
+    try {
+      shipPages(this.client, request, commitIndex);
+    } catch (error) {
+      if (error instanceof SqliteError && this.client.inTransaction) this.client.pagesRefusal = error;
+      throw error;
+    }
+  }
+
+  requestEnded(): void {
+    const hasWaited = this.#execution?.response.hasWaitedForLock === true;
+    this.#execution = undefined;
+    const { client } = this;
+    this.#engine.proposer.answerSent(this);
+    if (this.#observed !== undefined) {
+      const { sql, startMs, changes } = this.#observed;
+      this.#observed = undefined;
+      const ms = this.#engine.clock.monotonicMs() - startMs;
+      this.#engine.observer?.statementEnded(sql, ms, hasWaited || client.totalChanges !== changes, this.#database.name);
+    }
+    client.requestEnded();
+    if (client.ownsWriteLock) this.#idleSinceMs = this.#engine.clock.monotonicMs();
+    const connection = client.openConnection;
+    if (connection === undefined) return;
+    const { file } = connection;
+    if (file.lock !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.letGo());
+    if (file.unusable) {
+      this.connectionLost(new SqliteError(SQLITE_ERROR, 'its connection became unusable'));
+    } else if (!client.inTransaction && (file.lock !== LOCK_NONE || file.set !== undefined)) {
+      this.#engine.defect('a connection still held a lock after its request ended', undefined);
+      this.connectionLost(new SqliteError(SQLITE_ERROR, 'internal error'));
+    }
+  }
+
+  /**
+   * Handles INTERRUPT. Returns `stopped` if the running request gets no answer, `executed` if it is too late to stop
+   * it.
+   */
+  interrupt(): 'stopped' | 'executed' {
+    return this.#execution?.interrupt() ?? 'executed';
+  }
+
+  /**
+   * Makes writes fail instead of waiting for the lock, because the client has closed its sending side or its
+   * connection.
+   */
+  withdraw(): void {
+    this.client.isLeaving = true;
+    this.#execution?.withdraw();
+  }
+
+  /** Must be called when the client disconnects. Cancels the current result and any later ones. */
+  disconnected(): void {
+    this.client.isGone = true;
+    this.withdraw();
+    this.endResult();
+  }
+
+  /** Cancels the result that is being streamed, or the statement of a moved transaction. */
+  endResult(): void {
+    const { long, isGone } = this.client;
+    if (long !== undefined && (isGone || this.#execution?.cancelsNow() === true))
+      this.#execution?.endLongWrite(resultUnwanted());
+    this.#execution?.response.endStream(resultUnwanted());
+  }
+
+  // --- What the server ends -------------------------------------------------------------------------------------
+
+  /**
+   * The monotonic time when this node began waiting for the client to send a request or read rows. Undefined while the
+   * client waits for this node. Accurate only if the client holds the write lock.
+   */
+  get idleSince(): number | undefined {
+    return this.#execution === undefined ? this.#idleSinceMs : this.#execution.response.idleSince;
+  }
+
+  get keepsIdleLock(): boolean {
+    return this.client.keepsIdleLock;
+  }
+
+  get readsSinceMs(): number | undefined {
+    return this.idleSince === undefined ? undefined : this.client.transactionSinceMs;
+  }
+
+  get heapBytes(): number {
+    return this.idleSince === undefined ? 0 : (this.client.openConnection?.heapBytes ?? 0);
+  }
+
+  get #level(): number {
+    const level = this.#engine.rights.sessionLevelOf(this.#user, this.#database.key);
+    return this.#isReader ? Math.min(level, LEVEL.read) : level;
+  }
+
+  // For operators (`activity.ts`).
+
+  /** The running request, if it is observed. */
+  get running(): { readonly sql: Uint8Array; readonly startMs: number } | undefined {
+    return this.#observed;
+  }
+
+  /** The monotonic start time of the client's transaction or, if there is none, of its running request. */
+  get workSinceMs(): number | undefined {
+    return this.client.transactionSinceMs ?? this.#observed?.startMs;
+  }
+
+  /** Whether the client, or a runner that writes for it, holds the write lock. */
+  get keepsLock(): boolean {
+    return this.client.ownsWriteLock || this.isInLongWrite;
+  }
+
+  get isInLongWrite(): boolean {
+    return this.#execution?.isInLongWrite === true;
+  }
+
+  get waitsForLock(): boolean {
+    return this.#execution?.waitsForLock === true;
+  }
+
+  get isCommitting(): boolean {
+    return this.#execution?.response.isCommitting === true;
+  }
+
+  /** Aborts the client's transaction or its pending request. */
+  endWork(cause: string): void {
+    if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);
+    else this.#execution?.endWork(new SqliteError(SQLITE_INTERRUPT, cause));
+  }
+
+  /** Applies the client's new permissions immediately. Work that they forbid is aborted in the next event loop turn. */
+  rightsChanged(): void {
+    const { client } = this;
+    const former = client.level;
+    client.level = this.#level;
+    if (client.level < former) this.#engine.clock.defer(() => this.#rightsLost());
+  }
+
+  epochChanged(): void {
+    const error = this.#engine.epochs.refusal(this.#epoch);
+    if (error === undefined) return;
+    // Every write path checks the level, so no step of this client that is still scheduled can commit.
+    this.client.level = LEVEL.none;
+    this.#execution?.response.endStream(error);
+    this.forget(error);
+  }
+
+  /** The deletion may still be undone, so the client must ask again with OPEN. The deleting session gets its response. */
+  databaseDeleted(): void {
+    if (this.#mustExist && !this.client.deleteOnCommit) this.forget(noDatabase());
+  }
+
+  #rightsLost(): void {
+    const { client } = this;
+    if (client.level < LEVEL.read) {
+      const error = lacksRight(this.#database.key, 'read');
+      this.#execution?.response.endStream(error);
+      this.forget(error);
+    } else {
+      const { rights } = this.#engine;
+      const { key } = this.#database;
+      const error = rights.isFrozen(key) ? rights.denial(key, 'write') : new SqliteError(SQLITE_PERM, RIGHTS_CHANGED);
+      this.#execution?.endLongWrite(error);
+      if (client.ownsWriteLock) this.#abort(error.message);
+    }
+  }
+
+  endRead(cause: string): void {
+    if (this.client.inTransaction) this.#abort(cause);
+    else this.connectionLost(new SqliteError(SQLITE_ERROR, cause));
+  }
+
+  /** Rolls the client's transaction back, between two requests or while the client reads rows. */
+  abort(cause: SqliteError): void {
+    this.#abort(cause.message);
+  }
+
+  describe(): string {
+    const client = this.peer === undefined ? 'another client' : `the client at ${this.peer}`;
+    return `${client} has been in a write transaction`;
+  }
+
+  #abort(cause: string): void {
+    const { client } = this;
+    if (!client.inTransaction) return;
+    if (!client.isSticky) {
+      client.dropConnection(cause);
+      return;
+    }
+    // The connection holds the client's temporary tables or settings, so it must stay open.
+    this.#execution?.response.endStream(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
+    if (!client.rollBack(cause)) this.forget(new SqliteError(SQLITE_ERROR, cause));
+  }
+
+  get hasConnection(): boolean {
+    return this.client.openConnection !== undefined;
+  }
+
+  get isDisposable(): boolean {
+    return this.hasConnection && !this.client.needsOwnConnection && this.#execution === undefined;
+  }
+
+  dispose(): void {
+    assert(this.isDisposable, 'a connection that is needed was closed');
+    this.client.closeConnection();
+  }
+
+  /**
+   * Drops the client's SQLite connection. If it had state that a new one would lack, ends the session: the client must
+   * open the database again.
+   */
+  connectionLost(cause: SqliteError): void {
+    if (this.client.isSticky) this.forget(cause);
+    else this.client.dropConnection(cause.message);
+  }
+
+  /**
+   * Ends the session: rolls back, frees everything, releases the lock. A request that is still running fails. If it has
+   * already run, the client gets the answer when its outcome is known.
+   */
+  forget(error: SqliteError): void {
+    if (this.isClosed) return;
+    this.client.isClosed = true;
+    this.#countPrepared(-this.#preparedBytes);
+    this.#prepared.length = 0;
+    this.#preparedCount = 0;
+    this.#execution?.refuse(error);
+    this.#execution = undefined;
+    this.client.dropConnection(error.message);
+    this.#engine.connections.holderClosed(this);
+    this.#database.removeSession(this);
+  }
+}

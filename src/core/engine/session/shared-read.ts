@@ -1,0 +1,156 @@
+/**
+ * An autocommit read on one of the connections that all clients share (`readers.ts`). It sees only committed versions.
+ * If it takes long, it starts again on a runner, at the same version.
+ */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import { readForComparison } from '../database/shadow.ts';
+import { bindParameters } from '../rows/bind.ts';
+import type { ClientState } from './client-state.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { rowsFromExec } from '../failure.ts';
+import { FAST_BYTES } from '../options.ts';
+import { readAtOnce } from '../rows/quick-read.ts';
+import type { ReadStatement } from '../database/readers.ts';
+import type { ExecutionRequest } from '../request.ts';
+import type { Response } from './response.ts';
+import type { Move } from '../rows/move.ts';
+import { rowWriter } from '../rows/row-writer.ts';
+import { readJobOf } from '../runners/read-job.ts';
+import type { RemoteRead } from '../runners/remote-read.ts';
+import { DatabaseImage } from '../database/database-image.ts';
+
+/** Runs a QUERY. Throws SqliteError. */
+export function streamRead(
+  read: ReadStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+  response: Response,
+): void {
+  const { engine, storedValues } = client;
+  const { maxRowBytes, maxStepMs } = engine.options;
+  const { reader, statement } = read;
+  reader.busy = true;
+  try {
+    bindParameters(statement, request);
+  } catch (error) {
+    finish(read, response, true);
+    throw error;
+  }
+  response.seesOnlyCommitted();
+  const encoder = request.form === undefined ? read.encoder : rowWriter(statement, maxRowBytes, request.form);
+  const cursor = new Cursor(statement, encoder, maxStepMs, storedValues);
+  const mayMove = engine.readRunners?.isAvailable === true;
+  const move: Move | undefined = mayMove
+    ? {
+        maxMs: read.isLong ? 0 : engine.options.maxFastMs,
+        maxValueBytes: read.maxValueBytes,
+        run: () => runRemotely(read, request, client),
+      }
+    : undefined;
+  response.stream(cursor, error => finish(read, response, error !== undefined), move);
+}
+
+/**
+ * Answers a short read if it has the same rows on the committed version and on the version of the lock barrier.
+ * Otherwise frees the statement and returns false.
+ */
+export function readBeforeBarrier(
+  read: ReadStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+  response: Response,
+): boolean {
+  const { database } = client;
+  const { statement } = read;
+  const isShortQuery = request.mode === 'query' && statement.columnCount > 0 && !read.isLong;
+  let rows: Writer | undefined;
+  try {
+    if (isShortQuery && database.hasCommittedSchema(database.barrier.version)) {
+      rows = readForComparison(statement, request, client);
+    }
+  } catch (error) {
+    // The error may not occur on the other version.
+    if (!(error instanceof SqliteError)) throw error;
+  }
+  finish(read, response, rows === undefined);
+  if (rows === undefined || !database.barrierShadow.reads(rows, request, client)) return false;
+  response.seesOnlyCommitted();
+  response.deliverRows(rows, false, true);
+  return true;
+}
+
+function finish(read: ReadStatement, { meter }: Response, hasFailed: boolean): void {
+  meter.ran(read.statement, read.key);
+  read.reader.finish(read, hasFailed);
+}
+
+function runRemotely(read: ReadStatement, request: ExecutionRequest, client: ClientState): RemoteRead {
+  const { database, engine, storedValues } = client;
+  const version = new DatabaseImage(database, undefined, read.reader.connection.file.version);
+  const result = engine.readRunners!.start(
+    readJobOf(request, storedValues, engine.clock.wallMs()),
+    version,
+    client.meter,
+  );
+  read.isLong = true;
+  // Compare with half of the limits. Otherwise a statement near a limit would often run twice: here, and again on a
+  // runner.
+  result.completed = () => {
+    read.isLong =
+      read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_BYTES / 2;
+  };
+  return result;
+}
+
+/** Runs a read that came as EXEC, which must not return rows. Throws SqliteError. */
+export function stepRead(
+  read: ReadStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+  response: Response,
+): void {
+  const { readRunners, options, sqlite } = client.engine;
+  const { statement, reader, encoder, maxValueBytes } = read;
+  let hasFailed = true;
+  let hasRows: boolean | undefined;
+  reader.busy = true;
+  try {
+    bindParameters(statement, request);
+    if (readRunners?.isAvailable === true) {
+      const cursor = new Cursor(statement, encoder, options.maxStepMs, false);
+      const limits = { maxMs: read.isLong ? 0 : options.maxFastMs, maxValueBytes };
+      if (readAtOnce(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
+      else stepRemotely(read, request, client, response);
+    } else {
+      const code = sqlite.limited(options, () => statement.step(), statement);
+      if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw statement.connection.error(code);
+      hasRows = code === SQLITE_ROW;
+    }
+    hasFailed = hasRows === undefined;
+  } finally {
+    finish(read, response, hasFailed);
+  }
+  response.seesOnlyCommitted();
+  if (hasRows !== undefined) answerExec(hasRows, response);
+}
+
+function stepRemotely(read: ReadStatement, request: ExecutionRequest, client: ClientState, response: Response): void {
+  const result = runRemotely(read, request, client);
+  result.whenFilled(() => {
+    const { failure, rows } = result;
+    result.close();
+    if (response.state === 'ended') return;
+    response.guard(() => {
+      if (failure !== undefined) throw failure;
+      answerExec(rows > 0, response);
+    });
+  });
+}
+
+function answerExec(hasRows: boolean, response: Response): void {
+  if (hasRows) throw rowsFromExec();
+  response.succeed(false);
+}

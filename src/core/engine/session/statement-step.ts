@@ -1,0 +1,250 @@
+/**
+ * Runs one compiled statement on the client's dedicated connection, and sends the response after the request's last
+ * statement. A read streams its rows. A write runs to completion, or restarts on a runner thread if it is slow.
+ */
+
+import type { Writer } from '../../../base/lib/bytes.ts';
+import { TOO_SLOW } from '../../../base/lib/errors.ts';
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import {
+  FACT_CHECK,
+  FACT_EDITS_SCHEMA,
+  FACT_LONG,
+  FACT_MAY_WRITE,
+  FACT_STICKY,
+  SqliteError,
+  type Statement,
+} from '../../sqlite/index.ts';
+import { readForComparison } from '../database/shadow.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { LEVEL } from '../rights.ts';
+import { bindParameters } from '../rows/bind.ts';
+import { Cursor } from '../rows/cursor.ts';
+import { rowWriter } from '../rows/row-writer.ts';
+import { runRequest, type Outcome } from '../rows/run-statement.ts';
+import type { CompiledSql } from '../text/compile.ts';
+import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
+import { wantsKeysOff } from '../text/useless-pragma.ts';
+import type { ClientState } from './client-state.ts';
+import type { EarlyAnswers } from './early-answers.ts';
+import { isKnownAsLong } from './long-write.ts';
+import type { MovedWrite } from './moved-write.ts';
+import { moveAfterMs, mustMoveBefore, readRecorded, runRecorded } from './recorded-step.ts';
+import type { Response } from './response.ts';
+import type { TextPosition } from './text-position.ts';
+import { moveOf } from './transaction-read.ts';
+
+/** `next`: run the request's next statement. `stop`: the request has been answered, or continues later. */
+export type Progress = 'next' | 'stop';
+
+export interface RunningRequest {
+  readonly client: ClientState;
+  readonly request: ExecutionRequest;
+  readonly response: Response;
+  readonly position: TextPosition;
+  readonly moved: MovedWrite;
+  /** Continues the request at its current statement. Throws SqliteError. */
+  readonly resume: () => void;
+  /** The request is a read that has already taken too long on the main thread. */
+  isSlowRead: boolean;
+}
+
+/** The client must have the write lock if the statement needs it. Throws SqliteError. */
+export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): Progress {
+  const { client, request, response, position, moved } = running;
+  const { statement } = compiled;
+  const isOptimistic = client.concurrent !== undefined;
+  statement.connection.file.published = 0;
+  const isRead = onlyReads(running, statement, kind);
+  const early = earlyAnswersFor(running, compiled, kind);
+  if (client.inTransaction && !isRead) client.mayHaveWritten = true;
+  const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
+  if (isQuery && client.earlyAnswers !== undefined) {
+    if ((statement.facts & FACT_LONG) !== 0) return readAfterCommit(running, compiled);
+    if (early !== undefined && mayTryRead(client)) return readEarly(running, compiled, kind, early);
+  }
+  const outcome = isQuery ? readRecorded(running, statement, kind) : runUnlessLong(running, statement, kind);
+  if (outcome === undefined) return stream(running, compiled, kind);
+  if (outcome === 'long') {
+    client.finish(request.key, compiled);
+    moved.begin(kind);
+    return 'stop';
+  }
+  noteEffects(running, compiled, kind, outcome.error);
+  if (outcome.error !== undefined) throw outcome.error;
+  if (position.advance(compiled.tail)) return 'next';
+  if (early !== undefined && early === client.earlyAnswers) {
+    const { result } = outcome;
+    const isEarly = isRead
+      ? isQuery && early.allowsRead(statement, request, result!)
+      : early.allowsWrite(statement, request, result);
+    if (isEarly) response.answerEarly();
+  }
+  // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. It still waits at the end
+  // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
+  // which confirms that transaction's reads.
+  const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
+  // A response under the lock raises the lock barrier, and other reads must not wait there for a large transaction.
+  const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
+  if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
+  else response.deliverRows(outcome.result, atOnce, isQuery);
+  return 'stop';
+}
+
+/** PRAGMAs do not count as reads, except for integrity checks that can move to a runner thread. */
+function onlyReads({ client, request }: RunningRequest, statement: Statement, kind: StatementKind): boolean {
+  const { facts, isReadOnly } = statement;
+  if (!isReadOnly || (facts & FACT_MAY_WRITE) !== 0) return false;
+  return kind !== 'pragma' || ((facts & FACT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
+}
+
+/** Returns undefined if the response cannot be early, or has no commit to wait for. */
+function earlyAnswersFor(
+  { client, request, position }: RunningRequest,
+  { statement, tail }: CompiledSql,
+  kind: StatementKind,
+): EarlyAnswers | undefined {
+  const early = client.earlyAnswers;
+  const isAdmitted = early?.admits(statement, kind) === true;
+  return isAdmitted && position.offset === 0 && !hasStatement(request.sql, tail) ? early : undefined;
+}
+
+/**
+ * An attempt that must keep its transaction cannot be stopped while it reads pages. That is acceptable only if it
+ * replaces the same attempt of `moveOf`, or if there are no runners.
+ */
+const mayTryRead = ({ engine, isSticky, mayHaveWritten }: ClientState): boolean =>
+  engine.readRunners === undefined || (!isSticky && !mayHaveWritten);
+
+/** Buffers the rows, because they must be complete before they can be tested. Throws SqliteError. */
+function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyAnswers): 'stop' {
+  const { client, request, response } = running;
+  const { statement } = compiled;
+  let rows: Writer | undefined;
+  let failure: SqliteError | undefined;
+  try {
+    rows = readForComparison(statement, request, client, { maxMs: Infinity, keepsTransaction: true });
+    running.isSlowRead = rows === undefined;
+    if (running.isSlowRead) return readAfterCommit(running, compiled);
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    failure = error;
+  }
+  client.finish(request.key, compiled);
+  client.statementEnded(kind, failure);
+  if (rows === undefined) throw failure;
+  if (early.allowsRead(statement, request, rows)) response.answerEarly();
+  response.deliverRows(rows, false, true);
+  return 'stop';
+}
+
+/** A long read waits before it runs, because only a committed version can move to a runner. */
+function readAfterCommit({ client, request, response, resume }: RunningRequest, compiled: CompiledSql): 'stop' {
+  client.finish(request.key, compiled);
+  response.retryWhenCommitted(() => response.guard(resume));
+  return 'stop';
+}
+
+/** Streams the rows to the client as it reads them. Throws SqliteError. */
+function stream(
+  { client, request, response, position, isSlowRead }: RunningRequest,
+  compiled: CompiledSql,
+  kind: StatementKind,
+): 'stop' {
+  const { statement } = compiled;
+  const { maxRowBytes, maxStepMs } = client.engine.options;
+  const ended = (error: SqliteError | undefined): void => {
+    client.finish(request.key, compiled);
+    client.statementEnded(kind, error);
+  };
+  statement.connection.continueCounting(client);
+  let move: ReturnType<typeof moveOf>;
+  try {
+    bindParameters(statement, request, position.parameters);
+    move = moveOf(statement, request, client);
+    if (move !== undefined && isSlowRead) move = { ...move, maxMs: 0 };
+  } catch (error) {
+    if (error instanceof SqliteError) ended(error);
+    throw error;
+  }
+  const encoder = rowWriter(statement, maxRowBytes, request.form);
+  response.stream(new Cursor(statement, encoder, maxStepMs, client.storedValues), ended, move);
+  return 'stop';
+}
+
+/** Returns `long` if the statement has changed nothing and must restart on a runner. */
+function runUnlessLong(
+  running: RunningRequest,
+  statement: Statement,
+  kind: StatementKind,
+): Outcome<Writer | undefined> | 'long' {
+  const { client, request, position, moved } = running;
+  const { engine, database, inTransaction } = client;
+  const { sqlite, clock, pause, unread } = engine;
+  const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
+  const restarts = moved.mayMove(statement, kind);
+  const fastMs = restarts ? maxFastWriteMs : moveAfterMs(running, kind);
+  if (fastMs === 0 || (restarts && isKnownAsLong(client, statement, request, position.offset))) return 'long';
+  const mayMove = fastMs !== undefined;
+  if (mayMove && !restarts && mustMoveBefore(statement, kind)) {
+    // Reload the statistics afterwards, so that the next transaction need not move.
+    client.hasNewSchema = true;
+    return 'long';
+  }
+  const rules = {
+    kind,
+    inTransaction,
+    keepsChildren: client.wantsKeysOff,
+    maxSpoolBytes,
+    maxStepMs,
+    grantedMs: fastMs ?? maxStepMs,
+    refusal: mayMove ? 'pages' : undefined,
+  } as const;
+  const startMs = clock.monotonicMs();
+  const outcome = runRecorded(running, statement, kind, mayMove, () =>
+    runRequest(statement, request, position.parameters, client, rules, unread),
+  );
+  pause.stepped(startMs);
+  // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
+  const isLate =
+    (sqlite.wasLate && (inTransaction || outcome.error !== undefined)) || outcome.error?.message === TOO_SLOW;
+  if (mayMove && isLate && statement.connection.file.published === 0) {
+    if (!inTransaction) database.longTexts.add(request.key);
+    return 'long';
+  }
+  if (outcome.error === undefined && inTransaction && !statement.isReadOnly) client.transactionWrites++;
+  return outcome;
+}
+
+/** Updates the client's state and the database after a statement. */
+function noteEffects(
+  { client, request, response, position, moved }: RunningRequest,
+  compiled: CompiledSql,
+  kind: StatementKind,
+  failure: SqliteError | undefined,
+): void {
+  const { statement, tail } = compiled;
+  const { connection, parameterCount } = statement;
+  const { database, inTransaction, storedValues } = client;
+  const { sql } = request;
+  if (!inTransaction) moved.autocommitEnded(kind);
+  else if (kind === 'pragma' && storedValues) {
+    client.wantsKeysOff = wantsKeysOff(sql, position.offset, tail, client.wantsKeysOff);
+  }
+  const isConcurrent = kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
+  // A read-only client must never get the lock, so it gets a deferred transaction instead.
+  if (isConcurrent && client.level >= LEVEL.write) client.beginConcurrent();
+  client.takeCounters(connection);
+  client.finish(request.key, compiled);
+  position.usedParameters += parameterCount;
+  let version = connection.file.published;
+  if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();
+  else if (version > 0) database.changes.published();
+  if (version > 0) {
+    response.published(version, tail, kind === 'other' && statement.isReadOnly);
+    if (failure !== undefined) failure.keptRows = true;
+  }
+  // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
+  const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.facts & FACT_STICKY) !== 0);
+  client.statementEnded(kind, failure, changesSchema || (statement.facts & FACT_EDITS_SCHEMA) !== 0);
+}

@@ -1,0 +1,111 @@
+/**
+ * The statements that a client's open transaction has run so far. With them, another connection can reach the same
+ * state, so the transaction can move to a runner and back (design rules, "Long transactions").
+ */
+
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { FACT_MAY_WRITE, FACT_STICKY, type SqliteError } from '../../sqlite/index.ts';
+import type { SessionEngine } from '../interfaces.ts';
+import { MAX_RECORD_BYTES, MAX_RECORDED_BYTES } from '../options.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { readJobOf } from '../runners/read-job.ts';
+import type { ReadJob } from '../runners/read-messages.ts';
+import { isRepeatable } from '../runners/replay.ts';
+import type { ReadAnswer, RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
+
+/** The memory for one recorded statement, in addition to its text and parameters. */
+const STATEMENT_BYTES = 600;
+
+export class TransactionRecord {
+  readonly #engine: SessionEngine;
+  readonly #storedValues: boolean;
+  /** False if the first statement is a SAVEPOINT that has opened the transaction. */
+  readonly needsBegin: boolean;
+  /** Undefined if the record is incomplete, and therefore useless. */
+  statements: RecordedStatement[] | undefined = [];
+  /** The settings of the client's connection before its latest statement. A rollback changes them. */
+  flags = 0;
+  #bytes = 0;
+  /** The latest request, and the copy of it that outlives its message. */
+  #request: ExecutionRequest | undefined = undefined;
+  #job: ReadJob | undefined = undefined;
+  /** The latest job whose memory was counted. */
+  #countedJob: ReadJob | undefined = undefined;
+
+  constructor({ engine, storedValues }: { engine: SessionEngine; storedValues: boolean }, needsBegin: boolean) {
+    this.needsBegin = needsBegin;
+    this.#engine = engine;
+    this.#storedValues = storedValues;
+  }
+
+  /** Returns a copy of a request. The statements of a script share one, and each has its own time. */
+  jobOf(request: ExecutionRequest): ReadJob {
+    if (this.#request !== request) this.#job = readJobOf(request, this.#storedValues, 0);
+    this.#request = request;
+    return this.#job!;
+  }
+
+  hasRoomFor(job: ReadJob): boolean {
+    const bytes = this.#bytesOf(job);
+    return this.#bytes + bytes <= MAX_RECORD_BYTES && this.#engine.recordedBytes + bytes <= MAX_RECORDED_BYTES;
+  }
+
+  #bytesOf(job: ReadJob): number {
+    return STATEMENT_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
+  }
+
+  /** The request that moves a transaction does not count, because the transaction could not return without it. */
+  exempt(job: ReadJob): void {
+    this.#countedJob = job;
+  }
+
+  /** Drops the record if it is full. */
+  add(statement: RecordedStatement): void {
+    if (this.hasRoomFor(statement.job)) this.addAdmitted(statement);
+    else this.drop();
+  }
+
+  /** Adds a statement that has run on a runner. Other transactions may have taken its room meanwhile. */
+  addAdmitted(statement: RecordedStatement): void {
+    if (this.statements === undefined) return;
+    const bytes = this.#bytesOf(statement.job);
+    this.#countedJob = statement.job;
+    this.#bytes += bytes;
+    this.#engine.recordedBytes += bytes;
+    this.statements.push(statement);
+  }
+
+  /** Extends the digest of the latest statement, a query, to further rows. */
+  amend(read: ReadAnswer): void {
+    this.statements?.push({ ...this.statements.pop()!, ...read });
+  }
+
+  /** Frees the record. The transaction then stays where it is. */
+  drop(): void {
+    this.#engine.recordedBytes -= this.#bytes;
+    this.#bytes = 0;
+    this.statements = undefined;
+  }
+}
+
+/** Whether a statement that has left its transaction open may have changed it. Under OR FAIL, a failed write does. */
+export function hasEffect(
+  { facts, isReadOnly }: Omit<StatementTraits, 'isQuery'>,
+  kind: StatementKind,
+  error: Pick<SqliteError, 'code'> | undefined,
+): boolean {
+  if (kind === 'begin') return false;
+  if (error !== undefined) return !isReadOnly && isRepeatable(error);
+  const isSavepoint = kind === 'savepoint' || kind === 'release' || kind === 'rollbackTo' || kind === 'rollback';
+  return isSavepoint || !isReadOnly || (facts & (FACT_MAY_WRITE | FACT_STICKY)) !== 0;
+}
+
+function sizeOf({ sql, key, parameters, form }: ReadJob): number {
+  let bytes = sql.length + key.length + (parameters?.bytes.length ?? 0);
+  if (form === undefined) return bytes;
+  const { positional, named } = form.parameters;
+  for (const value of [...positional, ...named.values()]) {
+    bytes += 16 + (typeof value === 'string' || value instanceof Uint8Array ? value.length : 0);
+  }
+  return bytes;
+}

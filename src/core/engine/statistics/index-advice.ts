@@ -1,0 +1,291 @@
+/**
+ * Proposes indexes for a statement (design rules, "Index advice").
+ *
+ * SQLite's planner does the search, on an empty copy of the schema. It gets an index for every column that the
+ * statement may use, and picks some. Each of those is extended while the plan improves. The planner assumes that every
+ * index is selective, so a sample of the real rows then decides whether the index is worth proposing.
+ */
+
+import { isPlainName } from '../../../base/sql/keywords.ts';
+import { fold, quoteName, quoteText, unquoted } from '../../../base/sql/quote.ts';
+import { tokensOf } from '../../../base/sql/tokens.ts';
+import type { IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
+import type { Planner } from './planner.ts';
+
+const SAMPLE_ROWS = 20_000;
+/** Scanning a smaller table costs about as much as the request itself. */
+const MIN_ROWS = 200;
+/** If a lookup matches a larger fraction of the table, a scan is about as fast. */
+const MAX_MATCHED = 0.05;
+/** The same limit for the most frequent value. */
+const MAX_MATCHED_ONCE = 0.2;
+const MAX_TERMS = 4;
+/** The average size of the values that may be added to make an index covering, in bytes. */
+const MAX_COVERED_BYTES = 32;
+/** The functions that are tried in expression indexes. */
+const FUNCTIONS = ['lower', 'upper', 'date'];
+
+const TESTS = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
+
+interface Table {
+  readonly name: string;
+  /** At most `SAMPLE_ROWS`. */
+  readonly rows: number;
+  /** The columns that the statement may use, as SQL. */
+  readonly columns: readonly string[];
+  readonly columnCount: number;
+  /** Those columns, and expressions over them. */
+  readonly terms: readonly string[];
+}
+
+interface Candidate {
+  readonly name: string;
+  readonly table: Table;
+  terms: readonly string[];
+}
+
+/** How one step of a plan uses an index. */
+interface Use {
+  readonly isSearch: boolean;
+  readonly isCovering: boolean;
+  /** The number of leading terms that are compared for equality. */
+  readonly equalities: number;
+  readonly hasRange: boolean;
+}
+
+/** `yielded`: the rows that the executions have returned or changed, for each scanned row. Throws SqliteError. */
+export function adviseIndexes(database: Planner, sql: string, yielded: number | undefined): IndexAdvice[] {
+  return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yielded).advise());
+}
+
+class Advisor {
+  readonly #database: Planner;
+  readonly #copy: Planner;
+  readonly #sql: string;
+  /** The names and keywords in the statement and in the views that it uses, in lowercase. */
+  readonly #words: Set<string>;
+  readonly #before: PlanStep[];
+  readonly #tables: Table[];
+  readonly #writes: boolean;
+  /** The fraction of a single table that has passed the statement's conditions, if the results show that. */
+  readonly #passed: number | undefined;
+
+  constructor(database: Planner, copy: Planner, sql: string, yielded: number | undefined) {
+    this.#database = database;
+    this.#copy = copy;
+    this.#sql = sql;
+    this.#words = new Set(wordsOf(sql));
+    const views = new Map(
+      copy.rows("SELECT lower(name), sql FROM sqlite_schema WHERE type = 'view'") as [string, string][],
+    );
+    for (const word of this.#words) for (const inner of wordsOf(views.get(word) ?? '')) this.#words.add(inner);
+    this.#before = copy.plan(sql);
+    const program = copy.rows(`EXPLAIN ${sql}`);
+    const has = (opcode: string): boolean => program.some(row => row[1] === opcode);
+    const roots = program.filter(row => /^Open(?:Read|Write)$/.test(row[1]!) && row[4] === '0').map(row => row[3]);
+    const names = `SELECT DISTINCT tbl_name FROM sqlite_schema WHERE rootpage IN (${roots.join()}) AND tbl_name NOT GLOB 'sqlite_*'`;
+    this.#writes = has('OpenWrite');
+    this.#tables = copy.rows(names).map(([name]) => this.#describe(name!));
+    const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
+    this.#passed = hidesMatches || tableSteps(this.#before) !== 1 ? undefined : yielded;
+  }
+
+  #mentions(...words: string[]): boolean {
+    return words.some(word => this.#words.has(word));
+  }
+
+  #describe(name: string): Table {
+    const count = `SELECT count(*) FROM (SELECT 1 FROM ${quoteName(name)} LIMIT ${SAMPLE_ROWS})`;
+    const all = this.#copy.rows(`SELECT name FROM pragma_table_xinfo(${quoteText(name)})`).flat();
+    // A write also searches for the rows that refer to the changed ones.
+    const keys = this.#writes
+      ? this.#copy.rows(`SELECT "from" FROM pragma_foreign_key_list(${quoteText(name)})`).flat()
+      : [];
+    const columns = all.filter(column => this.#words.has(fold(column)) || keys.includes(column)).map(sqlName);
+    const functions = FUNCTIONS.filter(word => this.#words.has(word));
+    const terms = columns.flatMap(column => [
+      column,
+      ...functions.map(word => `${word}(${column})`),
+      ...(this.#mentions('nocase') ? [`${column} COLLATE NOCASE`] : []),
+    ]);
+    return { name, rows: Number(this.#database.rows(count)[0]![0]), columns, columnCount: all.length, terms };
+  }
+
+  advise(): IndexAdvice[] {
+    if (!this.#tables.some(({ rows }) => rows >= MIN_ROWS)) return [];
+    let pool = this.#tables
+      .flatMap(table => table.terms.map(term => ({ table, terms: [term] })))
+      .map((candidate, number): Candidate => ({ ...candidate, name: `dqlite_candidate_${number}_` }));
+    for (;;) {
+      const offered = this.#planWith(pool);
+      const picked = pool.filter(candidate => usesOf(offered, candidate).length > 0).map(single => ({ ...single }));
+      for (const candidate of picked) this.#extend(candidate, picked);
+      const rejected = picked.find(candidate => !this.#helps(candidate, picked) && !this.#cover(candidate, picked));
+      if (rejected === undefined) return this.#verified(this.#needed(picked));
+      pool = pool.filter(({ name }) => name !== rejected.name);
+    }
+  }
+
+  #with<T>(indexes: readonly Candidate[], ask: () => T): T {
+    const copy = this.#copy;
+    copy.rows('SAVEPOINT trial');
+    for (const index of indexes) copy.rows(definitionOf(index));
+    const answer = ask();
+    copy.rows('ROLLBACK TO trial');
+    copy.rows('RELEASE trial');
+    return answer;
+  }
+
+  #planWith(indexes: readonly Candidate[]): PlanStep[] {
+    return this.#with(indexes, () => this.#copy.plan(this.#sql));
+  }
+
+  /** Returns whether the program still tests rows that the indexes have found. The test of LIMIT follows MustBeInt. */
+  #filtersRows(indexes: readonly Candidate[]): boolean {
+    const opcodes = this.#with(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
+    return opcodes.some((opcode, i) => TESTS.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
+  }
+
+  /** Appends terms as long as the plan uses them, to narrow the search or to avoid a sort. */
+  #extend(candidate: Candidate, all: readonly Candidate[]): void {
+    const score = (terms: readonly string[]): number => {
+      candidate.terms = terms;
+      const plan = this.#planWith(all);
+      const uses = usesOf(plan, candidate).map(({ equalities, hasRange }) => 8 * equalities + (hasRange ? 1 : 0));
+      return Math.max(-Infinity, ...uses) - 4 * sortsOf(plan);
+    };
+    let best = { terms: candidate.terms, score: score(candidate.terms) };
+    for (let length = 1; length < MAX_TERMS && best.terms.length === length; length++) {
+      const { terms } = best;
+      const unused = candidate.table.terms.filter(term => !terms.includes(term));
+      const descending = this.#mentions('desc') ? unused.map(term => `${term} DESC`) : [];
+      for (const term of [...unused, ...descending]) {
+        const longer = { terms: [...terms, term], score: score([...terms, term]) };
+        if (longer.score > best.score) best = longer;
+      }
+    }
+    // With a selective term first, the planner does not use the index for other statements that it would slow down.
+    const first =
+      best.terms.length > 1 && best.terms.find(term => this.#isSelective({ ...candidate, terms: [term] }, 1));
+    const reordered = first ? [first, ...best.terms.filter(term => term !== first)] : best.terms;
+    candidate.terms = score(reordered) >= best.score ? reordered : best.terms;
+  }
+
+  /** Returns whether there is evidence that each use of the index reads fewer rows or pages than a scan. */
+  #helps(candidate: Candidate, all: readonly Candidate[]): boolean {
+    const plan = this.#planWith(all);
+    const uses = usesOf(plan, candidate);
+    const { table, terms } = candidate;
+    const [passed, isExact] = [this.#passed, !this.#filtersRows(all)];
+    // An index that provides an order is slower than a scan if another condition rejects most rows.
+    const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#before) && this.#mentions('limit');
+    const isNarrow = 2 * terms.length <= table.columnCount && tableSteps(plan) === 1;
+    const helps = ({ isSearch, isCovering, equalities, hasRange }: Use): boolean => {
+      if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#writes)) return true;
+      if ((equalities === 0 && !hasRange) || (passed ?? 0) > MAX_MATCHED) return false;
+      return (isExact && passed !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
+    };
+    return uses.length > 0 && uses.every(helps);
+  }
+
+  /** Returns whether a lookup matches few rows of a sample, if values are searched as often as they occur. */
+  #isSelective({ table, terms }: Candidate, equalities: number): boolean {
+    const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
+    const aliases = keys.map((_, i) => `k${i}`);
+    const sample = `SELECT ${keys.map((key, i) => `${key} AS k${i}`).join()} FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
+    // Only IS finds NULL.
+    const filter = this.#mentions('is', 'isnull') ? '' : `WHERE ${aliases.map(key => `${key} NOT NULL`).join(' AND ')}`;
+    const groups = `SELECT count(*) AS n FROM (${sample}) ${filter} GROUP BY ${aliases.join()}`;
+    const [mean, max] = this.#database.rows(`SELECT total(n * n) / max(1, total(n)), max(n) FROM (${groups})`)[0]!;
+    return (
+      Number(mean) <= Math.max(1, MAX_MATCHED * table.rows) && Number(max) <= Math.max(1, MAX_MATCHED_ONCE * table.rows)
+    );
+  }
+
+  /** Adds the statement's other columns if they are small. A covering index helps even if many rows match. */
+  #cover(candidate: Candidate, all: readonly Candidate[]): boolean {
+    const { table, terms } = candidate;
+    const others = table.columns.filter(column => !terms.includes(column));
+    const length = terms.length + others.length;
+    if (others.length === 0 || length > MAX_TERMS || 2 * length > table.columnCount) return false;
+    const bytes = others.map(column => `ifnull(octet_length(${column}), 0)`).join(' + ');
+    const sample = `SELECT ${bytes} AS n FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
+    if (Number(this.#database.rows(`SELECT avg(n) FROM (${sample})`)[0]![0]) > MAX_COVERED_BYTES) return false;
+    candidate.terms = [...terms, ...others];
+    if (!this.#helps(candidate, all)) return false;
+    for (const column of others) {
+      const longer = candidate.terms;
+      candidate.terms = longer.filter(term => term !== column);
+      if (!this.#helps(candidate, all)) candidate.terms = longer;
+    }
+    return true;
+  }
+
+  /** Removes the indexes that only change the join order or that index a small table, unless others depend on them. */
+  #needed(picked: readonly Candidate[]): readonly Candidate[] {
+    let needed = picked;
+    const cost = costOf(this.#planWith(picked));
+    if (cost >= costOf(this.#before)) return [];
+    for (const candidate of picked.toSorted((a, b) => a.table.rows - b.table.rows)) {
+      const rest = needed.filter(other => other !== candidate);
+      const isMinor = candidate.table.rows < MIN_ROWS || costOf(this.#planWith(rest)) <= cost;
+      if (isMinor && rest.every(other => this.#helps(other, rest))) needed = rest;
+    }
+    return needed;
+  }
+
+  /** Names the indexes, and checks that the planner uses exactly the statements that are proposed. */
+  #verified(indexes: readonly Candidate[]): IndexAdvice[] {
+    const taken = new Set(this.#copy.rows('SELECT name FROM sqlite_schema').map(([name]) => fold(name!)));
+    const named = indexes.map(index => {
+      const stem = fold([index.table.name, ...index.terms, 'idx'].join(' '))
+        .replaceAll(/[^\p{L}\d]+/gu, '_')
+        .replace(/^_/, '');
+      let name = stem;
+      for (let number = 2; taken.has(name); number++) name = `${stem}${number}`;
+      taken.add(name);
+      return { ...index, name };
+    });
+    const plan = this.#planWith(named);
+    if (!named.every(index => usesOf(plan, index).length > 0)) return [];
+    return named.map(index => ({ sql: definitionOf(index), plan }));
+  }
+}
+
+const sqlName = (name: string): string => (isPlainName(name) ? name : quoteName(name));
+
+const definitionOf = ({ name, table, terms }: Candidate): string =>
+  `CREATE INDEX ${sqlName(name)} ON ${sqlName(table.name)} (${terms.join(', ')})`;
+
+const wordsOf = (sql: string): string[] =>
+  Array.from(tokensOf(sql), ({ start, end }) => fold(unquoted(sql.slice(start, end))));
+
+function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): Use[] {
+  return plan.flatMap(({ detail }) => {
+    const [step = '', conditions] = `${detail} `.split(` INDEX ${name} `);
+    if (conditions === undefined) return [];
+    return {
+      isSearch: step.startsWith('SEARCH '),
+      isCovering: step.endsWith(' COVERING'),
+      equalities: Math.min(terms.length, conditions.split('=?').length - 1),
+      hasRange: /[<>][?(]/.test(conditions),
+    };
+  });
+}
+
+const tableSteps = (plan: readonly PlanStep[]): number =>
+  plan.filter(({ detail }) => /^(?:SCAN|SEARCH) /.test(detail)).length;
+
+/** An index that provides the first terms of ORDER BY leaves a partial sort. */
+function sortsOf(plan: readonly PlanStep[]): number {
+  const sorts = plan.filter(({ detail }) => /^USE TEMP B-TREE FOR .*ORDER BY$/.test(detail));
+  return sorts.reduce((sum, { detail }) => sum + (detail.endsWith('FOR ORDER BY') ? 1 : 0.5), 0);
+}
+
+/** Counts the steps that read or sort a whole table. A SEARCH without an index is a scan for min() or max(). */
+export function costOf(plan: readonly PlanStep[]): number {
+  const isScan = (detail: string): boolean =>
+    /^SCAN (?!CONSTANT ROW)|USING AUTOMATIC /.test(detail) ||
+    (detail.startsWith('SEARCH ') && !detail.includes(' USING '));
+  return plan.filter(({ detail }) => isScan(detail)).length + sortsOf(plan);
+}

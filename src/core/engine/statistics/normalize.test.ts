@@ -1,0 +1,87 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import fc from 'fast-check';
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { quoteName, quoteText } from '../../../base/sql/quote.ts';
+import { keyBytes } from '../text/sql-text.ts';
+import { normalize, outline } from './normalize.ts';
+
+function normalized(text: string, { strictNames = true } = {}): string {
+  const sql = encodeUtf8(text);
+  return decodeUtf8(keyBytes(normalize({ sql, strictNames }, 0, sql.length)));
+}
+
+test('replaces values, and keeps what the plan depends on', () => {
+  for (const [sql, expected] of [
+    [
+      "; -- me\nSELECT  größe,\n\tx'00' /* 'c' */ FROM t2 WHERE a=-1.5e3; SELECT 2",
+      'SELECT größe, ? FROM t2 WHERE a=?',
+    ],
+    ['SELECT a - 1, :b, ?7, $c, 0x1F, 1_000 FROM "t 1"', 'SELECT a - ?, ?, ?, ?, ?, ? FROM "t 1"'],
+    [
+      "SELECT max(1, 2) WHERE a IN (1, -2, 'x') AND b in (?) AND c IN (1, d)",
+      'SELECT max(?, ?) WHERE a IN (?, ...) AND b in (?) AND c IN (?, d)',
+    ],
+    [
+      "INSERT INTO t VALUES (1, f(2)), (NULL, ')') , (3, 4) RETURNING a, b",
+      'INSERT INTO t VALUES (?, f(?)), ... RETURNING a, b',
+    ],
+    [
+      'SELECT a, 5 FROM t GROUP BY 1, f(a, 3) ORDER BY 2 DESC, 7 = a, 1 LIMIT 3, 4',
+      'SELECT a, ? FROM t GROUP BY 1, f(a, ?) ORDER BY 2 DESC, ? = a, 1 LIMIT ?, ?',
+    ],
+    ['SELECT (SELECT a FROM t ORDER BY 1), f(b, 3)', 'SELECT (SELECT a FROM t ORDER BY 1), f(b, ?)'],
+    ['savepoint sp_17', 'savepoint ?'],
+    ['ROLLBACK TO SAVEPOINT "a b"', 'ROLLBACK TO ?'],
+    ['PRAGMA main.key(secret)', 'PRAGMA main.key = ?'],
+    ['CREATE TABLE t (a DEFAULT "secret")', 'CREATE TABLE t (a DEFAULT ?)'],
+    ['CREATE TABLE t (a DEFAULT secret, b DEFAULT NULL)', 'CREATE TABLE t (a DEFAULT ?, b DEFAULT NULL)'],
+    ['SELECT RAISE(ABORT, "secret")', 'SELECT RAISE(ABORT, ?)'],
+    ['-- nothing', ''],
+  ] as const) {
+    assert.equal(normalized(sql), expected);
+  }
+});
+
+test('hides double-quoted tokens that may be strings', () => {
+  const sql = 'SELECT "t"."a" FROM "t" WHERE b = "secret" OR b IS DISTINCT FROM "secret"';
+  const expected = 'SELECT "t"."a" FROM "t" WHERE b = ? OR b IS DISTINCT FROM ?';
+  assert.equal(normalized(sql, { strictNames: false }), expected);
+});
+
+test('the outline of a statement that did not compile has only its verb and its table', () => {
+  for (const [sql, expected] of [
+    ["SELECT 'O'Brien from secret'", 'SELECT'],
+    ['SELECT * FROM "missing" WHERE a = ‘secret’', 'SELECT ... FROM "missing"'],
+    ['INSERT INTO t VALUES (secret, 1)', 'INSERT ... INTO t'],
+    ['UPDATE t SET a = 12-secret', 'UPDATE t'],
+    ['ALTER USER bob WITH PASSWORD secret', 'ALTER'],
+    ['secret', '?'],
+  ] as const) {
+    assert.equal(outline(normalized(sql)), `${expected} [not compiled]`);
+  }
+});
+
+test('bounds the text, also if the limit falls inside a literal', () => {
+  assert.equal(normalized(`SELECT '${'secret '.repeat(20_000)}', 1`), 'SELECT ? [truncated]');
+  assert.equal(
+    normalized(`INSERT INTO t VALUES ${"('secret'),".repeat(20_000)}(1)`),
+    'INSERT INTO t VALUES (?), ... [truncated]',
+  );
+  assert.ok(normalized(`SELECT ${'a + '.repeat(10_000)}a`).length < 17_000);
+});
+
+test('the text does not depend on any value', () => {
+  const value = fc.oneof(
+    fc.string({ unit: fc.constantFrom(...'a\'";-/*()?, \nü'.split('')) }).map(quoteText),
+    fc.string({ unit: fc.constantFrom(...'a\'";(, '.split('')) }).map(quoteName),
+    fc.double({ noNaN: true, noDefaultInfinity: true }).map(String),
+  );
+  fc.assert(
+    fc.property(value, value, value, (a, b, c) => {
+      const sql = `INSERT INTO t VALUES (${a}, ${b}), (${c}, ${a}) ON CONFLICT DO UPDATE SET a = ${c} WHERE b > ${b}`;
+      const expected = 'INSERT INTO t VALUES (?, ?), ... ON CONFLICT DO UPDATE SET a = ? WHERE b > ?';
+      assert.equal(normalized(sql, { strictNames: false }), expected);
+    }),
+  );
+});

@@ -1,0 +1,208 @@
+/**
+ * Reduces a statement to the text under which it is counted. The text contains no values, and is the same for all
+ * executions that differ only in values, comments, the amount of whitespace or the length of a list.
+ */
+
+import { tokenAt, type Token } from '../../../base/sql/tokens.ts';
+import { bytesKey, skipBlank, type SqlText } from '../text/sql-text.ts';
+
+/** Ends a text that is incomplete. */
+export const TRUNCATED = ' [truncated]';
+/** Ends the outline of a statement that did not compile. */
+export const NOT_COMPILED = ' [not compiled]';
+/** Replaces all but the first element of a list. */
+export const MORE = ', ...';
+
+/** Only this much of a statement is read, so that a large INSERT does not block the thread. */
+const MAX_READ_BYTES = 64 * 1024;
+const MAX_TEXT_BYTES = 16 * 1024;
+
+/** A value can follow these tokens, so a sign after them is not an operator. */
+const BEFORE_VALUE = /^(?:[(,=<>]|[<>=!]=|<>|and|between|then|else)$/i;
+/** Only a name can follow these tokens. */
+const BEFORE_NAME = /^(?:\.|from|join|into|update|table|as)$/i;
+const AFTER_POSITION = /^(?:[,);]|asc|desc|nulls|collate|limit|having|order|window|)$/i;
+const ENDS_ORDERING = /^(?:limit|having|window|select|rows|range|groups)$/i;
+const VERB = /^(?:select|with|values|insert|replace|update|delete|create|alter|drop|pragma|begin|commit|rollback)\b/i;
+const DEFAULT_KEYWORD = /^(?:null|true|false|values|current_(?:date|time|timestamp)|on|not|deferrable)$/i;
+/** Drivers generate savepoint names. */
+const SAVEPOINT = /^(savepoint|release|rollback(?: transaction)? to)\b.*/is;
+/** A pragma's argument can be a value without quotes. */
+const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
+
+/** Returns the normalized statement at `offset` as a byte string. It may share memory with the original text. */
+export function normalize(
+  { sql, strictNames }: Pick<SqlText, 'sql' | 'strictNames'>,
+  offset: number,
+  end: number,
+): string {
+  const start = skipBlank(sql, offset, true);
+  const readEnd = Math.min(end, start + MAX_READ_BYTES);
+  const text = new Normalizer(bytesKey(sql.subarray(start, readEnd)), strictNames).run(readEnd < end);
+  return text.replace(SAVEPOINT, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
+}
+
+/**
+ * Reduces a normalized text to its verb and its first table. In a statement that did not compile, a missing quote can
+ * make any value look like SQL.
+ */
+export function outline(text: string): string {
+  const [, target] = /^[^?]*?\b((?:from|into|update) ["`]?\w{1,64}["`]?)(?:[ (]|$)/i.exec(text) ?? [];
+  const verb = VERB.exec(text)?.[0] ?? '?';
+  if (target === undefined) return verb + NOT_COMPILED;
+  return `${text.startsWith(target) ? '' : `${verb} ... `}${target}${NOT_COMPILED}`;
+}
+
+class Normalizer {
+  readonly #sql: string;
+  /** If false, SQLite reads a double-quoted token as a string when it matches no column. */
+  readonly #strictNames: boolean;
+  #position = 0;
+  /** The result up to `#copied`. The input from there to `#position` belongs to it unchanged. */
+  #output = '';
+  #copied = 0;
+  #depth = 0;
+  /** The nesting depth of the current ORDER BY or GROUP BY clause; -1 outside one. */
+  #orderingDepth = -1;
+  /** The nesting depth of the VALUES clause whose first row is being read; -1 outside one. */
+  #valuesDepth = -1;
+  #previous: Token | undefined = undefined;
+  #beforePrevious: Token | undefined = undefined;
+
+  constructor(sql: string, strictNames: boolean) {
+    this.#sql = sql;
+    this.#strictNames = strictNames;
+  }
+
+  run(isPartial: boolean): string {
+    for (;;) {
+      const token = this.#tokenFrom(this.#position);
+      if (token === undefined) return this.#end(isPartial);
+      const { kind, start, end } = token;
+      if (kind === 'semicolon') return this.#end(false);
+      const length = this.#output.length + this.#position - this.#copied + (kind === 'string' ? 1 : end - start);
+      if (length > MAX_TEXT_BYTES) return this.#end(true);
+      const gap = start - this.#position;
+      if (gap > 1 || (gap === 1 && this.#sql[start - 1] !== ' ')) this.#replace(this.#position, start, ' ');
+      this.#position = end;
+      this.#take(token);
+      this.#beforePrevious = this.#previous;
+      this.#previous = token;
+    }
+  }
+
+  #end(isTruncated: boolean): string {
+    return this.#output + this.#sql.slice(this.#copied, this.#position) + (isTruncated ? TRUNCATED : '');
+  }
+
+  #replace(start: number, end: number, text: string): void {
+    this.#output += this.#sql.slice(this.#copied, start) + text;
+    this.#copied = this.#position = end;
+  }
+
+  /** Skips whitespace and comments. */
+  #tokenFrom(position: number): Token | undefined {
+    const sql = this.#sql;
+    for (let at = position; at < sql.length;) {
+      if (sql.charCodeAt(at) === 0x20) {
+        at++;
+        continue;
+      }
+      const token = tokenAt(sql, at);
+      if (token.kind !== 'space' && token.kind !== 'comment') return token;
+      at = token.end;
+    }
+    return undefined;
+  }
+
+  #textOf(token: Token | undefined): string {
+    return token === undefined ? '' : this.#sql.slice(token.start, token.end);
+  }
+
+  #take(token: Token): void {
+    const { kind, start, end } = token;
+    const first = this.#sql[start];
+    if (kind === 'word') this.#takeWord(token);
+    else if (this.#isValue(token)) this.#replace(start, end, '?');
+    else if (first === '(') {
+      if (!this.#follows(/^in$/i) || !this.#takeValueList()) this.#depth++;
+    } else if (first === ')') {
+      if (--this.#depth < this.#orderingDepth) this.#orderingDepth = -1;
+      if (this.#depth === this.#valuesDepth) this.#takeRows();
+    } else if (first === '-' && end === start + 1 && this.#follows(BEFORE_VALUE)) {
+      const number = this.#tokenFrom(end);
+      if (number?.kind === 'number') this.#replace(start, number.end, '?');
+    }
+  }
+
+  #takeWord(token: Token): void {
+    const length = token.end - token.start;
+    const initial = this.#sql.charCodeAt(token.start) | 0x20;
+    // Most words can be ruled out without making a string.
+    if (length === 2 && initial === 0x62 && /^by$/i.test(this.#textOf(token))) this.#orderingDepth = this.#depth;
+    else if (length === 6 && initial === 0x76 && /^values$/i.test(this.#textOf(token))) this.#valuesDepth = this.#depth;
+    else if (this.#isBareDefault(token)) this.#replace(token.start, token.end, '?');
+    else if (this.#depth === this.#orderingDepth && ENDS_ORDERING.test(this.#textOf(token))) this.#orderingDepth = -1;
+  }
+
+  /** SQLite reads `DEFAULT word` as a string. */
+  #isBareDefault(word: Token): boolean {
+    const previous = this.#previous;
+    if (previous === undefined || previous.end - previous.start !== 7) return false;
+    return this.#follows(/^default$/i) && !DEFAULT_KEYWORD.test(this.#textOf(word));
+  }
+
+  #follows(pattern: RegExp): boolean {
+    return pattern.test(this.#textOf(this.#previous));
+  }
+
+  #isValue(token: Token): boolean {
+    const { kind, start } = token;
+    if (kind === 'number') return !this.#isColumnPosition(token);
+    if (kind === 'name') return this.#sql[start] === '"' && this.#mayBeString();
+    return kind === 'string' || kind === 'variable';
+  }
+
+  /** The 2 in `ORDER BY 2` is not a value, and the plan depends on it. */
+  #isColumnPosition(number: Token): boolean {
+    if (this.#depth !== this.#orderingDepth || !/^\d{1,3}$/.test(this.#textOf(number))) return false;
+    return this.#follows(/^(?:by|,)$/i) && AFTER_POSITION.test(this.#textOf(this.#tokenFrom(number.end)));
+  }
+
+  #mayBeString(): boolean {
+    if (this.#follows(/^(?:default|attach|database)$/i)) return true;
+    if (this.#follows(/^,$/) && /^(?:abort|fail|rollback)$/i.test(this.#textOf(this.#beforePrevious))) return true;
+    if (this.#strictNames || this.#sql[this.#position] === '.') return false;
+    return !this.#follows(BEFORE_NAME) || /^(?:distinct|vacuum)$/i.test(this.#textOf(this.#beforePrevious));
+  }
+
+  /** Shortens an IN list that has several values and nothing else. Returns whether it did. */
+  #takeValueList(): boolean {
+    let count = 0;
+    for (let token = this.#tokenFrom(this.#position); token !== undefined; token = this.#tokenFrom(token.end)) {
+      const { kind, start, end } = token;
+      if (kind === 'string' || kind === 'number' || kind === 'variable') count++;
+      else if (this.#sql[start] === ')' && count > 1) {
+        this.#replace(this.#position, end, `?${MORE})`);
+        return true;
+      } else if (!',-'.includes(this.#sql[start]!)) return false;
+    }
+    this.#replace(this.#position, this.#sql.length, `?${MORE}`);
+    return true;
+  }
+
+  /** Removes the rows after the first one of a VALUES clause. */
+  #takeRows(): void {
+    this.#valuesDepth = -1;
+    let end = this.#position;
+    let depth = 0;
+    for (let token = this.#tokenFrom(end); token !== undefined; token = this.#tokenFrom(end)) {
+      const character = this.#sql[token.start];
+      if (character === '(') depth++;
+      else if (depth === 0 && character !== ',') break;
+      else if (character === ')') depth--;
+      end = token.end;
+    }
+    if (end > this.#position) this.#replace(this.#position, end, MORE);
+  }
+}

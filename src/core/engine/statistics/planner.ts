@@ -1,0 +1,80 @@
+/** Asks SQLite's query planner about a statement, on a database or on an empty copy of its schema. */
+
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import type { PlanStep } from '../../../base/lib/statement-statistics.ts';
+import { PagePool, PageStore } from '../../pages/index.ts';
+import { Connection, SqliteError, withStandIns } from '../../sqlite/index.ts';
+import { compile } from '../text/compile.ts';
+
+export class Planner {
+  readonly #connection: Connection;
+  readonly #endMs: number;
+
+  constructor(connection: Connection, endMs: number) {
+    this.#connection = connection;
+    this.#endMs = endMs;
+  }
+
+  /** Runs one statement, and returns its values as text. Throws SqliteError. */
+  rows(sql: string): string[][] {
+    const connection = this.#connection;
+    const { sqlite, pointer } = connection;
+    if (sqlite.environment.monotonicMs() >= this.#endMs) {
+      throw new SqliteError(SQLITE_INTERRUPT, 'the search for an index took too long');
+    }
+    const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
+    const { statement } = withStandIns(sqlite, pointer, sqlite.nullCallback, () => compile(connection, text, 0, false));
+    if (statement === undefined) return [];
+    const rows: string[][] = [];
+    let code = statement.step();
+    for (; code === SQLITE_ROW; code = statement.step()) {
+      rows.push(Array.from({ length: statement.columnCount }, (_, column) => statement.text(column)));
+    }
+    const error = code === SQLITE_DONE ? undefined : connection.error(code);
+    statement.finalize();
+    if (error !== undefined) throw error;
+    return rows;
+  }
+
+  plan(sql: string): PlanStep[] {
+    const rows = this.rows(`EXPLAIN QUERY PLAN ${sql}`);
+    return rows.map(([id, parent, , detail]) => ({ id: Number(id), parent: Number(parent), detail: detail! }));
+  }
+
+  /** Calls `work` with a database in private memory that has the same schema and ANALYZE statistics, but no rows. */
+  withSchemaCopy<T>(work: (copy: Planner) => T): T {
+    const connection = new Connection(this.#connection.sqlite, new PageStore(new PagePool()), 'session');
+    try {
+      connection.file.isPrivate = true;
+      connection.execute('BEGIN');
+      const copy = new Planner(connection, this.#endMs);
+      const objects = "SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*'";
+      for (const [sql] of this.rows(`${objects} ORDER BY type <> 'table', type = 'trigger', rowid`)) {
+        try {
+          copy.rows(sql!);
+        } catch (error) {
+          // A virtual table has created its own tables already. If a needed object is missing, planning fails later.
+          if (!(error instanceof SqliteError) || error.code === SQLITE_INTERRUPT) throw error;
+        }
+      }
+      this.#copyStatistics(connection);
+      return work(copy);
+    } finally {
+      if (connection.sqlite.broken === undefined) connection.close();
+    }
+  }
+
+  #copyStatistics(copy: Connection): void {
+    if (this.rows("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'").length === 0) return;
+    // The first ANALYZE creates the table, and the second one loads it.
+    copy.execute('ANALYZE sqlite_schema');
+    for (const row of this.rows('SELECT tbl, idx, stat FROM sqlite_stat1')) {
+      copy.execute(
+        `INSERT INTO sqlite_stat1 VALUES (${row.map(text => (text === '' ? 'NULL' : quoteText(text))).join()})`,
+      );
+    }
+    copy.execute('ANALYZE sqlite_schema');
+  }
+}

@@ -1,0 +1,128 @@
+/** Reports the statistics of the databases that a client may read. */
+
+import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { fingerprint } from '../../../base/lib/fingerprint.ts';
+import {
+  DEFAULT_STATEMENTS,
+  type Explanation,
+  type StatementStatistics,
+  type StatisticsFilter,
+  type StatisticsOrder,
+  type StatisticsReport,
+} from '../../../base/lib/statement-statistics.ts';
+import { SqliteError } from '../../sqlite/index.ts';
+import { DatabaseImage } from '../database/database-image.ts';
+import type { Engine } from '../engine.ts';
+import { isSystemDatabase } from '../rights.ts';
+import type { ReadJob } from '../runners/read-messages.ts';
+import { bytesKey, keyBytes } from '../text/sql-text.ts';
+import { NOT_COMPILED, TRUNCATED } from './normalize.ts';
+import { Totals, type DatabaseEntries, type Entry } from './store.ts';
+
+const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
+/** A request explains no further statement after this time. */
+const REQUEST_MS = 10_000;
+
+/** `node` is this node's address. Rejects with SqliteError if the client may not read `filter.database`. */
+export async function reportStatistics(
+  engine: Engine,
+  user: string,
+  filter: StatisticsFilter,
+  node: string,
+): Promise<StatisticsReport> {
+  const { id, sort = 'executionMs', limit = DEFAULT_STATEMENTS } = filter;
+  const readable = readableDatabases(engine, user, filter.database);
+  const databases = readable.map(({ key, entries, evictedTotals }) => {
+    const totals = evictedTotals === undefined ? new Totals() : new Totals().add(evictedTotals);
+    for (const entry of entries.values()) totals.add(entry);
+    return Object.assign({ database: textOf(key) }, totals);
+  });
+  databases.sort((a, b) => b.executionMs - a.executionMs);
+  const ranked = (limit === 0 ? [] : readable)
+    .flatMap(({ entries }) => [...entries.values()])
+    .filter(entry => id === undefined || idOf(entry) === id)
+    .map(entry => ({ entry, value: valueOf(entry, sort) }))
+    .toSorted((a, b) => b.value - a.value)
+    .slice(0, limit)
+    .map(({ entry }) => ({ key: entry.database.key, statement: describe(entry) }));
+  const since = new Date(engine.statistics.sinceMs).toISOString();
+  const evicted = readable.reduce((sum, { evictedCount }) => sum + evictedCount, 0);
+  const statements: StatementStatistics[] = [];
+  const endMs = engine.clock.monotonicMs() + REQUEST_MS;
+  for (const { key, statement } of ranked) {
+    if (filter.explain !== true) statements.push(statement);
+    else statements.push({ ...statement, explanation: await explanationOf(engine, user, key, endMs, statement) });
+  }
+  return { node, since, statements, databases, evicted };
+}
+
+function readableDatabases({ statistics, rights }: Engine, user: string, name: string | undefined): DatabaseEntries[] {
+  if (name === undefined) {
+    const all = [...statistics.databases.values()];
+    return all.filter(({ key }) => !isSystemDatabase(key) && rights.refusal(user, key, 'read') === undefined);
+  }
+  const key = bytesKey(encodeUtf8(name));
+  rights.check(user, key, 'read');
+  const database = statistics.databases.get(key);
+  return database === undefined ? [] : [database];
+}
+
+const textOf = (bytes: string): string => decodeUtf8(keyBytes(bytes));
+
+function valueOf(entry: Entry, order: StatisticsOrder): number {
+  if (order === 'totalMs') return entry.executionMs + entry.lockWaitMs + entry.commitWaitMs;
+  return order === 'meanMs' ? entry.executionMs / entry.calls : entry[order];
+}
+
+function idOf({ database, shared }: Entry): string {
+  shared!.digest ??= fingerprint(keyBytes(shared!.text));
+  const [, ...halves] = fingerprint(keyBytes(`${shared!.digest} ${database.key}`)).split(' ');
+  return halves.map(half => Number(half).toString(16).padStart(8, '0')).join('');
+}
+
+function describe(entry: Entry): StatementStatistics {
+  const { database, shared, p99Ms, maxMs } = entry;
+  const names = { id: idOf(entry), database: textOf(database.key), sql: textOf(shared!.text) };
+  return Object.assign(names, new Totals().add(entry), { p99Ms, maxMs });
+}
+
+/** Planning and sampling can take seconds, so they run on a runner. */
+async function explanationOf(
+  engine: Engine,
+  user: string,
+  key: string,
+  endMs: number,
+  { sql, errors, fullScanSteps, sorts, autoIndexRows, rowsReturned, rowsChanged }: StatementStatistics,
+): Promise<Explanation> {
+  const missing = (error: string): Explanation => ({ plan: [], advice: [], error });
+  if (!HAS_PLAN.test(sql)) return { plan: [], advice: [] };
+  if (sql.endsWith(TRUNCATED)) return missing('the statement is too long');
+  if (sql.endsWith(NOT_COMPILED)) return missing('the statement failed before it was compiled');
+  if (engine.clock.monotonicMs() > endMs)
+    return missing('the time for this request is used up: ask for fewer statements');
+  const { readRunners, rights, catalog } = engine;
+  if (readRunners?.isAvailable !== true) return missing('this node cannot start worker threads');
+  const explains = {
+    mayScan: fullScanSteps + sorts + autoIndexRows + errors > 0,
+    yielded: fullScanSteps > 0 && errors === 0 ? (rowsReturned + rowsChanged) / fullScanSteps : undefined,
+  };
+  const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
+  const job: ReadJob = { ...text, parameters: undefined, form: undefined, storedValues: true, wallMs: 0, explains };
+  try {
+    rights.check(user, key, 'read');
+    const database = catalog.find(key);
+    if (database === undefined) return missing('the database does not exist');
+    const read = readRunners.start(job, new DatabaseImage(database));
+    try {
+      await new Promise<void>(resolve => read.whenFilled(resolve));
+      const json = new Writer();
+      if (!read.fill(json)) return missing('the node is shutting down');
+      return JSON.parse(decodeUtf8(json.written())) as Explanation;
+    } finally {
+      read.close();
+    }
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    return missing(error.message);
+  }
+}

@@ -1,0 +1,210 @@
+/** The totals of each database and normalized statement on this node (design rules, "Statement statistics"). */
+
+import type { Clock } from '../../../base/host/types.ts';
+import type { StatementTotals } from '../../../base/lib/statement-statistics.ts';
+import { bytesKey, keyBytes } from '../text/sql-text.ts';
+
+export const MAX_ENTRIES = 20_000;
+/** The limit for all distinct texts. Databases that run the same statement share its text. */
+export const MAX_TEXT_BYTES: number = 4 * 1024 * 1024;
+/** The fraction of the entries that one eviction removes. */
+const EVICTED_FRACTION = 0.1;
+/** For eviction, execution time loses half of its weight in this time, so that old statements make room for new ones. */
+const HALF_LIFE_MS = 60 * 60_000;
+const BUCKETS_PER_DOUBLING = 4;
+const MIN_MS = 0.001;
+
+export class Totals implements StatementTotals {
+  calls = 0;
+  errors = 0;
+  executionMs = 0;
+  lockWaitMs = 0;
+  commitWaitMs = 0;
+  rowsReturned = 0;
+  rowsChanged = 0;
+  fullScanSteps = 0;
+  sorts = 0;
+  autoIndexRows = 0;
+
+  add(other: StatementTotals): this {
+    this.calls += other.calls;
+    this.errors += other.errors;
+    this.executionMs += other.executionMs;
+    this.lockWaitMs += other.lockWaitMs;
+    this.commitWaitMs += other.commitWaitMs;
+    this.rowsReturned += other.rowsReturned;
+    this.rowsChanged += other.rowsChanged;
+    this.fullScanSteps += other.fullScanSteps;
+    this.sorts += other.sorts;
+    this.autoIndexRows += other.autoIndexRows;
+    return this;
+  }
+}
+
+interface SharedText {
+  /** A byte string. */
+  readonly text: string;
+  users: number;
+  /** Computed when a report first needs it. */
+  digest?: string;
+}
+
+/** One statement in one database. */
+export class Entry extends Totals {
+  readonly database: DatabaseEntries;
+  /** Undefined once the entry is evicted. Compiled statements may still refer to the entry. */
+  shared: SharedText | undefined;
+  maxMs = 0;
+  /** The weighted execution time at the last eviction, and the `executionMs` that it includes. */
+  weight = 0;
+  weighedMs = 0;
+  /** A logarithmic histogram of the execution times, from the lowest to the highest bucket in use. */
+  #counts: number[] = [];
+  #firstBucket = 0;
+
+  constructor(database: DatabaseEntries, shared: SharedText) {
+    super();
+    this.database = database;
+    this.shared = shared;
+  }
+
+  addCall(ms: number): void {
+    this.calls++;
+    this.executionMs += ms;
+    if (ms > this.maxMs) this.maxMs = ms;
+    const bucket = Math.ceil(Math.log2(Math.max(ms, MIN_MS)) * BUCKETS_PER_DOUBLING) | 0;
+    if (bucket < this.#firstBucket || bucket >= this.#firstBucket + this.#counts.length) this.#extend(bucket);
+    this.#counts[bucket - this.#firstBucket]!++;
+  }
+
+  #extend(bucket: number): void {
+    const old = this.#counts;
+    const oldFirst = old.length === 0 ? bucket : this.#firstBucket;
+    const first = Math.min(bucket, oldFirst);
+    // oxlint-disable-next-line unicorn/no-new-array -- allocates the exact size
+    const counts = new Array<number>(Math.max(bucket + 1, oldFirst + old.length) - first).fill(0);
+    for (let i = 0; i < old.length; i++) counts[oldFirst - first + i] = old[i]!;
+    this.#counts = counts;
+    this.#firstBucket = first;
+  }
+
+  get p99Ms(): number {
+    let slower = Math.floor(this.calls / 100);
+    let index = this.#counts.length - 1;
+    while (index > 0 && this.#counts[index]! <= slower) slower -= this.#counts[index--]!;
+    return Math.min(this.maxMs, 2 ** ((this.#firstBucket + index) / BUCKETS_PER_DOUBLING));
+  }
+}
+
+export interface DatabaseEntries {
+  /** The name of the database, as a byte string. */
+  readonly key: string;
+  /** By normalized text. */
+  readonly entries: Map<string, Entry>;
+  /** The sum of the evicted entries. */
+  evictedTotals: Totals | undefined;
+  evictedCount: number;
+}
+
+export class StatisticsStore {
+  readonly clock: Clock;
+  /** When counting began, on the wall clock. */
+  sinceMs: number;
+  readonly #exists: (key: string) => boolean;
+  readonly #databases = new Map<string, DatabaseEntries>();
+  readonly #texts = new Map<string, SharedText>();
+  #textBytes = 0;
+  #entryCount = 0;
+  #weighedAtMs: number;
+
+  /** `exists` returns whether a database has content. */
+  constructor(clock: Clock, exists: (key: string) => boolean) {
+    this.clock = clock;
+    this.#exists = exists;
+    this.sinceMs = clock.wallMs();
+    this.#weighedAtMs = clock.monotonicMs();
+  }
+
+  get databases(): ReadonlyMap<string, DatabaseEntries> {
+    return this.#databases;
+  }
+
+  find(key: string, text: string): Entry | undefined {
+    return this.#databases.get(key)?.entries.get(text);
+  }
+
+  /** Returns the entry of a normalized text, and creates it if necessary. */
+  entry(key: string, text: string): Entry {
+    return this.find(key, text) ?? this.#create(key, text);
+  }
+
+  #create(key: string, text: string): Entry {
+    while (this.#entryCount >= MAX_ENTRIES || this.#textBytes > MAX_TEXT_BYTES) this.#evict();
+    let database = this.#databases.get(key);
+    if (database === undefined) {
+      database = { key, entries: new Map(), evictedTotals: undefined, evictedCount: 0 };
+      this.#databases.set(key, database);
+    }
+    let shared = this.#texts.get(text);
+    if (shared === undefined) {
+      // Copy the text, because a substring would keep the original statement and its literals in memory.
+      shared = { text: bytesKey(keyBytes(text)), users: 0 };
+      this.#texts.set(shared.text, shared);
+      this.#textBytes += text.length;
+    }
+    shared.users++;
+    const entry = new Entry(database, shared);
+    database.entries.set(shared.text, entry);
+    this.#entryCount++;
+    return entry;
+  }
+
+  /** Evicts the entries with the least recent execution time. Their totals stay in those of their databases. */
+  #evict(): void {
+    const nowMs = this.clock.monotonicMs();
+    const decay = 0.5 ** ((nowMs - this.#weighedAtMs) / HALF_LIFE_MS);
+    this.#weighedAtMs = nowMs;
+    const all: Entry[] = [];
+    const weights = new Float64Array(this.#entryCount);
+    for (const { entries } of this.#databases.values()) {
+      for (const entry of entries.values()) {
+        entry.weight = entry.weight * decay + entry.executionMs - entry.weighedMs;
+        entry.weighedMs = entry.executionMs;
+        weights[all.length] = entry.weight;
+        all.push(entry);
+      }
+    }
+    const count = Math.ceil(all.length * EVICTED_FRACTION);
+    const limit = weights.toSorted()[count - 1]!;
+    const lighter = all.filter(({ weight }) => weight < limit);
+    for (const entry of lighter.concat(all.filter(({ weight }) => weight === limit)).slice(0, count)) {
+      const { database } = entry;
+      (database.evictedTotals ??= new Totals()).add(entry);
+      database.evictedCount++;
+      this.#remove(entry);
+      // A client can run statements under any number of names without creating a database.
+      if (database.entries.size === 0 && !this.#exists(database.key)) this.#databases.delete(database.key);
+    }
+  }
+
+  #remove(entry: Entry): void {
+    const shared = entry.shared!;
+    entry.shared = undefined;
+    entry.database.entries.delete(shared.text);
+    this.#entryCount--;
+    if (--shared.users > 0) return;
+    this.#texts.delete(shared.text);
+    this.#textBytes -= shared.text.length;
+  }
+
+  /** Must be called when a database is deleted, because another one may get its name. */
+  drop(key: string): void {
+    for (const entry of this.#databases.get(key)?.entries.values() ?? []) this.#remove(entry);
+    this.#databases.delete(key);
+  }
+
+  reset(): void {
+    for (const key of this.#databases.keys()) this.drop(key);
+    this.sinceMs = this.clock.wallMs();
+  }
+}

@@ -1,0 +1,24 @@
+/** Writes to the databases that belong to the node itself (`system-database.ts`). */
+
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import type { Engine } from './engine.ts';
+import { noDatabase } from './failure.ts';
+import type { Callback } from './interfaces.ts';
+import { executionRequest } from './request.ts';
+import { NODE } from './rights.ts';
+
+/** Runs statements in one transaction. `finished` is called when it is committed, or with an error. */
+export function writeAsNode(engine: Engine, key: string, sql: string, finished: Callback): void {
+  const session = engine.open(key, { storedValues: true, strictNames: true }, NODE);
+  const done: Callback = error => {
+    session.forget(noDatabase());
+    finished(error);
+  };
+  const text = session.text(encodeUtf8(`BEGIN IMMEDIATE; ${sql}; COMMIT`));
+  session.execute(executionRequest(text, 'script', undefined), {
+    prepared() {},
+    rows: source => source.close(),
+    result: () => done(undefined),
+    failed: done,
+  });
+}

@@ -1,0 +1,112 @@
+/** Compiles client statements. Each client decides whether a name in double quotes may be a string. */
+
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { fold } from '../../../base/sql/quote.ts';
+import { tokenAt, tokensOf } from '../../../base/sql/tokens.ts';
+import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
+import { bytesKey, concurrentBegin, keyBytes, type SqlText } from './sql-text.ts';
+
+/** A statement compiled on the client's dedicated connection. */
+export interface CompiledSql {
+  readonly statement: Statement;
+  /** Offset in the text after the statement. */
+  readonly tail: number;
+  /** The schema cookie at compile time. */
+  readonly cookie: number;
+}
+
+/** How SQLite's message ends if the name in double quotes could have been a string. */
+const COULD_BE_STRING = 'should this be a string literal in single-quotes?';
+
+/** The definitions of SQLite's internal tables (AUTOINCREMENT counters, ANALYZE statistics) in a sqlite3 dump. */
+const OWN_TABLES: ReadonlySet<string> = new Set([
+  'sqlite_sequence ( name , seq )',
+  'sqlite_stat1 ( tbl , idx , stat )',
+  'sqlite_stat4 ( tbl , idx , neq , nlt , ndlt , sample )',
+]);
+
+/** How SQLite's message begins if a statement creates one of them. */
+const IS_RESERVED = 'object name reserved for internal use: sqlite_';
+
+const IS_PROTECTED = 'table sqlite_master may not be modified';
+
+/** Matches SQLite's syntax error for BEGIN CONCURRENT, which SQLite itself does not support. */
+const IS_CONCURRENT = /^near "concurrent"/i;
+const BEGIN = encodeUtf8('BEGIN');
+
+/** Longer than any statement that sqlite3 writes for such a table. */
+const MAX_OWN_TABLE_BYTES = 500;
+
+/**
+ * Compiles the first statement of a text from `offset` on, as `Connection.prepare` does. With strict names, a name in
+ * double quotes in the client's text must exist. Existing views and triggers may use double quotes for strings: these
+ * stay strings. Throws SqliteError.
+ */
+export function compile(
+  connection: Connection,
+  { sql, strictNames }: SqlText,
+  offset: number,
+  persistent: boolean,
+): { statement: Statement | undefined; tail: number } {
+  try {
+    return connection.prepare(sql, offset, persistent, strictNames);
+  } catch (error) {
+    if (!(error instanceof SqliteError)) throw error;
+    if (error.message === IS_PROTECTED && connection.mayEditSchema) return connection.prepareSchemaEdit(sql, offset);
+    const own = error.message.startsWith(IS_RESERVED) ? compileOwnTable(connection, sql, offset) : undefined;
+    if (own !== undefined) return own;
+    const tail = IS_CONCURRENT.test(error.message) ? concurrentBegin(sql, offset) : undefined;
+    if (tail !== undefined) return { statement: connection.prepare(BEGIN).statement, tail };
+    if (!strictNames || !error.message.endsWith(COULD_BE_STRING)) throw error;
+    // The name can be in the client's text, or in a view or trigger. A name in backticks is never a string. So if the
+    // text compiles with backticks, the name is in a view or trigger, and stays a string.
+    try {
+      connection.prepare(requoted(sql, offset)).statement?.finalize();
+    } catch (own) {
+      throw own instanceof SqliteError ? error : own;
+    }
+    return connection.prepare(sql, offset, persistent);
+  }
+}
+
+/**
+ * Dumps from sqlite3 create SQLite's internal tables. Compiles such a statement as CREATE TABLE IF NOT EXISTS. Returns
+ * undefined for any other statement.
+ */
+function compileOwnTable(
+  connection: Connection,
+  sql: Uint8Array,
+  offset: number,
+): { statement: Statement; tail: number } | undefined {
+  const text = bytesKey(sql.subarray(offset, offset + MAX_OWN_TABLE_BYTES));
+  const words: string[] = [];
+  let end = text.length;
+  for (const token of tokensOf(text)) {
+    end = token.end;
+    if (token.kind === 'semicolon') break;
+    words.push(fold(text.slice(token.start, token.end)));
+  }
+  const [, table] = /^create table (?:if not exists )?(.*)$/.exec(words.join(' ')) ?? [];
+  if (table === undefined || !OWN_TABLES.has(table)) return undefined;
+  return { statement: connection.prepareReserved(`CREATE TABLE IF NOT EXISTS ${table}`), tail: offset + end };
+}
+
+/** Returns the text from `offset` on, with backticks instead of double quotes. */
+function requoted(sql: Uint8Array, offset: number): Uint8Array {
+  const text = bytesKey(sql.subarray(offset));
+  let result = '';
+  let copied = 0;
+  for (let position = 0; position < text.length;) {
+    const { end } = tokenAt(text, position);
+    if (text[position] === '"') {
+      const name = text
+        .slice(position + 1, end - 1)
+        .replaceAll('""', '"')
+        .replaceAll('`', '``');
+      result += `${text.slice(copied, position)}\`${name}\``;
+      copied = end;
+    }
+    position = end;
+  }
+  return keyBytes(result + text.slice(copied));
+}

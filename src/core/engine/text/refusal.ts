@@ -1,0 +1,114 @@
+/** Restrictions on statements that SQLite itself would accept. Each check returns an error or undefined. */
+
+import type { StatementKind } from '../../../base/sql/statements.ts';
+import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import { freePages, PAGE_SIZE } from '../../pages/index.ts';
+import { FACT_DEFINES, FACT_MAY_WRITE, OLD_MEMBER, SqliteError, type Statement } from '../../sqlite/index.ts';
+import { cannotShrink } from '../failure.ts';
+import type { ClientState } from '../session/client-state.ts';
+import { RESIDENT_VACUUM_BYTES } from '../options.ts';
+import { LEVEL, lacksRight } from '../rights.ts';
+
+/** Checks a write that holds the lock. `length` is the size of its SQL. */
+export function writeRefusal(
+  client: ClientState,
+  statement: Statement,
+  kind: StatementKind,
+  length: number,
+): SqliteError | undefined {
+  const { database, engine, deleteOnCommit, hasPages } = client;
+  const { connection, facts } = statement;
+  // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
+  const refusal = engine.writeRefusal() ?? rightRefusal(client, statement, kind);
+  if (refusal !== undefined) return refusal;
+  if (deleteOnCommit) return onlyStatement();
+  // SQLite has not read the shipped pages and would overwrite them from its cache.
+  if (hasPages)
+    return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
+  const { maxSchemaBytes } = engine.options;
+  if ((facts & FACT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
+  return kind === 'vacuum' ? vacuumRefusal(client) : undefined;
+}
+
+/** VACUUM copies all pages but the free ones to a temporary file, to the page file and to the log. */
+const VACUUM_COPIES = 3;
+
+function vacuumRefusal(client: ClientState): SqliteError | undefined {
+  const { store } = client.database;
+  const bytes = (store.size - freePages(store.firstPage(store.newest))) * PAGE_SIZE;
+  const { maxVacuumBytes } = client.engine.options;
+  const obstacle = maxVacuumBytes === Infinity ? spillObstacle(client) : undefined;
+  const limit = obstacle === undefined ? maxVacuumBytes : RESIDENT_VACUUM_BYTES;
+  if (bytes > limit) {
+    const reason = `VACUUM would copy ${bytes} bytes, but the limit is ${limit} (maxVacuumBytes)`;
+    const way =
+      'stop all writers, run "dqlite-node export", VACUUM the exported file with sqlite3, and load it with "import --replace"';
+    const cause = obstacle === undefined ? '' : ` because ${obstacle}`;
+    return new SqliteError(SQLITE_TOOBIG, `${reason}${cause}. To shrink the database anyway, ${way}`);
+  }
+  const free = bytes > RESIDENT_VACUUM_BYTES ? store.pool.freeDiskBytes() : Infinity;
+  if (free >= VACUUM_COPIES * bytes) return undefined;
+  const message = `VACUUM needs ${VACUUM_COPIES * bytes} bytes of free disk space on the leader, but ${free} are free`;
+  return new SqliteError(SQLITE_FULL, message);
+}
+
+/** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
+function spillObstacle({ engine, isBound }: ClientState): string | undefined {
+  if (!engine.hasPagedMembers) return OLD_MEMBER;
+  if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
+  return isBound ? 'this connection has temporary objects or settings that a worker thread cannot use' : undefined;
+}
+
+/** A runner has no `engine`. */
+interface Writer extends Partial<Pick<ClientState, 'engine'>> {
+  readonly database: { readonly key: string };
+  readonly level: number;
+}
+
+const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'commit', 'release'];
+
+/**
+ * Checks a statement that needs the write lock. Changing rows requires the write permission. Schema changes, pragmas
+ * and VACUUM require the owner permission.
+ */
+export function rightRefusal(
+  { database, engine, level }: Writer,
+  { facts }: Statement,
+  kind: StatementKind,
+): SqliteError | undefined {
+  if (level >= LEVEL.owner) return undefined;
+  if (level < LEVEL.write) return engine?.rights.denial(database.key, 'write') ?? lacksRight(database.key, 'write');
+  const changesOnlyRows = kind === 'change' && (facts & (FACT_DEFINES | FACT_MAY_WRITE)) === 0;
+  return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : lacksRight(database.key, 'owner');
+}
+
+/** Checks the COMMIT of a transaction that has written. */
+export function commitRefusal({
+  database,
+  engine,
+  deleteOnCommit,
+  level,
+  pagesRefusal,
+}: ClientState): SqliteError | undefined {
+  if (level < LEVEL.write) return engine.rights.denial(database.key, 'write');
+  if (pagesRefusal !== undefined) return pagesRefusal;
+  return engine.writeRefusal() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
+}
+
+/** Checks `PRAGMA delete_database` (wire spec section 5.12). `isWriting` is true if its transaction holds the lock. */
+export function deletionRefusal(
+  { database, engine, transactionWrites, level }: ClientState,
+  isWriting: boolean,
+): SqliteError | undefined {
+  if (level < LEVEL.owner) return engine.rights.denial(database.key, 'owner');
+  if (!isWriting) {
+    const message = 'PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.';
+    return new SqliteError(SQLITE_ERROR, message);
+  }
+  if (transactionWrites > 0) return onlyStatement();
+  return database.store.mayShrink ? undefined : cannotShrink();
+}
+
+function onlyStatement(): SqliteError {
+  return new SqliteError(SQLITE_ERROR, 'PRAGMA delete_database must be the only statement run in the transaction.');
+}

@@ -1,0 +1,195 @@
+/**
+ * What the engine must know of an SQL text before SQLite compiles it: whether there is a statement, and how it begins.
+ * Works on the bytes of the message, because making a string first would cost more.
+ */
+
+import { kindOfVerb, type StatementKind } from '../../../base/sql/statements.ts';
+import { firstWords } from '../../../base/sql/words.ts';
+
+/** A text that a client has sent. */
+export interface SqlText {
+  readonly sql: Uint8Array;
+  /**
+   * The key for caches. It differs if the same text means different things to two clients. `NO_KEY` if the text is too
+   * long to be cached.
+   */
+  readonly key: string;
+  /** A name in double quotes must exist. False if the text has no double quotes. */
+  readonly strictNames: boolean;
+}
+
+const DOUBLE_QUOTE = 0x22;
+const DASH = 0x2d;
+const SLASH = 0x2f;
+const SEMICOLON = 0x3b;
+/** The byte that ends what each of the opening quotes begins: ' " ` [ */
+const CLOSING_QUOTES: Readonly<Record<number, number>> = { 0x27: 0x27, 0x22: 0x22, 0x60: 0x60, 0x5b: 0x5d };
+/** First character of the keys of texts with strict names. Characters of other keys are below 256. */
+const STRICT_MARK = '\u0100';
+
+export const NO_KEY = '';
+/** Texts with more bytes than this are not cached. */
+const CACHED_TEXT_SIZE = 16 * 1024;
+
+export function sqlText(sql: Uint8Array, strictNames: boolean): SqlText {
+  const key = sql.length > CACHED_TEXT_SIZE ? NO_KEY : bytesKey(sql);
+  // Without double quotes a text means the same to all clients.
+  if (!strictNames || !sql.includes(DOUBLE_QUOTE)) return { sql, key, strictNames: false };
+  return { sql, key: key === NO_KEY ? NO_KEY : STRICT_MARK + key, strictNames: true };
+}
+
+const isSpace = (byte: number): boolean => byte === 0x20 || (byte >= 0x09 && byte <= 0x0d);
+const isLetter = (byte: number): boolean => (byte | 0x20) >= 0x61 && (byte | 0x20) <= 0x7a;
+
+/** Returns the position of the first byte from `offset` on that is neither blank nor in a comment, or the length. */
+export function skipBlank(sql: Uint8Array, offset: number, semicolons = false): number {
+  let position = offset;
+  while (position < sql.length) {
+    const byte = sql[position]!;
+    if (isSpace(byte) || (semicolons && byte === 0x3b)) {
+      position++;
+    } else if (byte === 0x2d && sql[position + 1] === 0x2d) {
+      const end = sql.indexOf(0x0a, position);
+      position = end === -1 ? sql.length : end + 1;
+    } else if (byte === 0x2f && sql[position + 1] === 0x2a) {
+      // SQLite lets the text end inside a comment. But if nothing follows `/*`, it reads two operators.
+      if (position + 2 === sql.length) break;
+      let end = position + 2;
+      while (end < sql.length && !(sql[end] === 0x2a && sql[end + 1] === 0x2f)) end++;
+      position = Math.min(end + 2, sql.length);
+    } else if (byte === 0xef && sql[position + 1] === 0xbb && sql[position + 2] === 0xbf) {
+      // SQLite skips a byte order mark.
+      position += 3;
+    } else {
+      break;
+    }
+  }
+  return position;
+}
+
+/** Whether there is a statement from `offset` on. */
+export function hasStatement(sql: Uint8Array, offset: number): boolean {
+  return skipBlank(sql, offset, true) < sql.length;
+}
+
+/**
+ * Returns the kind of the statement at `offset`. A statement that begins with WITH counts as `change`; whether it
+ * writes is known once it is compiled.
+ */
+export function statementKind(sql: Uint8Array, offset = 0): StatementKind {
+  const first = word(sql, skipBlank(sql, offset, true));
+  if (first.text === 'WITH') return 'change';
+  const kind = kindOfVerb(first.text);
+  if (kind !== 'rollback') return kind;
+  // ROLLBACK [TRANSACTION [name]] [TO [SAVEPOINT] name]
+  const next = word(sql, skipBlank(sql, first.end));
+  if (next.text !== 'TRANSACTION') return next.text === 'TO' ? 'rollbackTo' : 'rollback';
+  const rest = skipBlank(sql, next.end);
+  if (rest === sql.length || sql[rest] === SEMICOLON) return 'rollback';
+  const isPartial = firstWords(new TextDecoder().decode(sql.subarray(rest)), 2).some(({ keyword }) => keyword === 'to');
+  return isPartial ? 'rollbackTo' : 'rollback';
+}
+
+/** Whether the statement at `offset` is a PRAGMA or an EXPLAIN, which may explain one. SQLite runs many pragmas while it compiles them. */
+export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
+  const { text } = word(sql, skipBlank(sql, offset, true));
+  return text === 'PRAGMA' || text === 'EXPLAIN';
+}
+
+/** Whether the statement at `offset` is about the page cache, which differs between connections. */
+export function isCachePragma(sql: Uint8Array, offset: number): boolean {
+  const { text, end } = word(sql, skipBlank(sql, offset, true));
+  return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesKey(sql.subarray(end, end + 40)));
+}
+
+/** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */
+export function concurrentBegin(sql: Uint8Array, offset: number): number | undefined {
+  const begin = word(sql, skipBlank(sql, offset, true));
+  if (begin.text !== 'BEGIN') return undefined;
+  const mode = word(sql, skipBlank(sql, begin.end));
+  if (mode.text !== 'CONCURRENT') return undefined;
+  const next = word(sql, skipBlank(sql, mode.end));
+  const end = skipBlank(sql, next.text === 'TRANSACTION' ? next.end : mode.end);
+  if (end < sql.length && sql[end] !== SEMICOLON) return undefined;
+  return Math.min(end + 1, sql.length);
+}
+
+/** Changes of rows with more bytes than this take longer to compile than a write may compute on the node's own thread. */
+const LONG_CHANGE_SIZE = 128 * 1024;
+
+/**
+ * Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE that takes long to compile. Only such a
+ * statement is read here, up to that size.
+ */
+export function isLongChange(sql: Uint8Array, offset: number, size: number = LONG_CHANGE_SIZE): boolean {
+  if (sql.length - offset <= size) return false;
+  const start = skipBlank(sql, offset, true);
+  const { text } = word(sql, start);
+  if (text === 'WITH' || kindOfVerb(text) !== 'change') return false;
+  const limit = start + size;
+  for (let position = start; position < sql.length;) {
+    if (position >= limit) return true;
+    const byte = sql[position]!;
+    if (byte === SEMICOLON) return false;
+    const close = CLOSING_QUOTES[byte];
+    if (close !== undefined) {
+      // A doubled quote inside begins another string, which makes no difference here.
+      const end = sql.indexOf(close, position + 1);
+      position = end === -1 ? sql.length : end + 1;
+    } else if (byte === DASH || byte === SLASH) {
+      position = Math.max(position + 1, skipBlank(sql, position));
+    } else {
+      position++;
+    }
+  }
+  return sql.length > limit;
+}
+
+/**
+ * Returns the position of the next COMMIT or END from `offset` on, or the length. An END can also belong to a trigger or to
+ * CASE.
+ */
+export function findEnd(sql: Uint8Array, offset: number): number {
+  for (let position = offset; position < sql.length; position++) {
+    const letter = sql[position]! | 0x20;
+    if ((letter !== 0x63 && letter !== 0x65) || (position > 0 && isLetter(sql[position - 1]!))) continue;
+    const { text } = word(sql, position);
+    if (text === 'COMMIT' || text === 'END') return position;
+  }
+  return sql.length;
+}
+
+/** Words between CREATE and what is created. */
+const ADJECTIVES: ReadonlySet<string> = new Set(['UNIQUE', 'VIRTUAL']);
+
+/** Returns what kind of statement is at `offset`, for messages: UPDATE, or CREATE INDEX. */
+export function statementName(sql: Uint8Array, offset: number): string {
+  const verb = word(sql, skipBlank(sql, offset, true));
+  if (!['ALTER', 'CREATE', 'DROP'].includes(verb.text)) return verb.text;
+  let next = word(sql, skipBlank(sql, verb.end));
+  if (ADJECTIVES.has(next.text)) next = word(sql, skipBlank(sql, next.end));
+  return `${verb.text} ${next.text}`;
+}
+
+/** Returns the letters at a position in upper case, at most 12: no word that matters here is longer. */
+function word(sql: Uint8Array, start: number): { text: string; end: number } {
+  let text = '';
+  let end = start;
+  while (end < sql.length && isLetter(sql[end]!) && end - start < 12) text += String.fromCharCode(sql[end++]!);
+  return { text: text.toUpperCase(), end };
+}
+
+/** Node's types do not have this method. A `String.fromCharCode` of all bytes takes thirty times as long. */
+const { latin1Slice } = Buffer.prototype as unknown as {
+  latin1Slice(this: Uint8Array, start: number, end: number): string;
+};
+
+/** Returns a string with one character per byte: texts and names need not be valid UTF-8. */
+export function bytesKey(bytes: Uint8Array): string {
+  return latin1Slice.call(bytes, 0, bytes.length);
+}
+
+/** Returns the bytes of a key. */
+export function keyBytes(key: string): Uint8Array {
+  return new Uint8Array(Buffer.from(key, 'latin1'));
+}

@@ -1,0 +1,99 @@
+/**
+ * Limits the memory of unread responses across all connections and protocols. A single row can be 100 MB, and the
+ * client decides when to read it.
+ */
+
+import type { Clock, Logger } from '../../base/host/types.ts';
+import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../sqlite/index.ts';
+
+/** Responses up to this size are never rejected, because the connection limit bounds their total memory. */
+const SMALL_BYTES = 256 * 1024;
+/** When other clients need the memory, a response that has been unread for this long is discarded. */
+const PATIENCE_MS = 10_000;
+
+/** One client's unread data. */
+export class UnreadAnswer {
+  readonly #all: UnreadAnswers;
+  /** Frees the memory: disconnects the client, or ends its result with an error. */
+  readonly disconnect: () => void;
+  bytes = 0;
+  /** When the bytes were counted last, on the monotonic clock. */
+  sinceMs = 0;
+
+  constructor(all: UnreadAnswers, disconnect: () => void) {
+    this.#all = all;
+    this.disconnect = disconnect;
+  }
+
+  /** Records that a response has grown to `size` bytes. Throws SqliteError if there is no room. */
+  grow(size: number): void {
+    this.#all.admit(size, this.bytes);
+    this.set(size);
+  }
+
+  /** Replaces the recorded size. */
+  set(size: number): void {
+    this.#all.count(this, size);
+  }
+}
+
+export class UnreadAnswers {
+  readonly #limit: number;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  #bytes = 0;
+  /** Answers with unread bytes, in the order in which these were counted. */
+  readonly #answers = new Set<UnreadAnswer>();
+
+  constructor(limit: number, clock: Clock, logger: Logger) {
+    this.#limit = limit;
+    this.#clock = clock;
+    this.#logger = logger;
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  get isOverLimit(): boolean {
+    return this.#bytes > this.#limit;
+  }
+
+  /**
+   * Makes room for an answer of `size` bytes, of which `counted` are counted already. Disconnects clients that do not
+   * read, if necessary. Throws SqliteError if there is no room.
+   */
+  admit(size: number, counted = 0): void {
+    const others = this.#bytes - counted;
+    if (others + size <= this.#limit) return;
+    this.#disconnectIdle(others + size - this.#limit);
+    if (size <= SMALL_BYTES || this.#bytes - counted + size <= this.#limit) return;
+    const message = `unread responses would exceed ${this.#limit} bytes (maxUnreadBytes): request less data at a time, or retry later`;
+    throw new SqliteError(SQLITE_NOMEM, message);
+  }
+
+  count(answer: UnreadAnswer, size: number): void {
+    this.#bytes += size - answer.bytes;
+    answer.bytes = size;
+    this.#answers.delete(answer);
+    if (size === 0) return;
+    answer.sinceMs = this.#clock.monotonicMs();
+    this.#answers.add(answer);
+    if (this.#bytes > this.#limit) this.#disconnectIdle(this.#bytes - this.#limit);
+  }
+
+  /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */
+  #disconnectIdle(excess: number): void {
+    const beforeMs = this.#clock.monotonicMs() - PATIENCE_MS;
+    let left = excess;
+    for (const answer of this.#answers) {
+      if (left <= 0 || answer.sinceMs > beforeMs) return;
+      const { bytes } = answer;
+      left -= bytes;
+      this.count(answer, 0);
+      this.#logger.warn({ bytes }, 'a client lost its answer: it did not read it, and others need the memory');
+      answer.disconnect();
+    }
+  }
+}

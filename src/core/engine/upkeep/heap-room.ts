@@ -1,0 +1,66 @@
+/**
+ * Keeps a part of SQLite's heap free, because all databases share it. When it fills up, all connections free their
+ * caches. If that is not enough, idle clients lose their transaction or result, beginning with the client that holds
+ * the most memory.
+ */
+
+import type { Logger } from '../../../base/host/types.ts';
+import type { HeapEngine, OldReader } from '../interfaces.ts';
+
+/** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
+const FULL = 3 / 4;
+/** If an attempt frees too little, the next one waits until the heap has grown by this fraction of the limit. */
+const STEP = 1 / 64;
+
+export class HeapRoom {
+  readonly #engine: HeapEngine;
+  readonly #logger: Logger;
+  readonly #fullBytes: number;
+  readonly #limit: number;
+  /** Bytes that were in use after the last attempt. */
+  #leftBytes = 0;
+
+  constructor(engine: HeapEngine, logger: Logger) {
+    this.#engine = engine;
+    this.#logger = logger;
+    this.#limit = engine.options.sqlite.heapBytes;
+    this.#fullBytes = this.#limit * FULL;
+  }
+
+  /** Must be called before a request. Costs nothing while the heap is small. */
+  keep(): void {
+    const { sqlite } = this.#engine;
+    if (sqlite.heap.size < this.#fullBytes || sqlite.broken !== undefined) return;
+    const { usedBytes } = sqlite;
+    if (usedBytes < this.#fullBytes) this.#leftBytes = 0;
+    else if (usedBytes >= this.#leftBytes + this.#limit * STEP) this.#engine.guard(() => this.#takeBack());
+  }
+
+  #takeBack(): void {
+    const { sqlite, connections } = this.#engine;
+    connections.disposeIdle();
+    for (const connection of sqlite.connections) connection.shrink();
+    const largest = this.#largest();
+    // Go through the list twice: a client with temporary tables loses its transaction first, and the tables only if
+    // that was not enough.
+    for (const reader of [...largest, ...largest]) {
+      if (sqlite.usedBytes < this.#fullBytes) break;
+      const { heapBytes } = reader;
+      if (heapBytes === 0) continue;
+      const cause = `other clients needed memory, and this client held ${heapBytes} of ${this.#limit} bytes (heapBytes)`;
+      this.#logger.warn(
+        { heapBytes },
+        "a client lost its connection's state, because others needed the memory of SQLite",
+      );
+      reader.endRead(cause);
+    }
+    this.#leftBytes = sqlite.usedBytes;
+  }
+
+  /** Returns all readers that can be canceled, sorted by memory use, largest first. */
+  #largest(): OldReader[] {
+    const { streams, connections } = this.#engine;
+    const sizes = [...streams, ...connections.holders].map(reader => ({ reader, bytes: reader.heapBytes }));
+    return sizes.sort((a, b) => b.bytes - a.bytes).map(({ reader }) => reader);
+  }
+}

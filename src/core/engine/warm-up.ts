@@ -1,0 +1,85 @@
+/**
+ * V8 compiles SQLite and this program function by function, when they are first called. Without a warm-up the first
+ * writes wait for that, 50 to 80 ms on a fast machine.
+ */
+
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import type { Engine } from './engine.ts';
+import { notLeader } from './failure.ts';
+import type { Command, Replicator } from './interfaces.ts';
+import { executionRequest, type Answer, type ExecutionRequest } from './request.ts';
+import { NODE } from './rights.ts';
+import type { Session } from './session/session.ts';
+
+/** What the warm-up runs: statements like the first ones of most programs. */
+const STATEMENTS: readonly (readonly [ExecutionRequest['mode'], string])[] = [
+  ['script', 'CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)'],
+  ['script', "INSERT INTO t (name) VALUES ('x')"],
+  ['query', 'SELECT * FROM t WHERE id = 1'],
+];
+
+/** Takes the place of the log: commits all proposals at once. */
+class ImmediateReplicator implements Replicator {
+  readonly canPropose = true;
+  readonly #engine: Engine;
+  #lastIndex = 0;
+
+  constructor(engine: Engine) {
+    this.#engine = engine;
+  }
+
+  propose(commands: readonly Command[]): number {
+    const first = this.#lastIndex + 1;
+    this.#lastIndex += commands.length;
+    this.#engine.clock.defer(() => {
+      this.#engine.appendStored();
+      for (const position of commands.keys()) this.#engine.apply(first + position, undefined);
+    });
+    return first;
+  }
+
+  hasLease(): boolean {
+    return true;
+  }
+
+  confirmLeadership(confirmed: (leads: boolean) => void): void {
+    confirmed(true);
+  }
+
+  confirmBeside(read: () => void): void {
+    read();
+  }
+
+  fail(error: unknown): void {
+    throw error;
+  }
+}
+
+/**
+ * Runs statements on a new engine, in a database that exists only during the warm-up and is in no log. If a statement
+ * fails, for example because a limit is very low, the node starts anyway.
+ */
+export async function warmUp(engine: Engine): Promise<void> {
+  engine.start(new ImmediateReplicator(engine));
+  engine.startLeading();
+  const session = engine.open('', { storedValues: false, strictNames: false }, NODE);
+  for (const [mode, text] of STATEMENTS) await run(session, mode, encodeUtf8(text));
+  engine.stopLeading(notLeader);
+  // Install an empty snapshot, which deletes the database that was used here.
+  engine.snapshotInstalled(engine.installer());
+}
+
+function run(session: Session, mode: ExecutionRequest['mode'], sql: Uint8Array): Promise<void> {
+  return new Promise(resolve => {
+    const answer: Answer = {
+      prepared() {},
+      result: () => resolve(),
+      rows: source => {
+        source.close();
+        resolve();
+      },
+      failed: () => resolve(),
+    };
+    session.execute(executionRequest(session.text(sql), mode, undefined), answer);
+  });
+}

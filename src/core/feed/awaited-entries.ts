@@ -1,0 +1,56 @@
+/**
+ * Decides whether a log entry that a client waits for was lost in a recovery. The leader's last message is no evidence,
+ * because it is as old as the queue of its link. Only a commit index that was requested after the wait began is.
+ */
+
+import { SqliteError } from '../engine/index.ts';
+import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import type { FeedNode } from './interfaces.ts';
+
+/** The leader is asked after a wait of this many election timeouts. */
+const PATIENCE_TIMEOUTS = 3;
+const ASK_INTERVAL_MS = 1000;
+
+type Source = Pick<FeedNode, 'clock' | 'electionTimeoutMs' | 'appliedIndex' | 'leaderCommit' | 'confirmCommit'>;
+
+export class AwaitedEntries {
+  readonly #node: Source;
+  #answer: { readonly askedMs: number; readonly index: number | 'unsupported' } | undefined = undefined;
+  #nextAskMs = -Infinity;
+
+  constructor(node: Source) {
+    this.#node = node;
+  }
+
+  /**
+   * Returns whether the entry that a client has awaited since `sinceMs` is lost, and this node has all others. Must be
+   * called repeatedly. Throws SqliteError if that is likely, but the leader cannot confirm it.
+   */
+  isLost(index: number, sinceMs: number): boolean {
+    const node = this.#node;
+    const applied = node.appliedIndex();
+    const isLate = node.clock.monotonicMs() - sinceMs > PATIENCE_TIMEOUTS * node.electionTimeoutMs;
+    if (!isLate || applied >= index || applied < (node.leaderCommit() ?? Infinity)) return false;
+    const committed = this.#answer !== undefined && this.#answer.askedMs > sinceMs ? this.#answer.index : undefined;
+    if (committed === 'unsupported') {
+      throw new SqliteError(
+        SQLITE_ERROR,
+        `this node has not received log entry ${index}, and the leader (C dqlite or a version before 0.5.0) cannot confirm that it exists: ` +
+          'try again, or start without a position if the cluster was recovered',
+      );
+    }
+    if (committed !== undefined && committed < index) return applied >= committed;
+    this.#ask();
+    return false;
+  }
+
+  #ask(): void {
+    const askedMs = this.#node.clock.monotonicMs();
+    if (askedMs < this.#nextAskMs) return;
+    this.#nextAskMs = Infinity;
+    void this.#node.confirmCommit().then(index => {
+      this.#nextAskMs = askedMs + ASK_INTERVAL_MS;
+      if (index !== undefined) this.#answer = { askedMs, index };
+    });
+  }
+}

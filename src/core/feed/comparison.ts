@@ -1,0 +1,196 @@
+/** The row diff of one step, computed once for all listeners that take this step at about the same time. */
+
+import { Queue } from '../../base/lib/queue.ts';
+import { PAGE_SIZE, sizeField } from '../pages/index.ts';
+import { EMPTY, readSchema, type PageHints, type PageView, type Version } from '../row-diff/index.ts';
+import { ChangedPages } from './changed-pages.ts';
+import type { FeedEvent } from './events.ts';
+import type { RetainedVersion, SchemaSlot } from './history.ts';
+import { partsOf, type Part, type Step } from './parts.ts';
+import type { TableFilter } from './table-filter.ts';
+import type { TimeSlice } from './time-slice.ts';
+
+/** The parts of large steps that all comparisons together keep. A listener that is further behind compares again. */
+const KEPT_PARTS = 64;
+const KEPT_BYTES = 16 * 1024 * 1024;
+/** The number of comparisons that later listeners can join. */
+const MAX_SHARED = 32;
+
+/** A part, with the events that were made from it for each filter. */
+export interface SharedPart extends Part {
+  readonly events: Map<TableFilter, FeedEvent>;
+}
+
+export interface ComparisonKey {
+  /** Undefined for the initial rows. */
+  readonly from: RetainedVersion | undefined;
+  readonly to: RetainedVersion;
+  readonly filter: TableFilter;
+}
+
+/** The parts that all comparisons keep, from the oldest on. */
+interface Kept {
+  readonly parts: Queue<{ readonly comparison: StepComparison; readonly bytes: number }>;
+  bytes: number;
+}
+
+export class StepComparison {
+  readonly key: ComparisonKey;
+  readonly #source: Generator<Part | undefined, void>;
+  readonly #parts: SharedPart[] = [];
+  /** The number of the first kept part. */
+  #first = 0;
+  readonly #kept: Kept;
+  #isComplete = false;
+  #failure: { readonly error: unknown } | undefined = undefined;
+  #users = 1;
+
+  constructor(key: ComparisonKey, source: Generator<Part | undefined, void>, kept: Kept) {
+    this.#kept = kept;
+    this.key = key;
+    this.#source = source;
+  }
+
+  hasDropped(number: number): boolean {
+    return number < this.#first;
+  }
+
+  /** Returns a part, or undefined if the time slice ended first. Throws if a page is malformed or unreadable. */
+  part(number: number): SharedPart | undefined {
+    if (this.#failure !== undefined) throw this.#failure.error;
+    const parts = this.#parts;
+    while (number >= this.#first + parts.length) {
+      if (this.#isComplete) throw new RangeError('the position is beyond the end of its commit');
+      const part = this.#next();
+      if (part === undefined) return undefined;
+      parts.push({ ...part, events: new Map() });
+      this.#isComplete = part.isLast;
+      if (part.isLast) this.#source.return();
+      else this.#keep(part);
+    }
+    return parts[number - this.#first];
+  }
+
+  /** Returns the event for a filter if the step has a single part, and another listener has already received it. */
+  onlyEvent(filter: TableFilter): FeedEvent | undefined {
+    const part = this.#parts[0];
+    return this.#first === 0 && part?.isLast === true && !part.needsPages ? part.events.get(filter) : undefined;
+  }
+
+  /** Drops older parts, of any comparison, to make room for a new one. */
+  #keep({ bytes }: Part): void {
+    const kept = this.#kept;
+    kept.bytes += bytes;
+    while (kept.parts.length >= KEPT_PARTS || (kept.parts.length > 0 && kept.bytes > KEPT_BYTES)) {
+      const oldest = kept.parts.shift()!;
+      kept.bytes -= oldest.bytes;
+      oldest.comparison.#parts.shift();
+      oldest.comparison.#first++;
+    }
+    kept.parts.push({ comparison: this, bytes });
+  }
+
+  #next(): Part | undefined {
+    try {
+      return this.#source.next().value ?? undefined;
+    } catch (error) {
+      this.#failure = { error };
+      throw error;
+    }
+  }
+
+  use(): this {
+    this.#users++;
+    return this;
+  }
+
+  unuse(): void {
+    if (--this.#users > 0) return;
+    this.#source.return();
+    this.#parts.length = 0;
+  }
+}
+
+export class Comparisons {
+  readonly #slice: TimeSlice;
+  /** From the newest on. */
+  readonly #shared: StepComparison[] = [];
+  readonly #kept: Kept = { parts: new Queue(), bytes: 0 };
+
+  constructor(slice: TimeSlice) {
+    this.#slice = slice;
+  }
+
+  /** Returns a comparison that other listeners may use too. The caller must keep both versions, and call `unuse`. */
+  shared(key: ComparisonKey, hints: PageHints): StepComparison {
+    const { from, to, filter } = key;
+    const found = this.#shared.find(
+      ({ key: other }) => other.to === to && other.from === from && other.filter === filter,
+    );
+    if (found !== undefined) return found.use();
+    const comparison = this.separate(key, hints);
+    if (this.#shared.unshift(comparison) > MAX_SHARED) this.#shared.pop()!.unuse();
+    return comparison.use();
+  }
+
+  /** A shortcut for the many listeners that take the latest step after the first one has. */
+  latestEvent(from: RetainedVersion, filter: TableFilter): FeedEvent | undefined {
+    const latest = this.#shared[0];
+    return latest?.key.from === from && latest.key.to === from.next ? latest.onlyEvent(filter) : undefined;
+  }
+
+  /** Like `shared`, for a single listener. */
+  separate(key: ComparisonKey, hints: PageHints): StepComparison {
+    return new StepComparison(key, compare(key, hints, this.#slice), this.#kept);
+  }
+
+  /** Stops sharing the current comparisons, which frees those without listeners. */
+  clear(): void {
+    for (const comparison of this.#shared.splice(0)) comparison.unuse();
+  }
+}
+
+function* compare(
+  { from, to, filter }: ComparisonKey,
+  hints: PageHints,
+  slice: TimeSlice,
+): Generator<Part | undefined, void> {
+  const { store } = to.history.database;
+  // A pin is not enough: a flush would free the images that a paused diff still refers to.
+  const holds = [to, from ?? to].map(({ pin }) => store.hold(pin.version));
+  const versionOf = ({ pin: { version }, schemaSlot }: RetainedVersion): Generator<undefined, Version> => {
+    const size = store.sizeAt(version);
+    const isDeleted = size === 1 && sizeField(store.firstPage(version)) === 0;
+    const page = (number: number): Uint8Array | undefined =>
+      slice.takePage() ? store.page(number, version) : undefined;
+    let buffer: Uint8Array | undefined;
+    const stream = {
+      mayRead: () => slice.takePage(),
+      page: (number: number) => store.page(number, version, (buffer ??= new Uint8Array(PAGE_SIZE))),
+    };
+    return withSchema(isDeleted ? undefined : { size, page, stream }, schemaSlot);
+  };
+  try {
+    const changed = changedBetween(from, to);
+    const before = from === undefined ? EMPTY : yield* versionOf(from);
+    const after = yield* versionOf(to);
+    yield* partsOf({ before, after, changed, filter, hints });
+  } finally {
+    for (const hold of holds) hold.release();
+  }
+}
+
+/** `view` is undefined for a database that does not exist. */
+function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<undefined, Version> {
+  if (view === undefined) return EMPTY;
+  slot.schema ??= yield* readSchema(view);
+  return { view, schema: slot.schema };
+}
+
+function changedBetween(from: RetainedVersion | undefined, to: RetainedVersion): Step['changed'] {
+  if (from?.next === to) return from.changed;
+  const changed = new ChangedPages();
+  for (let version = from; version !== undefined && version !== to; version = version.next)
+    changed.addAll(version.changed);
+  return changed;
+}

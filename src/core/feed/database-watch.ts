@@ -1,0 +1,150 @@
+/**
+ * Reports the names of the matching databases that log entries have changed (design rules, "Watching many databases").
+ * It opens no database and retains no version.
+ */
+
+import { keyBytes, notLeader, RIGHTS_DATABASE, SqliteError } from '../engine/index.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { parsePosition, type DatabaseChanges, type DatabaseWatchOptions } from '../../protocol/feed-position.ts';
+import type { FeedPosition } from '../../protocol/feed-position.ts';
+import { nameMatcher } from '../../base/lib/name-pattern.ts';
+import { isForeign } from '../../protocol/read-token.ts';
+import type { Feeds } from './feeds.ts';
+import { positionAt } from './interfaces.ts';
+
+/** The connection of a subscriber. */
+export interface DatabaseWatchSink {
+  /** Whether the subscriber has not read earlier events. The owner calls `DatabaseWatch.wake` when it has. */
+  readonly isFull: boolean;
+  /** Sends an event, or else a heartbeat. */
+  send(event: DatabaseChanges | undefined): void;
+  end(error: SqliteError): void;
+}
+
+const NO_CHANGES = { changed: [], deleted: [], reset: false };
+
+const nameOf = (key: string): string => decodeUtf8(keyBytes(key));
+
+export class DatabaseWatch {
+  readonly #feeds: Feeds;
+  readonly #user: string;
+  readonly #matches: (name: string) => boolean;
+  readonly #sink: DatabaseWatchSink;
+  readonly #ends: (() => void)[];
+  readonly #startMs: number;
+  /** The subscriber's position, until the first event has been sent. */
+  #after: FeedPosition | undefined;
+  /** The first event waits until this node has applied this entry. */
+  #notBefore: number;
+  /** The entry that the last event covered, and the subscriber's permissions at that time. */
+  #sent: { readonly index: number; readonly grants: string } | undefined = undefined;
+  /** The databases that have changed since then. Undefined if they must be looked up in the change index. */
+  #pending: Set<string> | undefined = undefined;
+  #isScheduled = false;
+  #isClosed = false;
+
+  constructor(feeds: Feeds, user: string, { match, after }: DatabaseWatchOptions, sink: DatabaseWatchSink) {
+    const { node } = feeds;
+    this.#feeds = feeds;
+    this.#user = user;
+    this.#matches = nameMatcher(match);
+    this.#sink = sink;
+    this.#startMs = node.clock.monotonicMs();
+    const position = after === undefined ? undefined : parsePosition(after);
+    this.#after = position === undefined || isForeign(position, node.clusterId()) ? undefined : position;
+    this.#notBefore = this.#after?.index ?? Infinity;
+    this.#ends = [
+      feeds.attend(this),
+      node.readerCame(),
+      node.whenApplied(() => this.wake()),
+      node.engine.changeIndex.listen(key => this.#pending?.add(key)),
+    ];
+    if (this.#after === undefined) void this.#startAtLeader();
+    else this.wake();
+  }
+
+  /** The first list must include every database whose creation was acknowledged. */
+  async #startAtLeader(): Promise<void> {
+    const index = await this.#feeds.node.confirmCommit();
+    if (index === undefined) return this.end(notLeader());
+    this.#notBefore = index === 'unsupported' ? 0 : index;
+    this.wake();
+  }
+
+  /** Sends an event if there is news, after the responses to the writers have left. */
+  wake(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#feeds.node.clock.defer(() => {
+      this.#isScheduled = false;
+      const event = this.#next();
+      if (event !== undefined) this.#sink.send(event);
+    });
+  }
+
+  beat(): void {
+    const { node, awaited } = this.#feeds;
+    try {
+      if (this.#notBefore < Infinity && awaited.isLost(this.#notBefore, this.#startMs)) {
+        this.#after = undefined;
+        this.#notBefore = 0;
+      }
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return this.end(error);
+    }
+    if (this.#sink.isFull) return;
+    const event = this.#next();
+    // An empty event keeps the position of an idle subscriber within reach of the other nodes.
+    const position = this.#sent && positionAt(node, this.#sent.index);
+    this.#sink.send(event ?? (position === undefined ? undefined : { ...NO_CHANGES, position }));
+  }
+
+  /** Returns the next event, and counts it as sent. */
+  #next(): DatabaseChanges | undefined {
+    const { node } = this.#feeds;
+    const { engine } = node;
+    const index = node.appliedIndex();
+    if (this.#sink.isFull || engine.isInstalling) this.#pending = undefined;
+    if (this.#isClosed || this.#sink.isFull || engine.isInstalling || index < this.#notBefore) return undefined;
+    const isFirst = this.#sent === undefined;
+    const grants = engine.rights.fingerprintOf(this.#user);
+    const keys = this.#changedKeys(grants);
+    this.#sent = { index, grants };
+    this.#pending = new Set();
+    const [changed, deleted]: [string[], string[]] = [[], []];
+    for (const key of keys ?? engine.readableBy(this.#user).map(database => database.key)) {
+      const name = nameOf(key);
+      if (!this.#matches(name) || engine.rights.refusal(this.#user, key, 'read') !== undefined) continue;
+      (engine.catalog.exists(key) ? changed : deleted).push(name);
+    }
+    if (!isFirst && keys !== undefined && changed.length + deleted.length === 0) return undefined;
+    return { changed, deleted, reset: keys === undefined, position: positionAt(node, index) };
+  }
+
+  /** Returns undefined if the subscriber needs the whole list. A new permission can reveal changes that were withheld. */
+  #changedKeys(grants: string): Iterable<string> | undefined {
+    const { node, terms } = this.#feeds;
+    const { changeIndex } = node.engine;
+    const [sent, after] = [this.#sent, this.#after];
+    if (sent !== undefined) {
+      if (sent.grants !== grants || sent.index < changeIndex.horizon) return undefined;
+      return this.#pending ?? changeIndex.since(sent.index);
+    }
+    if (after === undefined || (after.term !== undefined && terms.matches(after.index, after.term) !== true))
+      return undefined;
+    const keys = changeIndex.since(after.index);
+    return keys?.includes(RIGHTS_DATABASE) === true ? undefined : keys;
+  }
+
+  end(error: SqliteError): void {
+    if (this.#isClosed) return;
+    this.close();
+    this.#sink.end(error);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const end of this.#ends.splice(0)) end();
+  }
+}

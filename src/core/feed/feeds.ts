@@ -1,0 +1,283 @@
+/** All change feeds of a node. Without a listener anywhere in the cluster, it has no timer and observes no database. */
+
+import { keyBytes, nameDefect, SqliteError } from '../engine/index.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { feedOptionsDefect } from '../../protocol/feed-position.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE } from '../pages/index.ts';
+import { AwaitedEntries } from './awaited-entries.ts';
+import { Comparisons } from './comparison.ts';
+import { RecentVersions, type HistoryOwner } from './history.ts';
+import type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
+import { KnownTerms } from './known-terms.ts';
+import { LargeSteps } from './large-steps.ts';
+import { MAX_REPLAYS } from './replay.ts';
+import { FeedSubscription, type SubscriptionOwner } from './subscription.ts';
+import { TimeSlice } from './time-slice.ts';
+import { WatchedDatabase } from './watched-database.ts';
+
+const TICK_MS = 1000;
+/** Listeners are sent elsewhere when this node has had no leader, or has been stuck behind it, for this many ticks. */
+const STUCK_TICKS = 3;
+/** A listener that has not read for this long may lose its old version. */
+const STALL_MS = 1000;
+const MAX_LISTENERS = 10_000;
+/** Requests to retain further databases are ignored. */
+const MAX_DATABASES = 30_000;
+
+const elsewhere = (reason: string): SqliteError => new SqliteError(SQLITE_IOERR_NOT_LEADER, reason);
+
+/** A stream that gets a heartbeat each second, and ends when its client should use another node. */
+interface Attended {
+  beat(): void;
+  end(error: SqliteError): void;
+}
+
+export class Feeds implements HistoryOwner, SubscriptionOwner {
+  readonly node: FeedNode;
+  readonly recent: RecentVersions;
+  readonly comparisons: Comparisons;
+  readonly largeSteps: LargeSteps;
+  readonly terms: KnownTerms;
+  readonly awaited: AwaitedEntries;
+  indexBeforeSnapshot = 0;
+  readonly #slice: TimeSlice;
+  readonly #databases = new Map<string, WatchedDatabase>();
+  readonly #subscriptions = new Set<FeedSubscription>();
+  /** The connections of live queries. */
+  readonly #attended = new Set<Attended>();
+  /** The subscriptions that can advance. They take turns. */
+  readonly #ready = new Queue<FeedSubscription>();
+  /** The subscriptions that wait for this node to catch up. */
+  readonly #early = new Set<FeedSubscription>();
+  readonly #replayQueue = new Set<FeedSubscription>();
+  #replays = 0;
+  #lastReplayId = 0;
+  #isScheduled = false;
+  #timer: Timer | undefined = undefined;
+  #stopObserving: (() => void) | undefined = undefined;
+  #readerGone: (() => void) | undefined = undefined;
+  /** The state at the last tick, and for how many ticks this node has made no progress although it should have. */
+  #progress = { applied: 0, leaderCommit: 0, stuckTicks: 0 };
+  #isClosed = false;
+
+  constructor(node: FeedNode) {
+    const { changeHistoryBytes, changeHistoryMs, maxOldVersionBytes } = node.engine.options;
+    this.node = node;
+    this.recent = new RecentVersions(node.clock, Math.min(changeHistoryBytes, maxOldVersionBytes / 4), changeHistoryMs);
+    this.#slice = new TimeSlice(node.clock);
+    this.comparisons = new Comparisons(this.#slice);
+    this.largeSteps = new LargeSteps(node.engine);
+    this.terms = new KnownTerms(node);
+    this.awaited = new AwaitedEntries(node);
+  }
+
+  get isInstalling(): boolean {
+    return this.node.engine.isInstalling;
+  }
+
+  /** Returns why a listener should use another node now, or undefined. */
+  unavailable(): SqliteError | undefined {
+    if (this.#isClosed) return elsewhere('this node is shutting down');
+    if (!this.node.getsData()) return elsewhere('this node does not have a replica of the data');
+    if (this.node.leaderCommit() === undefined) return elsewhere('this node has no contact with a leader');
+    return this.#progress.stuckTicks < STUCK_TICKS ? undefined : elsewhere('this node has fallen behind the leader');
+  }
+
+  /** Returns why this node accepts no further listener now, or undefined. */
+  refusal(): SqliteError | undefined {
+    const isFull = this.#subscriptions.size + this.#attended.size >= MAX_LISTENERS;
+    return isFull ? elsewhere(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
+  }
+
+  /** Throws SqliteError if the request is invalid or not permitted, or if this node cannot serve it now. */
+  subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
+    const defect = feedOptionsDefect(request);
+    if (defect !== undefined) throw new SqliteError(SQLITE_MISUSE, defect);
+    const refusal = this.refusal();
+    if (refusal !== undefined) throw refusal;
+    const database = this.#watch(request.key, request.user);
+    const subscription = new FeedSubscription(this, database, request, sink);
+    this.#subscriptions.add(subscription);
+    this.#readerGone ??= this.node.readerCame();
+    if (database.notice === 'none') {
+      database.notice = 'sent';
+      void this.node.askToRetain([request.key]).then(() => {
+        database.notice = 'done';
+        database.wake();
+      });
+    }
+    subscription.wake();
+    return subscription;
+  }
+
+  /** Retains the versions of a database for a while, because it has a listener on another node. Throws SqliteError. */
+  retain(key: string, user: string): void {
+    if (!this.#isClosed && (this.#databases.has(key) || this.#databases.size < MAX_DATABASES)) this.#watch(key, user);
+  }
+
+  #watch(key: string, user: string): WatchedDatabase {
+    const { engine, clock } = this.node;
+    engine.rights.check(user, key, 'read');
+    let database = this.#databases.get(key);
+    if (database === undefined) {
+      const defect = nameDefect(keyBytes(key));
+      if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
+      this.#databases.set(key, (database = new WatchedDatabase(engine.catalog.open(key), this)));
+    }
+    database.wantedMs = clock.monotonicMs();
+    this.#observe();
+    return database;
+  }
+
+  /** Gives a stream that is not a change feed the same heartbeats and failover, until the returned function is called. */
+  attend(stream: Attended): () => void {
+    this.#attended.add(stream);
+    this.#observe();
+    return () => void this.#attended.delete(stream);
+  }
+
+  #observe(): void {
+    if (this.#stopObserving !== undefined) return;
+    this.#stopObserving = this.node.whenApplied(() => this.#applied());
+    this.#applied();
+    this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
+  }
+
+  #applied(): void {
+    this.indexBeforeSnapshot = this.node.appliedIndex();
+    this.terms.applied(this.indexBeforeSnapshot);
+    for (const subscription of this.#early) subscription.wake();
+    this.#early.clear();
+  }
+
+  // --- Running the subscriptions --------------------------------------------------------------------------------
+
+  schedule(subscription: FeedSubscription): void {
+    this.#ready.push(subscription);
+    this.#runLater();
+  }
+
+  awaitEntries(subscription: FeedSubscription): void {
+    this.#early.add(subscription);
+  }
+
+  beginReplay(subscription: FeedSubscription): number | undefined {
+    if (this.#replays >= MAX_REPLAYS) return void this.#replayQueue.add(subscription);
+    this.#replayQueue.delete(subscription);
+    this.#replays++;
+    return ++this.#lastReplayId;
+  }
+
+  endReplay(): void {
+    this.#replays--;
+    for (const subscription of this.#replayQueue) subscription.wake();
+  }
+
+  closed(subscription: FeedSubscription): void {
+    for (const set of [this.#subscriptions, this.#early, this.#replayQueue]) set.delete(subscription);
+    if (this.#subscriptions.size > 0) return;
+    this.#readerGone?.();
+    this.#readerGone = undefined;
+  }
+
+  /** Runs after the current turn of the event loop, so that the responses to the writers leave first. */
+  #runLater(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.node.clock.defer(() => {
+      this.#slice.begin();
+      while (this.#ready.length > 0 && this.#slice.takeEvent()) this.#ready.shift()!.advance();
+      this.#isScheduled = false;
+      if (this.#ready.length > 0) this.#runLater();
+    });
+  }
+
+  // --- Upkeep ---------------------------------------------------------------------------------------------------
+
+  #tick(): void {
+    this.#noteProgress();
+    const refusal = this.#progress.stuckTicks < STUCK_TICKS && this.node.getsData() ? undefined : this.unavailable();
+    for (const subscription of [...this.#subscriptions, ...this.#attended]) {
+      if (refusal === undefined) subscription.beat();
+      else subscription.end(refusal);
+    }
+    this.comparisons.clear();
+    this.recent.expire();
+    this.#limitHeld();
+    this.largeSteps.tick();
+    this.#renew();
+    if (this.#databases.size + this.#attended.size === 0) this.#rest();
+    else this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
+  }
+
+  #noteProgress(): void {
+    const last = this.#progress;
+    const applied = this.node.appliedIndex();
+    const leaderCommit = this.node.leaderCommit();
+    const isStuck = leaderCommit === undefined || (applied === last.applied && applied < last.leaderCommit);
+    this.#progress = { applied, leaderCommit: leaderCommit ?? 0, stuckTicks: isStuck ? last.stuckTicks + 1 : 0 };
+  }
+
+  /** Takes the oldest versions from listeners that keep too much memory or disk space in use. */
+  #limitHeld(): void {
+    const { held, maxBytes } = this.recent;
+    let heldBytes = 0;
+    for (const version of held) heldBytes += version.bytes;
+    if (heldBytes <= maxBytes) return;
+    // That sum is an upper bound: pages that are new or in the page file cost no memory.
+    let usedBytes = 0;
+    for (const { history } of this.#databases.values()) usedBytes += history.database.store.retainedImages * PAGE_SIZE;
+    const { clock, engine } = this.node;
+    // Close to this limit, the engine would cancel other clients' reads, so listeners that do read are not spared.
+    const isUrgent = usedBytes > 0.75 * engine.options.maxOldVersionBytes;
+    // Disk space is less scarce, but each old version can keep a whole copy of its database in the page file.
+    const patienceMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
+    const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - patienceMs;
+    const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);
+    if (candidates.length === 0) return;
+    for (const version of held) {
+      const { bytes } = version;
+      for (const subscription of candidates) if (subscription.needs(version)) subscription.release();
+      if (version.users === 0) heldBytes -= bytes;
+      if (heldBytes <= maxBytes) break;
+    }
+    this.comparisons.clear();
+  }
+
+  /** Tells the other members which databases have listeners here, and drops the databases that have none anywhere. */
+  #renew(): void {
+    const nowMs = this.node.clock.monotonicMs();
+    const keepMs = Math.max(this.node.engine.options.changeHistoryMs, 2 * TICK_MS);
+    const wanted: string[] = [];
+    for (const [key, database] of this.#databases) {
+      if (database.hasListeners) {
+        database.wantedMs = nowMs;
+        wanted.push(key);
+      } else if (nowMs - database.wantedMs > keepMs) {
+        database.history.close();
+        this.#databases.delete(key);
+      }
+    }
+    void this.node.askToRetain(wanted);
+  }
+
+  #rest(): void {
+    this.#timer?.cancel();
+    this.#stopObserving?.();
+    this.#stopObserving = undefined;
+    this.#progress.stuckTicks = 0;
+  }
+
+  /** Sends all listeners to other nodes. */
+  close(): void {
+    this.#isClosed = true;
+    for (const subscription of [...this.#subscriptions, ...this.#attended]) subscription.end(this.unavailable()!);
+    this.comparisons.clear();
+    for (const { history } of this.#databases.values()) history.close();
+    this.#databases.clear();
+    this.#rest();
+    this.node.close();
+  }
+}

@@ -1,0 +1,199 @@
+/**
+ * The retained versions of the databases that have listeners somewhere in the cluster. Each database has a chain of
+ * pinned versions. The *recent* ones are kept within a budget of bytes and time that all databases share. An older one
+ * stays only while a listener is at it, and the versions after it are then merged into one step.
+ */
+
+import type { ChangeListener, CommittedChange, ReplicatedDatabase } from '../engine/index.ts';
+import type { Clock } from '../../base/host/types.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { PAGE_SIZE, type Pin } from '../pages/index.ts';
+import type { Schema } from '../row-diff/index.ts';
+import { ChangedPages } from './changed-pages.ts';
+
+/** Shared by consecutive versions with the same schema, and filled at first use. */
+export interface SchemaSlot {
+  schema: Schema | undefined;
+}
+
+export class RetainedVersion {
+  readonly history: VersionHistory;
+  readonly pin: Pin;
+  readonly schemaSlot: SchemaSlot;
+  /** The database has this content at the log indexes from `index` up to, but not including, `until`. */
+  readonly index: number;
+  until: number = Infinity;
+  previous: RetainedVersion | undefined = undefined;
+  next: RetainedVersion | undefined = undefined;
+  /** The pages that may differ in `next`. */
+  readonly changed: ChangedPages = new ChangedPages();
+  /** The number of pages that later versions have truncated, as a deletion or VACUUM does. */
+  truncated = 0;
+  /** The number of listeners that need this version. */
+  users = 0;
+  /** When a newer version was committed. */
+  replacedMs: number = Infinity;
+  isRecent = true;
+
+  constructor(history: VersionHistory, index: number, schemaSlot: SchemaSlot) {
+    const { store } = history.database;
+    this.history = history;
+    this.pin = store.pin(store.committed);
+    this.index = index;
+    this.schemaSlot = schemaSlot;
+  }
+
+  /** An upper bound on the memory that this version keeps in use. */
+  get bytes(): number {
+    return Math.max(1, this.changed.size + this.truncated) * PAGE_SIZE;
+  }
+
+  use(): this {
+    this.users++;
+    return this;
+  }
+
+  unuse(): void {
+    if (--this.users === 0 && !this.isRecent) this.history.remove(this);
+  }
+}
+
+/** The recent versions of all databases, except the newest of each, from the oldest on. */
+export class RecentVersions {
+  readonly maxBytes: number;
+  readonly #maxMs: number;
+  readonly #clock: Clock;
+  readonly #versions = new Queue<RetainedVersion>();
+  #bytes = 0;
+  /** The versions that are not recent, but that listeners still need, from the oldest on. */
+  readonly held: Set<RetainedVersion> = new Set();
+
+  constructor(clock: Clock, maxBytes: number, maxMs: number) {
+    this.#clock = clock;
+    this.maxBytes = maxBytes;
+    this.#maxMs = maxMs;
+  }
+
+  add(version: RetainedVersion): void {
+    version.replacedMs = this.#clock.monotonicMs();
+    this.#versions.push(version);
+    this.#bytes += version.bytes;
+    while (this.#bytes > this.maxBytes) this.#dropOldest();
+  }
+
+  expire(): void {
+    const beforeMs = this.#clock.monotonicMs() - this.#maxMs;
+    while ((this.#versions.peek()?.replacedMs ?? Infinity) < beforeMs) this.#dropOldest();
+  }
+
+  /** Forgets the versions of a history that has closed. */
+  forget(history: VersionHistory): void {
+    for (const version of this.#versions.drain()) {
+      if (version.history === history) this.#bytes -= version.bytes;
+      else this.#versions.push(version);
+    }
+  }
+
+  #dropOldest(): void {
+    const version = this.#versions.shift()!;
+    this.#bytes -= version.bytes;
+    version.isRecent = false;
+    if (version.users === 0) version.history.remove(version);
+    else this.held.add(version);
+  }
+}
+
+export interface HistoryOwner {
+  readonly recent: RecentVersions;
+  /** Whether the databases are being replaced by a snapshot, so that their content belongs to no log index. */
+  readonly isInstalling: boolean;
+  /** The last entry that was applied before that snapshot. */
+  readonly indexBeforeSnapshot: number;
+}
+
+export class VersionHistory implements ChangeListener {
+  readonly database: ReplicatedDatabase;
+  readonly #owner: HistoryOwner;
+  readonly #grown: () => void;
+  /** Undefined if the history began while a snapshot was being installed, until that is complete. */
+  newest: RetainedVersion | undefined = undefined;
+  #hasNewSchema = false;
+
+  /** `grown` is called after each new version. */
+  constructor(database: ReplicatedDatabase, owner: HistoryOwner, grown: () => void) {
+    this.database = database;
+    this.#owner = owner;
+    this.#grown = grown;
+    database.use();
+    database.changes.listen(this);
+    if (!owner.isInstalling) this.newest = new RetainedVersion(this, database.changedIndex, { schema: undefined });
+  }
+
+  /** Returns the version at a log index that this node has applied, or undefined if it is not retained. */
+  at(index: number): RetainedVersion | undefined {
+    let version = this.newest;
+    while (version !== undefined && version.index > index) version = version.previous;
+    return version !== undefined && index < version.until ? version : undefined;
+  }
+
+  committed({ batch }: CommittedChange): void {
+    this.newest?.changed.addAll(batch.pages);
+    // A file that replaces the database may have the same schema cookie.
+    if (batch.hasSpilled) this.#hasNewSchema = true;
+    const index = this.database.changedIndex;
+    if (!this.#owner.isInstalling) this.#append(index, index);
+  }
+
+  schemaForgotten(): void {
+    this.#hasNewSchema = true;
+  }
+
+  restored(index: number): void {
+    this.#append(index, this.#owner.indexBeforeSnapshot + 1);
+  }
+
+  /** Adds the committed version. The one before it is known to be current only before the entry `until`. */
+  #append(index: number, until: number): void {
+    const { newest: previous, database } = this;
+    const { store } = database;
+    const isSame =
+      previous !== undefined &&
+      !this.#hasNewSchema &&
+      store.schemaCookieAt(previous.pin.version) === store.schemaCookieAt(store.committed);
+    this.#hasNewSchema = false;
+    const version = new RetainedVersion(this, index, isSame ? previous.schemaSlot : { schema: undefined });
+    this.newest = version;
+    if (previous !== undefined) {
+      version.previous = previous;
+      previous.next = version;
+      previous.until = until;
+      previous.truncated = Math.max(0, store.sizeAt(previous.pin.version) - store.sizeAt(store.committed));
+      this.#owner.recent.add(previous);
+    }
+    this.#grown();
+  }
+
+  /** Releases a version that is neither recent nor needed. */
+  remove(version: RetainedVersion): void {
+    const { previous, next } = version;
+    next!.previous = previous;
+    if (previous !== undefined) {
+      previous.next = next;
+      previous.changed.addAll(version.changed);
+      previous.truncated += version.truncated;
+    }
+    // Stale references must not keep the rest of the chain in memory.
+    version.previous = version.next = undefined;
+    this.#owner.recent.held.delete(version);
+    this.database.store.unpin(version.pin);
+  }
+
+  /** No listener may be left. */
+  close(): void {
+    const { database, newest } = this;
+    if (newest?.previous !== undefined) this.#owner.recent.forget(this);
+    for (let version = newest; version !== undefined; version = version.previous) database.store.unpin(version.pin);
+    database.changes.ignore(this);
+    database.unuse();
+  }
+}

@@ -1,0 +1,18 @@
+/** The change feed: turns the committed versions of a database into row changes (design rules, "The change feed"). */
+
+export { DatabaseWatch, type DatabaseWatchSink } from './database-watch.ts';
+export {
+  oncePer,
+  slicesOfValue,
+  type FeedChange,
+  type FeedEvent,
+  type FeedValue,
+  type TableChanges,
+} from './events.ts';
+export { Feeds } from './feeds.ts';
+export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
+export type { FeedSubscription } from './subscription.ts';
+export { LargeValue, type Table, type Value } from '../row-diff/index.ts';
+export { partsOf } from './parts.ts';
+export { MAX_REPLAYS, type ArchivedPart, type FeedTask, type ReplayBatch, type ReplayEnd } from './replay.ts';
+export { TableFilter } from './table-filter.ts';

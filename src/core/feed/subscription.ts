@@ -1,0 +1,302 @@
+/** One listener. It has no queue: it is at a version, and takes the next step when its connection has room. */
+
+import { keyBytes, SqliteError } from '../engine/index.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { parsePosition, type FeedPosition } from '../../protocol/feed-position.ts';
+import { isForeign } from '../../protocol/read-token.ts';
+import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_IOERR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
+import { MalformedPageError } from '../row-diff/index.ts';
+import type { AwaitedEntries } from './awaited-entries.ts';
+import type { Comparisons } from './comparison.ts';
+import { emptyEvent, type FeedEvent } from './events.ts';
+import type { RetainedVersion } from './history.ts';
+import { positionAt, type FeedNode, type FeedRequest, type FeedSink } from './interfaces.ts';
+import type { KnownTerms } from './known-terms.ts';
+import type { LargeSteps } from './large-steps.ts';
+import { Replay } from './replay.ts';
+import { StepReader } from './step-reader.ts';
+import type { TableFilter } from './table-filter.ts';
+import type { Listener, WatchedDatabase } from './watched-database.ts';
+
+export interface SubscriptionOwner {
+  readonly node: FeedNode;
+  readonly comparisons: Comparisons;
+  readonly largeSteps: LargeSteps;
+  readonly terms: KnownTerms;
+  readonly awaited: AwaitedEntries;
+  /** Calls `advance` in a later turn of the event loop. */
+  schedule(subscription: FeedSubscription): void;
+  /** Calls `advance` when this node has applied more entries. */
+  awaitEntries(subscription: FeedSubscription): void;
+  /** Returns the id of a new replay. If too many are running, returns undefined and calls `advance` when one has ended. */
+  beginReplay(subscription: FeedSubscription): number | undefined;
+  endReplay(): void;
+  closed(subscription: FeedSubscription): void;
+}
+
+/** A replay is given up, and begun again later, when its listener has not read for this long. */
+const REPLAY_STALL_MS = 10_000;
+
+const lastIndexOf = ({ index, inside }: FeedPosition): number => inside?.to ?? index;
+
+export class FeedSubscription implements Listener {
+  readonly #owner: SubscriptionOwner;
+  readonly #database: WatchedDatabase;
+  readonly #request: FeedRequest;
+  readonly #sink: FeedSink;
+  readonly #filter: TableFilter;
+  /** When the listener connected. */
+  readonly #sinceMs: number;
+  /** The leader's commit index when the listener connected. A node that is catching up must not start before it. */
+  readonly #leaderCommit: number;
+  /** The listener has everything up to here. Undefined if it has no position yet. */
+  #position: string | undefined;
+  /** At most one of these three is set. With none, the subscription has to start at `#position`. */
+  #version: RetainedVersion | undefined = undefined;
+  #step: StepReader | undefined = undefined;
+  #replay: Replay | undefined = undefined;
+  /** The step whose pages the sink is reading for its current event. */
+  #sending: StepReader | undefined = undefined;
+  #hasReplayFailed = false;
+  /** The last position from a replay. The archive has confirmed its term, which this node may not know. */
+  #replayedPosition: string | undefined = undefined;
+  #hasSent = false;
+  #isInsideStep = false;
+  /** Since when the listener has not been reading. */
+  stalledSinceMs: number = Infinity;
+  #isScheduled = false;
+  #isClosed = false;
+
+  constructor(owner: SubscriptionOwner, database: WatchedDatabase, request: FeedRequest, sink: FeedSink) {
+    const { node } = owner;
+    this.#owner = owner;
+    this.#database = database;
+    this.#request = request;
+    this.#sink = sink;
+    this.#filter = database.add(this, request.tables);
+    this.#position = request.after;
+    this.#sinceMs = node.clock.monotonicMs();
+    this.#leaderCommit = node.leaderCommit() ?? 0;
+  }
+
+  wake(): void {
+    if (this.#isClosed || this.#isScheduled || this.stalledSinceMs !== Infinity) return;
+    this.#isScheduled = true;
+    this.#owner.schedule(this);
+  }
+
+  /** Must be called when the listener has read what the sink had written, also in the middle of an event. */
+  drained(): void {
+    if (this.stalledSinceMs === Infinity) return;
+    this.stalledSinceMs = Infinity;
+    this.#owner.largeSteps.retry();
+    this.wake();
+  }
+
+  /** Sends at most one event. */
+  advance(): void {
+    this.#isScheduled = false;
+    if (this.#isClosed || !this.#isPermitted()) return;
+    if (this.#sink.isFull) {
+      this.stalledSinceMs = this.#owner.node.clock.monotonicMs();
+      return this.#owner.largeSteps.leave(this);
+    }
+    this.#endSending();
+    try {
+      if (this.#replay !== undefined) this.#continueReplay(this.#replay);
+      else if ((this.#version ?? this.#step) === undefined) this.#start();
+      else this.#continue();
+    } catch (error) {
+      if (error instanceof SqliteError && error.code === SQLITE_ERROR) return this.end(error);
+      const code = error instanceof MalformedPageError ? SQLITE_CORRUPT : SQLITE_IOERR;
+      this.end(new SqliteError(code, `the changes could not be read: ${messageOf(error)}`));
+    }
+  }
+
+  #isPermitted(): boolean {
+    const refusal = this.#owner.node.engine.rights.refusal(this.#request.user, this.#request.key, 'read');
+    if (refusal !== undefined) this.end(refusal);
+    return !this.#isClosed;
+  }
+
+  #start(): void {
+    const { node } = this.#owner;
+    const { newest } = this.#database.history;
+    const given = this.#position === undefined ? undefined : parsePosition(this.#position);
+    if (newest === undefined || !this.#isCaughtUp(given)) return this.#owner.awaitEntries(this);
+    const isUsable = given !== undefined && this.#isUsable(given);
+    const after = isUsable === false ? undefined : given;
+    if (after !== undefined && isUsable === true && this.#resume(after)) {
+      if (after.inside === undefined) this.#send(emptyEvent(this.#position!, false));
+    } else if (after !== undefined && this.#mayReplay(after)) {
+      if (!this.#beginReplay(after, isUsable === true ? newest.index : node.appliedIndex())) return;
+    } else if (this.#request.initial === true) {
+      this.#step = this.#stepOf(undefined, newest);
+    } else {
+      this.#version = newest.use();
+      this.#send(emptyEvent(positionAt(node, node.appliedIndex()), given !== undefined));
+    }
+    this.#hasReplayFailed = false;
+    this.wake();
+  }
+
+  /** Whether this node has everything that the listener may have seen or written. */
+  #isCaughtUp(given: FeedPosition | undefined): boolean {
+    const { node } = this.#owner;
+    const applied = node.appliedIndex();
+    if (node.engine.isInstalling || this.#database.notice !== 'done' || applied < this.#leaderCommit) return false;
+    const seen = given === undefined || isForeign(given, node.clusterId()) ? 0 : lastIndexOf(given);
+    const index = Math.max(seen, this.#request.notBefore ?? 0);
+    return applied >= index || this.#owner.awaited.isLost(index, this.#sinceMs);
+  }
+
+  /** Whether a position belongs to this cluster's log, and to the listener's tables. Undefined if only the archive knows. */
+  #isUsable(position: FeedPosition): boolean | undefined {
+    const { node } = this.#owner;
+    const { inside, term } = position;
+    const index = lastIndexOf(position);
+    if (isForeign(position, node.clusterId()) || index > node.appliedIndex()) return false;
+    if (inside !== undefined && inside.filter !== this.#filter.hash) return false;
+    if (term === undefined) return true;
+    return this.#owner.terms.matches(index, term) ?? (this.#position === this.#replayedPosition ? true : undefined);
+  }
+
+  #mayReplay({ inside }: FeedPosition): boolean {
+    return this.#owner.node.readArchive !== undefined && !this.#hasReplayFailed && inside?.isInitial !== true;
+  }
+
+  /** Returns false if the listener has to wait for other replays. */
+  #beginReplay(after: FeedPosition, last: number): boolean {
+    const { node } = this.#owner;
+    const id = this.#owner.beginReplay(this);
+    if (id === undefined) return false;
+    const { key, tables } = this.#request;
+    const task = { id, database: decodeUtf8(keyBytes(key)), tables, last };
+    const listener = { after, filter: this.#filter, clusterId: node.clusterId() };
+    this.#replay = new Replay(node.readArchive!, task, listener, () => this.wake());
+    return true;
+  }
+
+  /** At its end the subscription starts again, and so continues with the retained versions or with another replay. */
+  #continueReplay(replay: Replay): void {
+    const event = replay.next();
+    if (event === 'reading') return;
+    if (event === 'failed') this.#hasReplayFailed = true;
+    if (typeof event === 'string') return this.release();
+    this.#replayedPosition = event.position;
+    this.wake();
+    this.#send(event);
+  }
+
+  /** Skips an event that only advances the position. */
+  #send(event: FeedEvent): void {
+    const isNews = event.tables.length + event.schema.length > 0 || event.reset;
+    // The last part of a step may be empty, but a listener that has seen earlier parts is waiting for it.
+    const isAwaited = !this.#hasSent || this.#isInsideStep;
+    this.#position = event.position;
+    this.#hasSent = true;
+    this.#isInsideStep = event.partial;
+    if (isNews || isAwaited) this.#sink.send(event);
+  }
+
+  /** Returns false if the versions that the position names are not retained. */
+  #resume({ index, inside }: FeedPosition): boolean {
+    const { history } = this.#database;
+    const from = history.at(index);
+    if (from === undefined) return false;
+    if (inside === undefined) {
+      this.#version = from.use();
+      return true;
+    }
+    const to = history.at(inside.to);
+    if (to === undefined || (to === from) !== inside.isInitial) return false;
+    this.#step = this.#stepOf(inside.isInitial ? undefined : from, to, inside.parts);
+    return true;
+  }
+
+  #stepOf(from: RetainedVersion | undefined, to: RetainedVersion, parts = 0): StepReader {
+    return new StepReader(this.#owner.comparisons, this.#database, { from, to, filter: this.#filter }, parts);
+  }
+
+  #continue(): void {
+    const version = this.#version;
+    if (version !== undefined) {
+      const { next } = version;
+      if (next === undefined) return;
+      const known = this.#owner.comparisons.latestEvent(version, this.#filter);
+      this.#step = known === undefined ? this.#stepOf(version, next) : undefined;
+      this.#version = known === undefined ? undefined : next.use();
+      version.unuse();
+      if (known !== undefined) {
+        if (next.next !== undefined) this.wake();
+        return this.#send(known);
+      }
+    }
+    const step = this.#step!;
+    const { largeSteps, node } = this.#owner;
+    if (step.isLarge && !largeSteps.enter(this, step.isInitial ? 'initial' : 'changes')) return;
+    const event = step.read(node);
+    if (event === undefined) return this.wake();
+    largeSteps.leave(this);
+    if (step.needsPages) this.#sending = step;
+    if (!event.partial) {
+      this.#version = step.to.use();
+      this.#step = undefined;
+      if (!step.needsPages) step.close();
+    }
+    if (event.partial || step.needsPages || step.to.next !== undefined) this.wake();
+    this.#send(event);
+  }
+
+  #endSending(): void {
+    if (this.#sending !== this.#step) this.#sending?.close();
+    this.#sending = undefined;
+  }
+
+  /** Must be called every second. */
+  beat(): void {
+    const { node } = this.#owner;
+    // Another listener may be waiting for this one's replay.
+    if (this.#replay !== undefined && node.clock.monotonicMs() - this.stalledSinceMs > REPLAY_STALL_MS) this.release();
+    if (!this.#isPermitted() || this.#sink.isFull) return;
+    const version = this.#version;
+    if (version !== undefined && version.next === undefined && !node.engine.isInstalling)
+      this.#position = positionAt(node, node.appliedIndex());
+    this.#sink.beat(version === undefined ? undefined : this.#position);
+    if (version === undefined) this.wake();
+  }
+
+  needs(version: RetainedVersion): boolean {
+    return version === this.#version || (this.#sending ?? this.#step)?.needs(version) === true;
+  }
+
+  /** Releases the listener's versions. It then starts again at its position, as after a reconnect. */
+  release(): void {
+    if (this.#sending !== undefined && this.#sink.isFull && !this.#isClosed)
+      return this.end(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
+    this.#endSending();
+    this.#version?.unuse();
+    this.#step?.close();
+    this.#owner.largeSteps.leave(this);
+    if (this.#replay !== undefined) this.#owner.endReplay();
+    this.#version = this.#step = this.#replay = undefined;
+    this.wake();
+  }
+
+  /** Ends the subscription and reports the reason to the listener. */
+  end(error: SqliteError): void {
+    if (this.#isClosed) return;
+    this.close();
+    this.#sink.end(error);
+  }
+
+  /** Must be called when the listener has disconnected. */
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.release();
+    this.#database.remove(this, this.#filter);
+    this.#owner.closed(this);
+  }
+}

@@ -1,0 +1,39 @@
+/** The tables that a listener receives. */
+
+import { fold } from '../../base/sql/quote.ts';
+import type { Table } from '../row-diff/index.ts';
+
+export class TableFilter {
+  /** Equal for equal filters. */
+  readonly key: string;
+  /** A hash of the key, for positions. */
+  readonly hash: number;
+  /** Whether all of the application's tables pass. */
+  readonly #isWide: boolean;
+  readonly #names: ReadonlySet<string>;
+
+  /** Without `names`, selects all ordinary tables except those that this package creates for itself. */
+  static of(names: readonly string[] | undefined): TableFilter {
+    return new TableFilter(names === undefined, (names ?? []).map(fold));
+  }
+
+  static union(filters: readonly TableFilter[]): TableFilter {
+    return new TableFilter(
+      filters.some(filter => filter.#isWide),
+      filters.flatMap(filter => [...filter.#names]),
+    );
+  }
+
+  private constructor(isWide: boolean, names: readonly string[]) {
+    this.#isWide = isWide;
+    this.#names = new Set(names.toSorted());
+    this.key = JSON.stringify([isWide, ...this.#names]);
+    let hash = 0x811c9dc5; // FNV-1a
+    for (let i = 0; i < this.key.length; i++) hash = Math.imul(hash ^ this.key.charCodeAt(i), 0x01000193);
+    this.hash = hash >>> 0;
+  }
+
+  readonly has = ({ name, kind }: Table): boolean =>
+    (this.#isWide && kind === 'ordinary' && !name.startsWith('dqlite_')) ||
+    (this.#names.size > 0 && this.#names.has(fold(name)));
+}

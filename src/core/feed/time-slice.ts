@@ -1,0 +1,34 @@
+/** Limits the time that the feed takes from the node's thread in one turn of the event loop. */
+
+import type { Clock } from '../../base/host/types.ts';
+
+const SLICE_MS = 4;
+/** A slice also ends after this much work, so that it does not depend on the clock's resolution. */
+const SLICE_UNITS = 4096;
+const EVENTS_PER_READING = 8;
+
+export class TimeSlice {
+  readonly #clock: Clock;
+  #endMs = 0;
+  #units = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  begin(): void {
+    this.#endMs = this.#clock.monotonicMs() + SLICE_MS;
+    this.#units = SLICE_UNITS;
+  }
+
+  /** Counts a page read. Returns false if the slice is over, but never at its beginning. */
+  takePage(): boolean {
+    if (this.#units < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#units = 0;
+    return this.#units-- > 0;
+  }
+
+  /** Like `takePage`, for a listener's turn. Most turns cost less than reading the clock. */
+  takeEvent(): boolean {
+    return this.#units % EVENTS_PER_READING === 0 ? this.takePage() : this.#units-- > 0;
+  }
+}

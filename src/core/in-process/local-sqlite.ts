@@ -1,0 +1,269 @@
+/**
+ * Reads a node's databases from another thread of the same process, without messages. SQLite runs in the calling
+ * thread, on the node's pages in shared memory (`core/pages/shared-table.ts`).
+ *
+ * A read takes no lock and is invisible to the node. If a commit replaces pages that it has read, the read is retried
+ * once. If that fails too, the caller must send it to the node.
+ *
+ * With `ownsConnection`, transactions run in this thread too. The caller holds the write lock, and ships the changed
+ * pages to the leader.
+ */
+
+import type { ThreadHost } from '../../base/host/index.ts';
+import { openMailbox, type Mailbox, type MessagePort } from '../../base/host/mailbox.ts';
+import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
+import { SharedPages, type HeldVersion, type TableNotice, type WrittenPages } from '../pages/index.ts';
+import {
+  Connection,
+  InstanceBroken,
+  Sqlite,
+  SqliteError,
+  type ClientCounters,
+  type SqliteLimits,
+} from '../sqlite/index.ts';
+
+export interface LocalSqliteOptions {
+  /** The time limit of a read in milliseconds, or Infinity for none. Default: 10. */
+  readonly maxMs?: number;
+  /** Whether the connection is dedicated to one client, which allows transactions, temporary tables and settings. */
+  readonly ownsConnection?: boolean;
+  /** Opens the node's page file. Default: through the host of this thread. */
+  readonly openFile?: OpenBlocking | undefined;
+}
+
+const MAX_ATTEMPTS = 2;
+const MAX_MS = 10;
+/** The mirror's thread gives up on a page much earlier, so this limit matters only if that thread has died. */
+const FETCH_MS = 60_000;
+
+const NO_LIMIT = { maxStepMs: 0 };
+const MIB = 2 ** 20;
+const LIMITS: SqliteLimits = {
+  maxValueBytes: 128 * MIB,
+  maxTransactionBytes: 0,
+  heapBytes: 256 * MIB,
+  tempBytesPerConnection: 64 * MIB,
+  tempBytes: 64 * MIB,
+  maxTriggers: 1000,
+  cacheKib: 4096,
+};
+
+/** SQLite in this thread. */
+export class LocalSqlite {
+  readonly host: ThreadHost;
+  readonly #limits: SqliteLimits;
+  /** Memory for the pages of transactions. */
+  readonly spare: Uint8Array[] = [];
+  #sqlite: Sqlite | undefined = undefined;
+
+  constructor(host: ThreadHost, limits: Partial<SqliteLimits> = {}) {
+    this.host = host;
+    this.#limits = { ...LIMITS, ...limits };
+  }
+
+  #start(): Sqlite {
+    const { clock, random, sameBytes } = this.host;
+    const environment = {
+      computedMs: () => this.host.computedMs(),
+      wallMs: () => clock.wallMs(),
+      monotonicMs: () => clock.monotonicMs(),
+      fillRandom: (bytes: Uint8Array) => random.fill(bytes),
+      sameBytes,
+    };
+    return new Sqlite(environment, this.#limits);
+  }
+
+  /**
+   * Returns the SQLite instance, creating it if it is missing or broken. Returns undefined if that fails, for example
+   * when out of memory. The node then runs the statements.
+   */
+  get sqlite(): Sqlite | undefined {
+    try {
+      if (this.#sqlite === undefined || this.#sqlite.broken !== undefined) this.#sqlite = this.#start();
+      return this.#sqlite;
+    } catch {
+      return undefined;
+    }
+  }
+
+  /** Opens a database. `send` must deliver each port to `LocalNode.share` in the node's thread. */
+  open(send: (port: MessagePort) => void, options: LocalSqliteOptions = {}): InProcessReplica {
+    return new InProcessReplica(this, send, options);
+  }
+}
+
+/** This thread's view of a database. */
+export class InProcessReplica {
+  readonly #owner: LocalSqlite;
+  readonly #send: (port: MessagePort) => void;
+  #mailbox: Mailbox;
+  readonly #pages: SharedPages;
+  readonly #maxMs: number;
+  readonly #ownsConnection: boolean;
+  #connection: Connection | undefined = undefined;
+
+  constructor(owner: LocalSqlite, send: (port: MessagePort) => void, options: LocalSqliteOptions) {
+    this.#owner = owner;
+    this.#maxMs = options.maxMs ?? MAX_MS;
+    this.#ownsConnection = options.ownsConnection ?? false;
+    this.#send = send;
+    this.#mailbox = this.#openMailbox();
+    this.#pages = new SharedPages(
+      () => this.#mailbox.take() as TableNotice | undefined,
+      options.openFile ?? owner.host.blockingFile,
+      owner.spare,
+      (page, answers, seen) => {
+        this.#mailbox.reply(page);
+        return Atomics.wait(answers, 0, seen, FETCH_MS) !== 'timed-out';
+      },
+    );
+  }
+
+  #openMailbox(): Mailbox {
+    const mailbox = openMailbox(
+      this.#send,
+      notice => {
+        if (this.#mailbox === mailbox) this.#pages.received(notice as TableNotice);
+      },
+      () => {
+        if (this.#mailbox === mailbox) this.#pages.close();
+      },
+    );
+    return mailbox;
+  }
+
+  /** Reconnects after the database has moved to a new node or mirror. Keeps temporary tables and settings. */
+  reopen(): void {
+    this.#mailbox.close();
+    this.#pages.restart();
+    this.#mailbox = this.#openMailbox();
+  }
+
+  /** Whether another read may succeed. Valid only after the first read. */
+  get isOpen(): boolean {
+    return this.#pages.isOpen;
+  }
+
+  /**
+   * Runs `work` on the newest committed version, possibly twice. Returns undefined if the node must run it, because
+   * commits invalidated it, it took too long, or the replica is unavailable. Throws SqliteError. `work` must not throw
+   * RangeError, which is treated as a stack overflow.
+   */
+  read<T>(work: (connection: Connection) => T): T | undefined {
+    const { sqlite, host } = this.#owner;
+    if (sqlite === undefined) return undefined;
+    const endMs = host.clock.monotonicMs() + this.#maxMs;
+    for (let attempt = 1; attempt <= MAX_ATTEMPTS && this.#pages.start(); attempt++) {
+      try {
+        const result = this.#attempt(sqlite, work);
+        if (this.#pages.isIntact()) return sqlite.wasLate ? undefined : result;
+      } catch (error) {
+        // The error of an invalidated read is discarded too.
+        if (this.#pages.isIntact()) {
+          if (sqlite.wasLate || error instanceof InstanceBroken) return undefined;
+          throw error;
+        }
+      }
+      if (host.clock.monotonicMs() >= endMs) return undefined;
+    }
+    return undefined;
+  }
+
+  #attempt<T>(sqlite: Sqlite, work: (connection: Connection) => T): T {
+    const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
+    const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
+    return sqlite.run(() =>
+      sqlite.limited({ maxStepMs, refusal: 'pages' }, () => {
+        try {
+          return work(connection);
+        } finally {
+          // An active statement would keep its version pinned.
+          if (connection.file.pin !== undefined) for (const statement of connection.statements) statement.reset();
+        }
+      }),
+    );
+  }
+
+  /** Throws SqliteError. */
+  #connectionOf(sqlite: Sqlite): Connection {
+    let connection = this.#connection;
+    if (connection?.sqlite !== sqlite) {
+      connection = new Connection(sqlite, this.#pages, this.#ownsConnection ? 'session' : 'shared');
+      // The journal of a large transaction would fill SQLite's heap.
+      if (this.#ownsConnection) connection.execute('PRAGMA journal_mode=TRUNCATE');
+      this.#connection = connection;
+      this.#pages.isSchemaDoubtful = false;
+    }
+    if (this.#pages.isSchemaDoubtful) {
+      connection.forgetSchema();
+      this.#pages.isSchemaDoubtful = false;
+    }
+    return connection;
+  }
+
+  /** Begins a transaction on a version that the node has pinned. Returns false if it is not this replica's newest. */
+  begin(held: HeldVersion): boolean {
+    const { sqlite } = this.#owner;
+    if (sqlite === undefined || !this.#pages.hold(held)) return false;
+    try {
+      const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
+      connection.file.ticket = true;
+      return true;
+    } catch (error) {
+      this.#pages.letGo();
+      if (error instanceof SqliteError || error instanceof InstanceBroken) return false;
+      throw error;
+    }
+  }
+
+  /** Runs `work` in the transaction. Throws SqliteError. */
+  within<T>(work: (connection: Connection) => T): T {
+    const connection = this.#connection!;
+    const { sqlite } = connection;
+    const { active } = sqlite;
+    try {
+      return sqlite.run(() => sqlite.limited(NO_LIMIT, () => work(connection)));
+    } catch (error) {
+      const isLost = this.#pages.hasLostLock || error instanceof InstanceBroken;
+      if (isLost) throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
+      throw error;
+    } finally {
+      sqlite.active = active;
+    }
+  }
+
+  /** Whether the transaction has lost the write lock and other clients have written since. */
+  get hasLostLock(): boolean {
+    return this.#pages.hasLostLock;
+  }
+
+  /** Whether SQLite has committed pages that `end` has not returned yet. */
+  get hasCommitted(): boolean {
+    return this.#pages.hasCommitted;
+  }
+
+  /** Ends the transaction. `written` contains the pages that SQLite has committed. */
+  end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters | undefined } {
+    const connection = this.#connection!;
+    let counters: ClientCounters | undefined;
+    if (connection.sqlite.broken === undefined) {
+      if (!connection.autocommit) connection.sqlite.run(() => connection.rollBack());
+      connection.file.ticket = false;
+      const { lastInsertId, changes, totalChanges } = connection;
+      counters = { lastInsertId, changes, totalChanges };
+    }
+    return { written: this.#pages.letGo(), counters };
+  }
+
+  close(): void {
+    const connection = this.#connection;
+    this.#connection = undefined;
+    this.#mailbox.close();
+    this.#pages.close();
+    if (connection !== undefined && connection.sqlite.broken === undefined) {
+      connection.sqlite.run(() => connection.close());
+    }
+  }
+}

@@ -1,0 +1,26 @@
+/**
+ * Errors for a damaged data directory: the file, the place in it, the log entries affected, and what to do. The node
+ * never repairs data by guessing (design rules, "Damage").
+ */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+
+export interface Damage {
+  readonly directory: string;
+  readonly file: string;
+  readonly offset?: number | undefined;
+  readonly what: string;
+  /** Which data is lost or uncertain. */
+  readonly lost: string;
+}
+
+export function damaged({ directory, file, offset, what, lost }: Damage, cause?: unknown): DqliteError {
+  const where = offset === undefined ? file : `${file} at offset ${offset}`;
+  return new DqliteError('DAMAGED', `${directory}: ${where}: ${what}; ${lost}`, {
+    hint:
+      'in a cluster, start this node with --join and the addresses of the other nodes: it will move the ' +
+      'damaged files aside and fetch its data from the cluster. Otherwise restore the directory from a backup, ' +
+      'or salvage the readable data with "dqlite-node inspect --dump --salvage". No file was changed',
+    cause,
+  });
+}

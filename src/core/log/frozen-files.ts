@@ -1,0 +1,162 @@
+/**
+ * Read-only access to a data directory as it is at one moment, while a node may be writing to it. All files are opened
+ * together and stay open. So a segment can be read to its end while the node renames it, and a snapshot while the node
+ * removes it. The page file is the exception: the node reuses the slots of a root file once it has removed that.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { SnapshotName } from '../disk-format/index.ts';
+import { dataFileOf } from './snapshot-inventory.ts';
+import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../../base/host/types.ts';
+
+/** A node renames or removes a file every few milliseconds at most, so one of this many attempts succeeds. */
+const ATTEMPTS = 100;
+
+/** Whether a read has failed because a running node removed a root file and reused its slots. That is no damage. */
+export const isSnapshotReplaced = (error: unknown): boolean => error instanceof DqliteError && error.code === 'LOCKED';
+
+export class FrozenFiles implements Files {
+  readonly #files: Files;
+  readonly directory: string;
+  #open = new Map<string, File>();
+
+  private constructor(files: Files, directory: string) {
+    this.#files = files;
+    this.directory = directory;
+  }
+
+  /** Opens the files whose names satisfy `isWanted`. Rejects with `FileError`. */
+  static async of(files: Files, directory: string, isWanted: (name: string) => boolean): Promise<FrozenFiles> {
+    const frozen = new FrozenFiles(files, directory);
+    for (let attempt = 1; ; attempt++) {
+      const names = (await files.list(directory)).filter(isWanted);
+      const opened = await frozen.#openAll(names);
+      const after = (await files.list(directory)).filter(isWanted);
+      // A file that is renamed during a listing can be missing from it. Two equal listings show that none was.
+      if (opened === undefined && sameNames(names, after)) return frozen;
+      await frozen.release();
+      if (attempt < ATTEMPTS) continue;
+      throw opened ?? new FileError('OTHER', directory, `${directory} is changing faster than it can be read`);
+    }
+  }
+
+  /** Opens all files. Returns the error if one of them was renamed or removed in the meantime. */
+  async #openAll(names: readonly string[]): Promise<FileError | undefined> {
+    for (const name of names) {
+      try {
+        this.#open.set(name, await this.#files.open(this.#files.join(this.directory, name), { mode: 'read' }));
+      } catch (error) {
+        if (error instanceof FileError && error.code === 'ENOENT') return error;
+        await this.release();
+        throw error;
+      }
+    }
+    return undefined;
+  }
+
+  /** Must be called after a page had a wrong checksum. Rejects with DqliteError LOCKED if that is no damage. */
+  async checkSnapshot(snapshot: SnapshotName): Promise<void> {
+    const names = await this.#files.list(this.directory);
+    if (names.includes(dataFileOf(snapshot))) return;
+    const message = `${this.directory}: the running node replaced its snapshot before it could be read completely`;
+    throw new DqliteError('LOCKED', message, {
+      hint: 'try again when there are fewer writes, stop the node, or use "dqlite-node export"',
+    });
+  }
+
+  async release(): Promise<void> {
+    const files = [...this.#open.values()];
+    this.#open = new Map();
+    for (const file of files) await file.close();
+  }
+
+  list(directory: string): Promise<string[]> {
+    assert(directory === this.directory, `${directory} is not what was frozen`);
+    return Promise.resolve([...this.#open.keys()]);
+  }
+
+  open(path: string, { mode }: OpenOptions): Promise<File> {
+    assert(mode === 'read', `${path} is for reading only`);
+    for (const [name, file] of this.#open) {
+      if (this.#files.join(this.directory, name) === path) return Promise.resolve(new SharedFile(file));
+    }
+    return Promise.reject(new FileError('ENOENT', path, `${path} does not exist`));
+  }
+
+  join(...parts: string[]): string {
+    return this.#files.join(...parts);
+  }
+
+  makeDirectory(path: string): Promise<void> {
+    return refuse(path);
+  }
+
+  rename(from: string, _to: string): Promise<void> {
+    return refuse(from);
+  }
+
+  remove(path: string): Promise<void> {
+    return refuse(path);
+  }
+
+  syncDirectory(path: string): Promise<void> {
+    return refuse(path);
+  }
+
+  lock(path: string): Promise<DirectoryLock> {
+    return refuse(path);
+  }
+}
+
+/** One user's view of a shared file: `close` leaves the file open. */
+class SharedFile implements File {
+  readonly path: string;
+  readonly #file: File;
+
+  constructor(file: File) {
+    this.path = file.path;
+    this.#file = file;
+  }
+
+  read(target: Uint8Array, offset: number): Promise<number> {
+    return this.#file.read(target, offset);
+  }
+
+  size(): Promise<number> {
+    return this.#file.size();
+  }
+
+  isInPlace(): Promise<boolean> {
+    return this.#file.isInPlace();
+  }
+
+  close(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  blocking(): never {
+    return refuse(this.path);
+  }
+
+  write(): Promise<void> {
+    return refuse(this.path);
+  }
+
+  sync(): Promise<void> {
+    return refuse(this.path);
+  }
+
+  truncate(): Promise<void> {
+    return refuse(this.path);
+  }
+}
+
+function refuse(path: string): never {
+  assert(false, `${path} is for reading only`);
+}
+
+function sameNames(a: readonly string[], b: readonly string[]): boolean {
+  const others = new Set(b);
+  return a.length === b.length && a.every(name => others.has(name));
+}

@@ -1,0 +1,23 @@
+export { isSharedContent } from '../disk-format/index.ts';
+export { addDamagedPage, readPastDamage, rootsOf, type DamagedPages } from './damaged-pages.ts';
+export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
+export { describe } from './load-segments.ts';
+export { type FoundLog, Log, type LogOptions } from './log.ts';
+export { isDirectoryFile, PAGES, PAGES_SUSPECT, UNFINISHED } from './own-files.ts';
+export { runScan } from './read.ts';
+export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
+export type { Retention } from './retention.ts';
+export { SegmentIndex } from './segment-index.ts';
+export { SegmentReader } from './segment-reader.ts';
+export { DatabaseSizes, findObstacle } from './obstacles.ts';
+export {
+  checkOnly,
+  KEPT_SNAPSHOTS,
+  SnapshotStore,
+  type ReceivedSnapshot,
+  type Restore,
+  type Snapshot,
+  type SnapshotContent,
+} from './snapshot-store.ts';
+export type { SnapshotStream } from './snapshot-data.ts';
+export type { PageStorage } from './page-storage.ts';

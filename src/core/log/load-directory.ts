@@ -1,0 +1,122 @@
+/** Reads and checks a whole data directory, as a start does, without changing it. */
+
+import type { Clock, Files, Logger } from '../../base/host/types.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { damaged } from './damage.ts';
+import { SegmentLoader } from './load-segments.ts';
+import { MetadataStore } from './metadata-store.ts';
+import { PAGES } from './own-files.ts';
+import type { PageStorageOptions } from './page-storage.ts';
+import type { DamagedSnapshot } from './snapshot-inventory.ts';
+import { checkOnly, SnapshotStore, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
+
+export interface LoadedDirectory extends Latest {
+  /** All file names in the directory. */
+  readonly names: readonly string[];
+  readonly metadata: MetadataStore;
+  readonly snapshots: SnapshotStore;
+  readonly segments: SegmentLoader;
+}
+
+export interface LoadOptions {
+  readonly files: Files;
+  readonly clock: Clock;
+  readonly directory: string;
+  readonly logger: Logger;
+  /** Receives the content of the newest readable snapshot. Without this option the content is not read yet. */
+  readonly restore?: Restore | undefined;
+  /** Opens the page file for writing. A large whole snapshot is then restored into it. */
+  readonly pages?: PageStorageOptions | undefined;
+  /** Rejects a page file without a snapshot or log. Otherwise it counts as the remains of an interrupted transfer. */
+  readonly mustHaveData?: boolean | undefined;
+}
+
+/** Called once, when the directory has proved readable and is still unchanged. Rejects to refuse it. */
+type Approve = (loaded: LoadedDirectory) => Promise<void>;
+
+/** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
+export async function loadDirectory(options: LoadOptions, approve?: Approve): Promise<LoadedDirectory> {
+  const { files, clock, directory, logger, pages } = options;
+  const names = await files.list(directory);
+  const metadata = await MetadataStore.load(files, directory);
+  const snapshots = new SnapshotStore(files, directory, clock, logger);
+  const isEmptied = pages !== undefined && names.includes(PAGES) && !(await snapshots.mayNeedPages(names));
+  const checked = isEmptied ? await checkWithoutPages(options, { names, metadata, snapshots }) : undefined;
+  if (checked !== undefined) await approve?.(checked);
+  const isPageFileUsed = pages !== undefined && (await snapshots.openPages(names, pages));
+  try {
+    const loaded = await loadContent(options, { names, metadata, snapshots });
+    if (checked === undefined) await approve?.(loaded);
+    return loaded;
+  } catch (error) {
+    await snapshots.pages?.revert().catch(() => {});
+    await snapshots.closePages(isPageFileUsed || names.includes(PAGES)).catch(() => {});
+    throw error;
+  }
+}
+
+/**
+ * A page file without a root file is about to be emptied. Its root file may only have been moved away, so the directory
+ * must first prove to be complete without it. Returns undefined if the file is empty already.
+ */
+async function checkWithoutPages(
+  options: LoadOptions,
+  found: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
+): Promise<LoadedDirectory | undefined> {
+  const { files, directory, mustHaveData = false } = options;
+  const file = await files.open(files.join(directory, PAGES), { mode: 'read' });
+  const size = await file.size().finally(() => file.close());
+  if (size === 0) return undefined;
+  const loaded = await loadContent({ ...options, restore: checkOnly }, found);
+  if (!mustHaveData || loaded.snapshot !== undefined || loaded.segments.segments.length > 0) return loaded;
+  throw damaged({
+    directory,
+    file: PAGES,
+    what: `it has ${size} bytes, but the directory has no snapshot and no log`,
+    lost: 'all databases are affected unless the files "snapshot-*" are put back',
+  });
+}
+
+async function loadContent(
+  { files, directory, logger, restore }: LoadOptions,
+  { names, metadata, snapshots }: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
+): Promise<LoadedDirectory> {
+  const latest = await snapshots.latest(names, restore);
+  const segments = new SegmentLoader(files, directory, logger);
+  const neededIndex = Math.max(latest.unfinishedIndex, ...latest.damaged.map(({ index }) => index));
+  try {
+    await segments.load(names, latest.snapshot?.index ?? 0, neededIndex);
+    checkTerm(directory, metadata, latest.snapshot, segments);
+  } catch (error) {
+    // The log may lack entries because the damaged snapshot covers them. So report the snapshot.
+    const [newest] = latest.damaged;
+    throw newest !== undefined && error instanceof DqliteError ? irreplaceable(newest) : error;
+  }
+  // The log replaces a damaged snapshot only if it has the entry at which the snapshot ends, with the same term. Then
+  // the snapshot was made from the same entries as the log has.
+  const lost = latest.damaged.find(({ index, term }) => segments.termAt(index) !== term);
+  if (lost !== undefined) throw irreplaceable(lost);
+  return { ...latest, names, metadata, snapshots, segments };
+}
+
+function irreplaceable({ error }: DamagedSnapshot): DqliteError {
+  const message = `${error.message}; it cannot be rebuilt from older snapshots and the log`;
+  return new DqliteError('DAMAGED', message, { hint: error.hint, cause: error });
+}
+
+/** Checks that the metadata is not older than the log. A term is stored before its first entry is written. */
+function checkTerm(
+  directory: string,
+  { term }: MetadataStore,
+  snapshot: Snapshot | undefined,
+  { segments }: SegmentLoader,
+): void {
+  const newest = segments.reduce((max, segment) => Math.max(max, segment.newestTerm), snapshot?.term ?? 0);
+  if (newest <= term) return;
+  throw damaged({
+    directory,
+    file: 'metadata1 and metadata2',
+    what: `the stored term is ${term}, but the log has entries from term ${newest}`,
+    lost: 'the current term and vote are unknown, and voting again could elect two leaders',
+  });
+}

@@ -1,0 +1,453 @@
+/**
+ * Reads the segments of a data directory at start (raft and disk spec sections 5.6 and 5.7). Where C dqlite would drop
+ * entries, this node refuses to start (design rules, "One write at a time" and "Damage"). Only a torn write is cut off.
+ * A batch is written only after the one before it was synced. So an invalid batch is a torn write only if no valid
+ * batch follows. A damaged last write looks the same, so the bytes are kept in a separate file.
+ *
+ * `load` checks all segments first, then `settle` changes files. So a refusal changes nothing.
+ */
+
+import {
+  findLaterBatch,
+  formatFileName,
+  parseFileName,
+  scanSegment,
+  SEGMENT_HEADER_SIZE,
+  type SegmentVerdict,
+} from '../disk-format/index.ts';
+import { readExactly, type File, type Files, type Logger } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { Index, Term } from '../raft/index.ts';
+import { damaged } from './damage.ts';
+import { lowestFirstIndex } from './next-segment.ts';
+import { DAMAGED_PREFIX } from './own-files.ts';
+import { runScan } from './read.ts';
+import { SegmentIndex } from './segment-index.ts';
+import { removeFromEnd } from './truncation.ts';
+
+const TORN_PREFIX = 'torn-';
+const COPY_SIZE = 256 * 1024;
+
+/** The name of a closed segment, and the entries that it has according to its name. */
+export interface ClosedName {
+  readonly name: string;
+  readonly first: Index;
+  readonly last: Index;
+}
+
+interface OpenSegment {
+  readonly segment: SegmentIndex;
+  /** Whether an invalid batch follows the last valid one. */
+  readonly torn: boolean;
+}
+
+export class SegmentLoader {
+  readonly #files: Files;
+  readonly #directory: string;
+  readonly #logger: Logger;
+  /** The open segments, which `settle` closes in this order. */
+  readonly #open: OpenSegment[] = [];
+  /** The segments that are kept and have entries, in order. */
+  readonly segments: SegmentIndex[] = [];
+  /** The first open segment that does not begin where the files before it end: a segment between them is missing. */
+  #misplaced: SegmentIndex | undefined = undefined;
+  /** Closed segments that an interrupted truncation has not removed yet, in order. */
+  #stale: readonly ClosedName[] = [];
+  /** Closed segments whose entries the snapshot covers, and which are not connected to the segments that are kept. */
+  readonly superseded: ClosedName[] = [];
+  /** Damaged closed segments whose entries the snapshot covers. `settle` moves them aside. */
+  readonly #unusable: { readonly name: string; readonly error: string }[] = [];
+  /** Closed segments with zeros after their last entry. `settle` cuts them off, because C dqlite rejects them. */
+  readonly #padded = new Map<string, number>();
+  /** The index of the first entry of the log, or of the next one if the log is empty. */
+  firstIndex: Index = 1;
+
+  constructor(files: Files, directory: string, logger: Logger) {
+    this.#files = files;
+    this.#directory = directory;
+    this.#logger = logger;
+  }
+
+  /**
+   * Reads and checks all segments. `snapshotIndex` is that of the snapshot to start from, 0 without one. `neededIndex`
+   * is the highest index of an unfinished or damaged snapshot.
+   */
+  async load(names: readonly string[], snapshotIndex: Index, neededIndex: Index): Promise<void> {
+    const found: ClosedName[] = [];
+    const open: { name: string; counter: number }[] = [];
+    for (const name of names) {
+      const parsed = parseFileName(name);
+      if (parsed?.kind === 'closed') found.push({ name, first: parsed.first, last: parsed.last });
+      else if (parsed?.kind === 'open') open.push({ name, counter: parsed.counter });
+    }
+    found.sort((a, b) => a.first - b.first || a.last - b.last);
+    open.sort((a, b) => a.counter - b.counter);
+    const closed = await this.#withoutStale(found);
+
+    const kept = this.#relevant(closed, snapshotIndex);
+    this.firstIndex = kept[0]?.first ?? snapshotIndex + 1;
+    let next = this.firstIndex;
+    for (const segment of kept) {
+      if (segment.first !== next) {
+        const what =
+          segment.first < next ? 'it overlaps with another segment' : `entry ${next} is missing from all segments`;
+        throw this.#damage(segment.name, undefined, what, next);
+      }
+      await this.#addClosed(segment, snapshotIndex);
+      next = segment.last + 1;
+    }
+    for (const { name, counter } of open) {
+      const segment = await this.#loadOpen(name, next);
+      if (segment.isEmpty) continue;
+      if (next < lowestFirstIndex(counter)) this.#misplaced ??= segment;
+      if (await this.#isOldCopy(segment, counter)) {
+        const what = 'it is an old copy of a segment that was closed later, so move it out of the directory';
+        throw this.#damage(name, undefined, what, next);
+      }
+      next = segment.lastIndex + 1;
+      this.segments.push(segment);
+    }
+    const stale = this.#stale[0];
+    if (stale !== undefined && this.#open.some(({ segment }) => !segment.isEmpty)) {
+      // A truncation is always finished before the next append, so no open segment can follow it.
+      const what = 'it overlaps with another segment and is followed by an open segment';
+      throw this.#damage(stale.name, undefined, what, stale.first);
+    }
+    this.#checkNumbers(closed[closed.length - 1]?.last ?? 0, snapshotIndex, neededIndex);
+  }
+
+  /** Adds a closed segment to the log. If it is damaged and the snapshot covers it, the log begins after it instead. */
+  async #addClosed(closed: ClosedName, snapshotIndex: Index): Promise<void> {
+    try {
+      this.segments.push(await this.#loadClosed(closed));
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || closed.last > snapshotIndex) throw error;
+      this.#unusable.push({ name: closed.name, error: error.message });
+      for (const { name, firstIndex: first, lastIndex: last } of this.segments.splice(0)) {
+        this.superseded.push({ name, first, last });
+      }
+      this.firstIndex = closed.last + 1;
+    }
+  }
+
+  /**
+   * Returns the closed segments without those that an interrupted truncation had to remove. Two segments that begin at
+   * the same entry are the sign of one (`truncation.ts`): the shorter one counts, and no segment after it.
+   */
+  async #withoutStale(closed: readonly ClosedName[]): Promise<readonly ClosedName[]> {
+    const at = closed.findIndex(({ first }, position) => first === closed[position + 1]?.first);
+    if (at === -1) return closed;
+    const [short, long] = [closed[at]!, closed[at + 1]!];
+    const isLater = ({ first }: ClosedName): boolean => first === short.first || first > long.last;
+    const later = closed.slice(at + 1);
+    if (!later.every(isLater) || !(await this.#isPrefix(await this.#loadClosed(short), await this.#loadClosed(long)))) {
+      throw this.#damage(long.name, undefined, `it overlaps with ${short.name}`, short.first, long.last);
+    }
+    this.#stale = later;
+    return closed.slice(0, at + 1);
+  }
+
+  /**
+   * Returns whether an open segment was put back after it was closed, for example by a second `rsync` without `--delete`.
+   * Its entries would be applied twice. The segment before a genuine one had begun when that one got its number.
+   */
+  async #isOldCopy(open: SegmentIndex, counter: number): Promise<boolean> {
+    const previous = this.segments.at(-1);
+    const lowest = lowestFirstIndex(counter);
+    // C dqlite counts its segments, so its numbers do not exceed the index by much.
+    if (previous === undefined || lowest === 0 || counter <= open.firstIndex) return false;
+    if (previous.firstIndex !== lowest) return previous.firstIndex > lowest;
+    return this.#isPrefix(open, previous);
+  }
+
+  /** Returns whether a segment has the first entries of another one. */
+  async #isPrefix(short: SegmentIndex, long: SegmentIndex): Promise<boolean> {
+    const count = short.lastIndex - short.firstIndex + 1;
+    if (long.firstIndex + count - 1 > long.lastIndex) return false;
+    return this.#withFile(short.name, async shortFile =>
+      this.#withFile(long.name, async longFile => {
+        for (let i = 0; i < count; i++) {
+          const [one, other] = [short.locate(short.firstIndex + i), long.locate(long.firstIndex + i)];
+          if (one.term !== other.term || one.type !== other.type || one.size !== other.size) return false;
+          const bytes = await readExactly(shortFile, one.offset, one.size);
+          const others = await readExactly(longFile, other.offset, other.size);
+          if (bytes.some((byte, position) => byte !== others[position])) return false;
+        }
+        return true;
+      }),
+    );
+  }
+
+  /** Returns the term of an entry; undefined if it is not in the log. */
+  termAt(index: Index): Term | undefined {
+    const segment = this.segments.find(({ firstIndex, lastIndex }) => firstIndex <= index && index <= lastIndex);
+    return segment?.locate(index).term;
+  }
+
+  /**
+   * Finishes an interrupted truncation, and closes the open segments. Keeps the bytes of a torn write in a separate
+   * file, which the next start without a torn write removes.
+   */
+  async settle(names: readonly string[]): Promise<void> {
+    if (this.#stale.length > 0) {
+      const files = this.#stale.map(({ name }) => name);
+      this.#logger.warn({ files }, 'completed an interrupted removal of uncommitted entries');
+      await removeFromEnd(this.#files, this.#directory, files);
+    }
+    for (const { segment, torn } of this.#open) {
+      if (torn) await this.#keepTorn(segment);
+      await this.#close(segment);
+    }
+    await this.#settleDamaged();
+    if (this.#open.some(({ torn }) => torn)) return;
+    for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
+  }
+
+  /** Must run after the open segments are closed, because a start numbers their entries from the last closed one. */
+  async #settleDamaged(): Promise<void> {
+    for (const { name, error } of this.#unusable) {
+      await this.#files.rename(this.#path(name), this.#path(DAMAGED_PREFIX + name));
+      await this.#files.syncDirectory(this.#directory);
+      const fields = { file: DAMAGED_PREFIX + name, error };
+      this.#logger.warn(fields, 'a damaged segment was moved aside; nothing is lost, because a snapshot covers it');
+    }
+    for (const [name, end] of this.#padded) {
+      if (this.#stale.some(stale => stale.name === name)) continue;
+      const file = await this.#files.open(this.#path(name), { mode: 'write' });
+      try {
+        await file.truncate(end);
+        await file.sync();
+      } finally {
+        await file.close();
+      }
+      this.#logger.warn({ file: name, offset: end }, 'zeros after the last entry of a closed segment were cut off');
+    }
+  }
+
+  /** Returns the newest closed segments without a gap between them (raft and disk spec section 5.6, step 5). */
+  #relevant(closed: readonly ClosedName[], snapshotIndex: Index): readonly ClosedName[] {
+    if (snapshotIndex === 0) {
+      if (closed[0] !== undefined && closed[0].first !== 1) {
+        throw this.#damage(closed[0].name, undefined, 'the log does not begin at entry 1 and there is no snapshot', 1);
+      }
+      return closed;
+    }
+    let start = closed.length;
+    const newest = closed[closed.length - 1];
+    if (newest !== undefined && newest.last >= snapshotIndex) {
+      start = closed.length - 1;
+      while (start > 0 && closed[start - 1]!.last + 1 === closed[start]!.first) start--;
+      const first = closed[start]!;
+      if (first.first > snapshotIndex + 1) {
+        const what = `entries ${snapshotIndex + 1} to ${first.first - 1} are missing`;
+        throw this.#damage(first.name, undefined, what, snapshotIndex + 1);
+      }
+    }
+    this.superseded.push(...closed.slice(0, start).filter(({ last }) => last <= snapshotIndex));
+    return closed.slice(start);
+  }
+
+  /**
+   * Refuses to start if the indexes of the entries in open segments are uncertain: such a segment does not name them. A
+   * segment is closed before a snapshot of its entries is written. So an open segment follows a closed one that ends at
+   * the snapshot or later, or it follows the snapshot directly and there is no closed one.
+   */
+  #checkNumbers(lastClosed: Index, snapshotIndex: Index, neededIndex: Index): void {
+    const firstOpen = this.#open.find(({ segment }) => !segment.isEmpty)?.segment;
+    if (firstOpen !== undefined) {
+      const reaches = lastClosed === 0 ? snapshotIndex : lastClosed;
+      const needed = Math.max(snapshotIndex, neededIndex);
+      if (reaches < needed) {
+        const what = `a snapshot ends at entry ${needed}, but the files before this segment end at entry ${reaches}`;
+        throw this.#damage(firstOpen.name, undefined, what, reaches + 1);
+      }
+    }
+    const first = this.segments[0];
+    if (snapshotIndex === 0 && first !== undefined && first.locate(1).type !== 'change') {
+      // Every log begins with the configuration of its cluster.
+      const what = 'it is the first segment but does not start with a configuration: earlier segments are missing';
+      throw this.#damage(first.name, undefined, what, 1);
+    }
+    if (this.#misplaced !== undefined) {
+      const { name, firstIndex } = this.#misplaced;
+      const what = `the preceding files end at entry ${firstIndex - 1}, but this one does not continue from there: a segment is missing`;
+      throw this.#damage(name, undefined, what, firstIndex);
+    }
+  }
+
+  async #loadClosed({ name, first, last }: ClosedName): Promise<SegmentIndex> {
+    const segment = new SegmentIndex(name, first);
+    const verdict = await this.#scan(segment);
+    if (verdict.kind === 'zeroTail' && segment.lastIndex === last) this.#padded.set(name, verdict.end);
+    else if (verdict.kind !== 'complete') {
+      const offset = 'end' in verdict ? verdict.end : 0;
+      throw this.#damage(name, offset, describe(verdict), segment.lastIndex + 1, last);
+    }
+    if (segment.lastIndex !== last) {
+      const what = `it ends at entry ${segment.lastIndex}, but its name indicates ${last}`;
+      const doubtful = Math.min(segment.lastIndex, last) + 1;
+      throw this.#damage(name, verdict.end, what, doubtful, Math.max(segment.lastIndex, last));
+    }
+    segment.end = verdict.end;
+    return segment;
+  }
+
+  async #loadOpen(name: string, first: Index): Promise<SegmentIndex> {
+    const segment = new SegmentIndex(name, first);
+    const verdict = await this.#scan(segment);
+    const tornBefore = this.#open.find(({ torn }) => torn)?.segment;
+    if (tornBefore !== undefined && !segment.isEmpty) {
+      const what = `the batch at this offset is damaged, but ${name} contains later batches`;
+      throw this.#damage(tornBefore.name, tornBefore.end, what, first);
+    }
+    segment.end = 'end' in verdict ? verdict.end : 0;
+    const resumeOffset = whereTornWritesEnd(verdict);
+    const torn = resumeOffset !== undefined;
+    if (torn) await this.#checkTorn(segment, resumeOffset);
+    else if (verdict.kind === 'malformed' || verdict.kind === 'wrongFormat') {
+      throw this.#damage(name, segment.end, describe(verdict), segment.lastIndex + 1);
+    }
+    this.#open.push({ segment, torn });
+    return segment;
+  }
+
+  /** Refuses if a valid batch follows the invalid one. */
+  async #checkTorn({ name, end, lastIndex }: SegmentIndex, resumeOffset: number): Promise<void> {
+    const found = await this.#withFile(name, async file =>
+      runScan(file, findLaterBatch(await file.size(), resumeOffset)),
+    );
+    if (found === undefined) return;
+    const what = `the batch at this offset is damaged, but a valid one follows at offset ${found}`;
+    throw this.#damage(name, end, what, lastIndex + 1);
+  }
+
+  /** Copies the bytes that will be cut off to a separate file, except zeros at the end. */
+  async #keepTorn({ name, end, lastIndex }: SegmentIndex): Promise<void> {
+    const fields = { file: name, offset: end, after: lastIndex, kept: TORN_PREFIX + name };
+    this.#logger.warn(fields, 'the last write in the log was cut off: a crash interrupted it, or it is damaged');
+    const path = this.#path(TORN_PREFIX + name);
+    if ((await this.#files.list(this.#directory)).includes(TORN_PREFIX + name)) await this.#files.remove(path);
+    const copy = await this.#files.open(path, { mode: 'create' });
+    try {
+      await this.#withFile(name, async file => {
+        const size = await file.size();
+        for (let offset = end; offset < size; offset += COPY_SIZE) {
+          const piece = await readExactly(file, offset, Math.min(COPY_SIZE, size - offset));
+          if (piece.some(byte => byte !== 0)) await copy.write([piece], offset - end);
+        }
+      });
+      await copy.sync();
+    } finally {
+      await copy.close();
+    }
+    await this.#files.syncDirectory(this.#directory);
+  }
+
+  /** Closes an open segment and gives it its final name. Removes it if it is empty. */
+  async #close(segment: SegmentIndex): Promise<void> {
+    const path = this.#path(segment.name);
+    if (segment.isEmpty) {
+      await this.#files.remove(path);
+    } else {
+      const file = await this.#files.open(path, { mode: 'write' });
+      try {
+        // Write the last batch again: perhaps it was never synced, because the process ended before, or the sync
+        // failed.
+        const { offset, end } = segment.batchOf(segment.lastIndex);
+        for (let start = offset; start < end; start += COPY_SIZE) {
+          await file.write([await readExactly(file, start, Math.min(COPY_SIZE, end - start))], start);
+        }
+        await file.truncate(segment.end);
+        await file.sync();
+      } finally {
+        await file.close();
+      }
+      segment.name = formatFileName({ kind: 'closed', first: segment.firstIndex, last: segment.lastIndex });
+      await this.#files.rename(path, this.#path(segment.name));
+    }
+    // Sync before the next rename: a later segment must not have its final name when this one has not.
+    await this.#files.syncDirectory(this.#directory);
+  }
+
+  #scan(segment: SegmentIndex): Promise<SegmentVerdict> {
+    return this.#withFile(segment.name, file => scanInto(segment, file));
+  }
+
+  async #withFile<Result>(name: string, work: (file: File) => Promise<Result>): Promise<Result> {
+    const file = await this.#files.open(this.#path(name), { mode: 'read' });
+    try {
+      return await work(file);
+    } finally {
+      await file.close();
+    }
+  }
+
+  #path(name: string): string {
+    return this.#files.join(this.#directory, name);
+  }
+
+  #damage(file: string, offset: number | undefined, what: string, first: Index, last?: Index): Error {
+    const lost =
+      last === undefined ? `entries from ${first} onward are affected` : `entries ${first} to ${last} are affected`;
+    return damaged({ directory: this.#directory, file, offset, what, lost });
+  }
+}
+
+/** Returns the earliest offset where a valid batch could follow a torn write; undefined if this is no torn write. */
+function whereTornWritesEnd(verdict: SegmentVerdict): number | undefined {
+  switch (verdict.kind) {
+    case 'truncated':
+    case 'invalid':
+      return verdict.resumeOffset;
+    case 'wrongFormat':
+      // The first write to a segment also writes the format. Its sector may be the one that is missing.
+      return verdict.format === 0n ? SEGMENT_HEADER_SIZE : undefined;
+    case 'unused':
+    case 'malformed':
+    case 'complete':
+    case 'zeroTail':
+      return undefined;
+  }
+}
+
+/** Describes how a segment ends, for error messages. */
+export function describe(verdict: SegmentVerdict): string {
+  switch (verdict.kind) {
+    case 'unused':
+      return 'the segment is empty or contains only zeros';
+    case 'wrongFormat':
+      return `unknown segment format ${verdict.format}`;
+    case 'malformed':
+      return verdict.reason;
+    case 'invalid':
+      return `wrong ${verdict.check}`;
+    case 'truncated':
+      return 'the file is truncated in the middle of a batch';
+    case 'zeroTail':
+      return 'the closed segment has unexpected zeros after its last batch';
+    case 'complete':
+      return 'the segment is complete';
+  }
+}
+
+async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentVerdict> {
+  return runScan(
+    file,
+    scanSegment(await file.size(), batch => {
+      segment.beginBatch(batch.offset);
+      for (const entry of batch.entries) segment.add(entry.term, entry.type, entry.dataOffset, entry.dataSize);
+    }),
+  );
+}
+
+/** Returns whether a start would read these entries from a closed segment. Rejects with `FileError`. */
+export async function isReadableAs(known: SegmentIndex, file: File): Promise<boolean> {
+  const found = new SegmentIndex(known.name, known.firstIndex);
+  const verdict = await scanInto(found, file);
+  if (verdict.kind !== 'complete' || found.lastIndex !== known.lastIndex) return false;
+  for (let index = known.firstIndex; index <= known.lastIndex; index++) {
+    const [a, b] = [known.locate(index), found.locate(index)];
+    if (a.term !== b.term || a.offset !== b.offset || a.size !== b.size) return false;
+  }
+  return true;
+}

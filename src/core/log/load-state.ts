@@ -1,0 +1,87 @@
+/** Reads the state that the consensus core starts with, from a log that was opened. */
+
+import { DecodeError } from '../../base/lib/bytes.ts';
+import {
+  decodeConfiguration,
+  RaftLog,
+  type Configuration,
+  type Entry,
+  type Index,
+  type LoadedState,
+  type ServerId,
+  type Term,
+} from '../raft/index.ts';
+import { damaged } from './damage.ts';
+import type { SegmentIndex } from './segment-index.ts';
+import type { Snapshot } from './snapshot-store.ts';
+
+export interface LogContent {
+  readonly directory: string;
+  readonly term: Term;
+  readonly vote: ServerId | undefined;
+  readonly snapshot: Snapshot | undefined;
+  readonly firstIndex: Index;
+  readonly segments: readonly SegmentIndex[];
+  readonly readEntry: (index: Index) => Promise<Entry>;
+}
+
+interface PlacedConfiguration {
+  readonly index: Index;
+  readonly configuration: Configuration;
+}
+
+export async function loadState(content: LogContent): Promise<LoadedState> {
+  const { firstIndex, segments, snapshot, term, vote } = content;
+  // Without a snapshot right before the first entry, the term there is unknown. No entry has term 0.
+  const termBefore = snapshot?.index === firstIndex - 1 ? snapshot.term : 0;
+  const log = new RaftLog(firstIndex - 1, termBefore);
+  const configurations: PlacedConfiguration[] = [];
+  for (const segment of segments) {
+    for (let index = segment.firstIndex; index <= segment.lastIndex; index++) {
+      const { term: entryTerm, type } = segment.locate(index);
+      log.appendStored(entryTerm);
+      if (type === 'change') configurations.push(await readConfiguration(content, segment, index));
+    }
+  }
+  // The configuration of the snapshot is committed. Of those in the log, only the last can be uncommitted, and never
+  // the one at index 1 (raft and disk spec section 5.6, step 10).
+  const after = configurations.filter(({ index }) => index > (snapshot?.configurationIndex ?? 0));
+  const last = after.pop();
+  const lastIsCommitted = last?.index === 1;
+  const committed = lastIsCommitted ? last : (after.pop() ?? configurationOf(snapshot));
+  const uncommitted = lastIsCommitted ? undefined : last;
+  return {
+    term,
+    votedFor: vote,
+    snapshotIndex: snapshot?.index ?? 0,
+    snapshotTerm: snapshot?.term ?? 0,
+    snapshotConfiguration: snapshot?.configuration,
+    snapshotConfigurationIndex: snapshot?.configurationIndex ?? 0,
+    log,
+    committedConfiguration: committed?.configuration,
+    committedConfigurationIndex: committed?.index ?? 0,
+    uncommittedConfiguration: uncommitted?.configuration,
+    uncommittedConfigurationIndex: uncommitted?.index ?? 0,
+  };
+}
+
+function configurationOf(snapshot: Snapshot | undefined): PlacedConfiguration | undefined {
+  if (snapshot === undefined) return undefined;
+  return { index: snapshot.configurationIndex, configuration: snapshot.configuration };
+}
+
+async function readConfiguration(
+  { directory, readEntry }: LogContent,
+  segment: SegmentIndex,
+  index: Index,
+): Promise<PlacedConfiguration> {
+  const entry = await readEntry(index);
+  try {
+    return { index, configuration: decodeConfiguration(entry.data) };
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    const { offset } = segment.locate(index);
+    const lost = `this affects entry ${index}, a cluster configuration`;
+    throw damaged({ directory, file: segment.name, offset, what: error.message, lost }, error);
+  }
+}

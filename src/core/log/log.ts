@@ -1,0 +1,805 @@
+/**
+ * The durable log: a node's data directory, with the same files as C dqlite (raft and disk spec section 5). An append
+ * is one batch, one write and one sync. The caller has at most one append outstanding (design rules, "One write at a
+ * time"), so a crash can tear at most one batch.
+ *
+ * Entries go to one `open-N` segment after the other. A full segment is closed in the background (`segment-closer.ts`).
+ * The next one was prepared beforehand.
+ *
+ * All of it is in one class, because appends, truncations and snapshots change the same segments and must exclude each other.
+ *
+ * Condition: no other process writes to the directory (`Files.lock`). Guarantee: after any crash, `open` finds all
+ * entries whose `append` has resolved.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotName } from '../disk-format/index.ts';
+import {
+  FileError,
+  isOutOfResources,
+  type Clock,
+  type DirectoryLock,
+  type FileErrorCode,
+  type Files,
+  type Logger,
+} from '../../base/host/types.ts';
+import {
+  encodeConfiguration,
+  type Configuration,
+  type Entry,
+  type Index,
+  type LoadedState,
+  type ServerId,
+  type Term,
+} from '../raft/index.ts';
+import type { StoredDatabase } from '../pages/index.ts';
+import { dataChecksum, SLICE_SIZE } from './data-checksum.ts';
+import { loadDirectory, type LoadedDirectory } from './load-directory.ts';
+import { isReadableAs, type SegmentLoader } from './load-segments.ts';
+import { loadState } from './load-state.ts';
+import type { MetadataStore } from './metadata-store.ts';
+import { NextSegment } from './next-segment.ts';
+import { LockedFiles } from './locked-files.ts';
+import { isSetAside, METADATA, PAGES, PAGES_SUSPECT, UNEXPECTED_PREFIX } from './own-files.ts';
+import type { PageStorage, PageStorageOptions } from './page-storage.ts';
+import { firstKept, type Retention } from './retention.ts';
+import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
+import { SegmentIndex } from './segment-index.ts';
+import { SegmentReader, type WantedEntry } from './segment-reader.ts';
+import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
+import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from './snapshot-store.ts';
+import type { ReceiveOptions, SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
+import type { SnapshotStream } from './snapshot-data.ts';
+import { removeFromEnd, writeClosedSegment } from './truncation.ts';
+import { UselessSegments } from './useless-segments.ts';
+import { WatchedFiles } from './watched-files.ts';
+
+/** The next segment is prepared when this part of the current one is full. */
+const PREPARE_AT = 0.25;
+
+export interface LogOptions {
+  readonly files: Files;
+  readonly clock: Clock;
+  readonly directory: string;
+  readonly logger: Logger;
+  /** Size of a full segment. Only tests change it. */
+  readonly segmentSize?: number | undefined;
+  /** Receives the content of the newest snapshot. Without this option call `readSnapshot` later. */
+  readonly restore?: Restore | undefined;
+  /** Opens the page file. Without this option, all new snapshots are in C dqlite's format. */
+  readonly pages?: PageStorageOptions | undefined;
+  /** See `LoadOptions`. */
+  readonly mustHaveData?: boolean | undefined;
+  /** Called before any file is changed. If it rejects, so does `open`, and the directory stays as it was. */
+  readonly approve?: ((found: FoundLog) => Promise<void>) | undefined;
+}
+
+/** What a readable directory contains. */
+export interface FoundLog {
+  /** See `Log.protect`. */
+  readonly files: Files;
+  readonly isNew: boolean;
+  readonly state: LoadedState;
+}
+
+/**
+ * `failed`: an append, a truncation or the installation of a snapshot has failed. Nothing can be appended until
+ * `recover` has resolved.
+ */
+type State = 'idle' | 'appending' | 'failed';
+
+const OPEN_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
+  EACCES: 'the user running the node must own the directory or have read and write access to it',
+  EEXIST: 'specify a directory, or a path that does not exist yet',
+  ENOSPC: 'the disk is full: free some space',
+};
+
+export class Log {
+  readonly #options: LogOptions;
+  readonly #files: LockedFiles;
+  readonly #watched: WatchedFiles;
+  /** How to write each file again that a snapshot cannot replace. */
+  readonly #restorers = new Map<string, () => Promise<void>>();
+  #loggedFiles = '';
+  readonly #segmentSize: number;
+  readonly #next: NextSegment;
+  readonly #lock: DirectoryLock;
+  readonly #metadata: MetadataStore;
+  readonly #snapshots: SnapshotStore;
+  readonly #reader: SegmentReader;
+  /** All segments that the log needs, in order. The active one is the last, and may be empty. */
+  #segments: SegmentIndex[];
+  readonly #useless: UselessSegments;
+  readonly #closer: SegmentCloser;
+  #active: WrittenSegment | undefined = undefined;
+  #firstIndex: Index;
+  #lastIndex: Index;
+  #state: State = 'idle';
+  #isRepaired = false;
+  /** Settles when no append is in progress. */
+  #appended: Promise<void> = Promise.resolve();
+  /** Whether the active segment must be closed when the current append has ended. */
+  #retireWanted = false;
+  /** A step that was begun and has failed. `recover` finishes it. */
+  #unfinished: (() => Promise<void>) | undefined = undefined;
+  #bytesWritten = 0;
+  #snapshot: Snapshot | undefined;
+
+  private constructor(
+    options: LogOptions,
+    { files, watched, lock }: { files: LockedFiles; watched: WatchedFiles; lock: DirectoryLock },
+    metadata: MetadataStore,
+    snapshots: SnapshotStore,
+    snapshot: Snapshot | undefined,
+    loaded: SegmentLoader,
+  ) {
+    this.#options = options;
+    this.#files = files;
+    this.#watched = watched;
+    for (const name of METADATA) this.#restorers.set(name, () => metadata.restore());
+    snapshots.isIntact = name => this.#isIntact(name);
+    this.#segmentSize = options.segmentSize ?? OPEN_SEGMENT_SIZE;
+    const nextIndex = (): Index => this.#lastIndex + 1;
+    this.#next = new NextSegment({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
+    this.#lock = lock;
+    this.#metadata = metadata;
+    this.#snapshots = snapshots;
+    this.#snapshot = snapshot;
+    this.#reader = new SegmentReader(files, options.directory);
+    this.#segments = [...loaded.segments];
+    this.#useless = new UselessSegments(files, options.directory, loaded.superseded);
+    this.#closer = new SegmentCloser({ ...options, files }, ({ index }) => {
+      this.#segments = this.#segments.filter(segment => segment !== index);
+    });
+    this.#firstIndex = loaded.firstIndex;
+    this.#lastIndex = this.#segments[this.#segments.length - 1]?.lastIndex ?? loaded.firstIndex - 1;
+  }
+
+  /**
+   * Opens a directory, and creates it if it does not exist. Rejects with DqliteError DAMAGED, LOCKED or IO. A damaged
+   * directory stays unchanged.
+   */
+  static async open(options: LogOptions): Promise<Log> {
+    const { files, directory } = options;
+    try {
+      await files.makeDirectory(directory);
+      const lock = await files.lock(directory);
+      try {
+        return await Log.#load(options, lock);
+      } catch (error) {
+        await lock.release();
+        throw error;
+      }
+    } catch (error) {
+      if (!(error instanceof FileError)) throw error;
+      const reason = error.path === directory ? error.message.replace(`${directory}: `, '') : error.message;
+      throw new DqliteError('IO', `${directory} cannot be opened: ${reason}`, {
+        cause: error,
+        hint: OPEN_HINTS[error.code],
+      });
+    }
+  }
+
+  static async #load(options: LogOptions, lock: DirectoryLock): Promise<Log> {
+    const { clock, directory, logger } = options;
+    if (lock.weakness !== undefined) logger.warn({ directory }, lock.weakness);
+    const watched = await WatchedFiles.of(options.files, directory);
+    const files = new LockedFiles(watched, clock, lock);
+    const { approve } = options;
+    const approved = approve && (async (found: LoadedDirectory) => approve(await summaryOf(files, directory, found)));
+    const loaded = await loadDirectory({ ...options, files }, approved);
+    const { names, metadata, snapshots, snapshot, damaged: unusable, leftovers, unfinishedIndex, segments } = loaded;
+    try {
+      // An earlier process may have renamed files without syncing the directory.
+      await files.syncDirectory(directory);
+      await metadata.settle();
+      if (unfinishedIndex > (snapshot?.index ?? 0)) {
+        logger.warn({ files: leftovers }, 'an unfinished snapshot was removed: the one before it is used');
+      }
+      const useless = [...names.filter(name => parseFileName(name)?.kind === 'temporary'), ...leftovers];
+      for (const name of useless) await files.remove(files.join(directory, name));
+      // Make the removal durable before anything is appended. If an unfinished snapshot reappeared after a crash, the
+      // next start could not number the entries of open segments, and would refuse.
+      if (useless.length > 0) await files.syncDirectory(directory);
+      await segments.settle(names);
+      if (unusable.length > 0) {
+        const fields = { files: await snapshots.moveAside(unusable), error: unusable[0]!.error.message };
+        logger.warn(fields, 'a damaged snapshot was moved aside; nothing is lost, because the log has all its entries');
+      }
+      if (names.includes(PAGES_SUSPECT) && options.restore !== undefined) {
+        await files.remove(files.join(directory, PAGES_SUSPECT));
+      }
+      return new Log(options, { files, watched, lock }, metadata, snapshots, snapshot, segments);
+    } catch (error) {
+      await metadata.close();
+      await snapshots.closePages(true);
+      throw error;
+    }
+  }
+
+  /**
+   * Whether the directory has no entries, no snapshot and no vote. An interrupted `bootstrap` may have stored term 1.
+   */
+  get isNew(): boolean {
+    return isNew(this.#metadata, this.#snapshot, this.#segments);
+  }
+
+  /** The newest snapshot. */
+  get snapshot(): Snapshot | undefined {
+    return this.#snapshot;
+  }
+
+  /** The page file, if it is open. */
+  get pages(): PageStorage | undefined {
+    return this.#snapshots.pages;
+  }
+
+  /** The databases of the newest snapshot, if it is a root file and the page file is open. */
+  get storedDatabases(): readonly StoredDatabase[] | undefined {
+    return this.#snapshot && this.#snapshots.storedIn(this.#snapshot);
+  }
+
+  /** Makes the next start verify all pages. Rejects with `FileError`. */
+  async markPagesSuspect(): Promise<void> {
+    await (await this.#files.open(this.#path(PAGES_SUSPECT), { mode: 'create' })).close();
+    await this.#files.syncDirectory(this.#options.directory);
+  }
+
+  /**
+   * Replaces the root files by a snapshot in C dqlite's format, and removes the page file. Returns whether there were
+   * any. `onProgress` is called with 0 before anything is written, and may reject to cancel the conversion.
+   */
+  async convertSnapshot(onProgress: (done: number, total: number) => void | Promise<void>): Promise<boolean> {
+    assert(this.pages === undefined, 'a snapshot is converted offline');
+    const roots = await this.#snapshots.rootFiles();
+    const newest = this.#snapshot;
+    if (newest !== undefined && roots.map(dataFileOf).includes(dataFileOf(newest))) {
+      await this.#copySnapshot(newest, onProgress);
+    } else if (newest !== undefined && roots.length > 0) {
+      // If the newest snapshot is damaged, an older root file may be the only way to rebuild it.
+      await this.readSnapshot(checkOnly());
+    }
+    await this.#snapshots.removePageFile();
+    return roots.length > 0;
+  }
+
+  async #copySnapshot(
+    snapshot: Snapshot,
+    onProgress: (done: number, total: number) => void | Promise<void>,
+  ): Promise<void> {
+    const stream = await this.openSnapshot();
+    let copy: ReceivedSnapshot | undefined;
+    try {
+      let done = 0;
+      await onProgress(done, stream.size);
+      copy = await this.receiveSnapshot(snapshot, stream.size);
+      for await (const chunk of stream.chunks()) {
+        await copy.push(chunk);
+        await onProgress((done += chunk.length), stream.size);
+      }
+      await copy.finish();
+    } catch (error) {
+      await copy?.discard();
+      throw error;
+    } finally {
+      await stream.close();
+    }
+    await this.#snapshots.publish(copy);
+    await this.#snapshots.settle();
+    this.#snapshot = copy.snapshot;
+  }
+
+  get lastIndex(): Index {
+    return this.#lastIndex;
+  }
+
+  /** The index of the oldest entry on disk; `lastIndex + 1` if there is none. */
+  get firstIndex(): Index {
+    return this.#firstIndex;
+  }
+
+  /** Bytes of entries appended since this log was opened. */
+  get bytesWritten(): number {
+    return this.#bytesWritten;
+  }
+
+  get term(): Term {
+    return this.#metadata.term;
+  }
+
+  /** Makes this new directory that of the first member of a cluster (raft and disk spec section 5.5). */
+  async bootstrap(configuration: Configuration): Promise<void> {
+    assert(this.isNew, 'only a new directory can be bootstrapped');
+    if (this.#metadata.term < 1) await this.#metadata.store(1, undefined);
+    await this.append([{ term: 1, type: 'change', data: encodeConfiguration(configuration) }]);
+    this.#retire();
+    await this.#closer.idle;
+  }
+
+  /** Returns the state that the consensus core starts with. Reads the configurations in the log. */
+  async loadState(): Promise<LoadedState> {
+    const { term, vote } = this.#metadata;
+    return loadState({
+      directory: this.#options.directory,
+      term,
+      vote,
+      snapshot: this.#snapshot,
+      firstIndex: this.#firstIndex,
+      segments: this.#segments,
+      readEntry: async index => (await this.readEntries(index, index, 1))[0]!,
+    });
+  }
+
+  /** Reads the newest snapshot. Rejects with DqliteError DAMAGED. */
+  async readSnapshot(sink: StoredSink): Promise<void> {
+    assert(this.snapshot !== undefined, 'there is no snapshot');
+    await this.#snapshots.read(this.snapshot, sink);
+  }
+
+  async storeTermAndVote(term: Term, vote: ServerId | undefined): Promise<void> {
+    await this.#metadata.store(term, vote);
+    await this.checkDirectory();
+  }
+
+  /** Rejects with DqliteError IO if the directory was deleted or replaced while it is in use. */
+  async checkDirectory(): Promise<void> {
+    if (this.#files.isCheckDue) await this.#files.check();
+  }
+
+  /**
+   * Makes `checkFiles` call `restore` when another program has removed or changed this file. The node must write it
+   * through `FoundLog.files`.
+   */
+  protect(name: string, restore: () => Promise<void>): void {
+    this.#watched.watch(name);
+    this.#restorers.set(name, restore);
+  }
+
+  /**
+   * Looks for files that another program has removed, replaced or added, and repairs what needs no new snapshot. Only one
+   * call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
+   */
+  async checkFiles(): Promise<void> {
+    const { directory, logger } = this.#options;
+    await this.pages?.checkPlace();
+    await this.#watched.inspect(name => this.#isUnchanged(name).catch(() => false));
+    await this.#checkOpenFiles();
+    const { lost, unexpected } = this.#watched;
+    const files = [...lost, ...unexpected];
+    if (files.length > 0 && files.join() !== this.#loggedFiles) {
+      logger.warn({ lost, unexpected }, 'another program changed files in the data directory: the node repairs it');
+    }
+    this.#loggedFiles = files.join();
+    for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
+    if (unexpected.length > 0) await this.#files.syncDirectory(directory);
+    await this.#next.discardIfAmong(lost);
+    if (this.#snapshot !== undefined) await this.#snapshots.removeBroken(this.#snapshot, lost);
+    if (lost.length === 0) return;
+    // Closing a segment copies it back from its descriptor.
+    if (this.#active === undefined || !this.#watched.isLost(this.#active.writer.name)) this.#closer.tryAgain();
+    else if (this.#state === 'idle') this.#retire();
+    else this.#retireWanted = true;
+    await this.#closer.idle;
+    await this.#useless.remove();
+    for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
+  }
+
+  /** The repair of a closed segment drops entries that a member or the archive may need, so `touch` must not cause one. */
+  async #isUnchanged(name: string): Promise<boolean> {
+    const segment = this.#segments.find(other => other.name === name);
+    if (segment === undefined || parseFileName(name)?.kind !== 'closed') return false;
+    const file = await this.#files.open(this.#path(name), { mode: 'read' });
+    return isReadableAs(segment, file).finally(() => file.close());
+  }
+
+  /** The stamps of files that the node keeps writing cannot show that another program wrote to them too. */
+  async #checkOpenFiles(): Promise<void> {
+    const { pages } = this;
+    if (pages !== undefined && this.#watched.wasWritten(PAGES)) pages.isEndCheckDue = true;
+    const active = this.#active;
+    if (active === undefined || this.#state === 'failed' || !this.#watched.wasWritten(active.writer.name)) return;
+    if (await active.writer.hasBatches()) return;
+    await active.index.renamed;
+    this.#watched.giveUp(active.index.name);
+  }
+
+  /** The files because of which a restart may fail or miss data, as of the last `checkFiles`. */
+  get misplacedFiles(): string[] {
+    const { lost, unexpected } = this.#watched;
+    return [...(this.#arePagesLost ? [PAGES] : []), ...lost, ...unexpected];
+  }
+
+  /** The damaged or unexpected files that were renamed and are still in the directory, as of the last `checkFiles`. */
+  get filesSetAside(): string[] {
+    return this.#watched.names.filter(isSetAside);
+  }
+
+  /** Whether a start could not read the newest snapshot. A new snapshot repairs that. */
+  get isSnapshotLost(): boolean {
+    const snapshot = this.#snapshot;
+    if (snapshot === undefined) return false;
+    return (
+      this.#arePagesLost || this.#watched.isLost(dataFileOf(snapshot)) || this.#watched.isLost(metaFileOf(snapshot))
+    );
+  }
+
+  get #arePagesLost(): boolean {
+    return this.pages?.isDetached === true && this.storedDatabases !== undefined;
+  }
+
+  /** The last entry of the newest closed segment that is lost, or 0. Removing the log up to there repairs that. */
+  get lostIndex(): Index {
+    const { lost } = this.#watched;
+    const closed = lost.map(parseFileName).filter(name => name?.kind === 'closed');
+    return Math.max(
+      0,
+      ...closed.map(({ last }) => last).filter(last => last >= this.#firstIndex && last <= this.#lastIndex),
+    );
+  }
+
+  async #isIntact(snapshot: SnapshotName): Promise<boolean> {
+    if (this.#snapshots.storedIn(snapshot) !== undefined && !(await this.pages!.checkPlace())) return false;
+    return this.#watched.areIntact([dataFileOf(snapshot), metaFileOf(snapshot)]);
+  }
+
+  /**
+   * Appends entries as one batch; durable when it resolves. If it rejects, none of the entries is in the log, and
+   * nothing can be appended until `recover` has resolved. Unless `isRepaired` is true then, the next start may find the
+   * entries all the same. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or replaced.
+   * `mayBlock` is called just before the write (see `blocking` of `File`).
+   */
+  append(entries: readonly Entry[], mayBlock = (): boolean => false): Promise<void> {
+    assert(this.#state === 'idle', this.#state === 'failed' ? 'an append has failed' : 'one append at a time');
+    this.#state = 'appending';
+    return (this.#appended = this.#append(entries, mayBlock));
+  }
+
+  /** Whether the batch of the last failed `append` was removed from the disk completely. */
+  get isRepaired(): boolean {
+    return this.#isRepaired;
+  }
+
+  /**
+   * Makes the log writable again after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes what was
+   * begun, and checks that there is space.
+   */
+  async recover(): Promise<void> {
+    assert(this.#state === 'failed', 'nothing has failed');
+    if (this.#unfinished !== undefined) {
+      await this.#unfinished();
+      this.#unfinished = undefined;
+    } else if (this.#active !== undefined) {
+      await this.#active.writer.repair();
+      this.#retire();
+      await this.#closer.idle;
+    }
+    this.#active = await this.#activate();
+    this.#state = 'idle';
+  }
+
+  /**
+   * Removes the entries from `from` on; durable when it resolves. The entries must not be committed. If it rejects,
+   * with `FileError` or DqliteError, nothing can be appended until `recover` has resolved.
+   */
+  async truncate(from: Index): Promise<void> {
+    assert(this.#state === 'idle', 'a truncation waits for appends');
+    assert(from >= this.#firstIndex && from > (this.#snapshot?.index ?? 0), `entry ${from} cannot be removed`);
+    await this.#finishing(() => this.#truncate(from));
+  }
+
+  async #truncate(from: Index): Promise<void> {
+    await this.#closeAll();
+    // The name of the prepared segment says that it follows the entries that are removed now (`next-segment.ts`).
+    await this.#next.discard();
+    const { directory } = this.#options;
+    const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
+    const kept = this.#segments.filter(({ lastIndex }) => lastIndex < from);
+    const first = cut[0];
+    if (first !== undefined && first.firstIndex < from) {
+      const entries = await this.readEntries(first.firstIndex, from - 1, Infinity);
+      kept.push(await writeClosedSegment(this.#files, directory, first.firstIndex, entries));
+    }
+    for (const segment of cut) await this.#reader.forget(segment);
+    this.#segments = kept;
+    this.#lastIndex = Math.min(this.#lastIndex, from - 1);
+    const names = cut.map(({ name }) => name);
+    await this.#finishing(() => removeFromEnd(this.#files, directory, names));
+  }
+
+  /** Runs a step that must succeed before anything else is written. If it fails, `recover` runs it again. */
+  async #finishing(step: () => Promise<void>): Promise<void> {
+    this.#state = 'appending';
+    this.#unfinished = step;
+    const done = step().then(
+      () => {
+        this.#unfinished = undefined;
+        this.#state = 'idle';
+      },
+      (error: unknown) => {
+        this.#state = 'failed';
+        throw error;
+      },
+    );
+    this.#appended = done;
+    await done;
+  }
+
+  /**
+   * Reads entries from the disk: at least one, then as many as fit in `maxBytes` of data. Rejects with DqliteError
+   * DAMAGED if a file is missing or was changed, with `FileError` if it cannot be read.
+   */
+  readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+    const wanted: WantedEntry[] = [];
+    let bytes = 0;
+    for (let index = first; index <= last; index++) {
+      const segment = this.#segmentOf(index);
+      bytes += segment.locate(index).size;
+      if (wanted.length > 0 && bytes > maxBytes) break;
+      wanted.push({ segment, index });
+    }
+    return this.#reader.read(wanted);
+  }
+
+  /**
+   * Writes a snapshot of the state at `index`, then removes the entries that `retention` does not keep. Appends can go
+   * on meanwhile. If it rejects, with `FileError` or DqliteError IO, the older snapshots are still there.
+   */
+  async writeSnapshot(
+    snapshot: Omit<Snapshot, 'timestampMs'>,
+    content: SnapshotContent,
+    retention: Retention,
+  ): Promise<void> {
+    assert(snapshot.index <= this.#lastIndex, 'a snapshot covers only entries that are on disk');
+    await this.#closeActive();
+    this.#snapshot = await this.#snapshots.write(snapshot, content);
+    await this.removeEntries(retention);
+  }
+
+  /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can go on meanwhile. */
+  async removeEntries({ after = 0, ...retention }: Retention): Promise<void> {
+    if (this.#snapshot !== undefined && !(await this.#isIntact(this.#snapshot))) return;
+    const sizeOf = (index: Index): number => this.#segmentOf(index).locate(index).size;
+    // Entries go in whole segments.
+    const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
+    const kept = { ...retention, after: end };
+    const snapshotIndex = this.#snapshot?.index ?? 0;
+    const first = firstKept(snapshotIndex, kept, this.#firstIndex, sizeOf);
+    await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lostIndex, snapshotIndex) + 1));
+  }
+
+  /** Whether an entry can be removed without another snapshot. */
+  isRemovable(index: Index): boolean {
+    const end = this.#snapshot?.index ?? 0;
+    return index <= end && this.#segmentOf(index).lastIndex <= end;
+  }
+
+  /** Starts to receive a snapshot of `size` bytes from another node. Several can be received at the same time. */
+  receiveSnapshot(
+    snapshot: Omit<Snapshot, 'timestampMs'>,
+    size: number,
+    options?: ReceiveOptions,
+  ): Promise<ReceivedSnapshot> {
+    return this.#snapshots.receive(snapshot, size, options);
+  }
+
+  /**
+   * Replaces the log by a snapshot that was received completely: removes all entries. Call this only if the log does
+   * not have the entry that the snapshot ends with, and append nothing meanwhile. If it rejects, with `FileError` or
+   * DqliteError, either nothing has changed, or nothing can be appended until `recover` has resolved.
+   */
+  async installSnapshot(received: ReceivedSnapshot): Promise<void> {
+    const { index } = received.snapshot;
+    assert(this.#state === 'idle' && index > (this.#snapshot?.index ?? 0), 'an installed snapshot is newer');
+    // Entries from `index` on differ from the leader's, so they are not committed. The snapshot covers those before. So
+    // a crash after this step loses nothing.
+    if (this.#lastIndex >= index) await this.truncate(Math.max(index, this.#firstIndex));
+    await this.#finishing(() => this.#closeAll());
+    try {
+      await this.#finishing(() => this.#snapshots.publish(received));
+    } catch (error) {
+      // Perhaps the snapshot has its final name. `recover` removes it before anything else is written.
+      this.#unfinished = () => this.#snapshots.unpublish(received);
+      throw error;
+    }
+    this.#snapshot = received.snapshot;
+    this.#lastIndex = index;
+    await this.#finishing(async () => {
+      await this.#snapshots.settle();
+      await this.#removeSegmentsBefore(index + 1);
+      this.#firstIndex = index + 1;
+    });
+  }
+
+  /** Opens the newest snapshot to send it to another node. The caller must close it. `mayShare`: see `openStored`. */
+  openSnapshot(mayShare = false): Promise<SnapshotStream> {
+    assert(this.snapshot !== undefined, 'there is no snapshot');
+    return this.#snapshots.open(this.snapshot, mayShare);
+  }
+
+  /** Returns the bytes of entry data after an index. */
+  bytesAfter(index: Index): number {
+    return this.#segments.reduce((sum, segment) => sum + segment.bytesFrom(index + 1), 0);
+  }
+
+  /** Closes the directory. All open segments are closed first, unless writing has failed. */
+  async close(): Promise<void> {
+    await this.#appended.catch(() => {});
+    try {
+      if (this.#state === 'idle') this.#retire();
+      await this.#closer.idle;
+      await this.#next.discard();
+      await this.#active?.writer.abandon();
+      await this.#closer.abandon();
+      await this.#reader.close();
+      await this.#metadata.close();
+      await this.#snapshots.closePages();
+    } finally {
+      await this.#lock.release();
+    }
+  }
+
+  /** This is one function because each further promise adds to the latency of every commit. */
+  async #append(entries: readonly Entry[], mayBlock: () => boolean): Promise<void> {
+    // Let the caller finish its turn first: it sends the entries to followers, which then write them at the same time.
+    await Promise.resolve();
+    try {
+      const data = entries.map(entry => entry.data);
+      const dataSize = data.reduce((sum, piece) => sum + piece.length, 0);
+      const checksum = dataSize > SLICE_SIZE ? await dataChecksum(data, this.#options.clock) : undefined;
+      const header = encodeBatchHeader(entries, checksum);
+      const size = header.length + dataSize;
+      if (this.#active?.writer.isFullFor(size) === true) {
+        // At most one older segment may still be closing. Otherwise open files would pile up on a slow disk.
+        const previous = this.#closer.idle;
+        this.#retire();
+        await previous;
+      }
+      this.#active ??= await this.#activate();
+      const { writer, index } = this.#active;
+      const { batchOffset } = writer;
+      await writer.write(header, data, mayBlock());
+      if (this.#files.isCheckDue) await this.#files.check();
+      index.beginBatch(batchOffset);
+      let offset = batchOffset + header.length;
+      for (const entry of entries) {
+        index.add(entry.term, entry.type, offset, entry.data.length);
+        offset += entry.data.length;
+      }
+      index.end = writer.used;
+      this.#lastIndex += entries.length;
+      this.#bytesWritten += size;
+      if (writer.used > this.#segmentSize * PREPARE_AT) this.#next.prepare(true);
+    } catch (error) {
+      this.#isRepaired = isOutOfResources(error) && (await this.#repair());
+      this.#state = 'failed';
+      throw error;
+    }
+    this.#state = 'idle';
+    if (this.#retireWanted) this.#retire();
+  }
+
+  /**
+   * Removes a failed batch, which may be complete if only the zeros after it did not fit. Returns whether it succeeded.
+   */
+  async #repair(): Promise<boolean> {
+    try {
+      await this.#active?.writer.repair();
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  #segmentOf(index: Index): SegmentIndex {
+    assert(index >= this.#firstIndex && index <= this.#lastIndex, `entry ${index} is not in the log`);
+    let low = 0;
+    let high = this.#segments.length - 1;
+    while (low < high) {
+      const middle = (low + high + 1) >> 1;
+      if (this.#segments[middle]!.firstIndex <= index) low = middle;
+      else high = middle - 1;
+    }
+    return this.#segments[low]!;
+  }
+
+  /** Makes the prepared segment the active one. Creates it if there is none. */
+  async #activate(): Promise<WrittenSegment> {
+    // An open segment does not name its entries: the next start numbers them from the end of the last closed segment.
+    // If all closed segments end before the snapshot, that gives wrong numbers, so remove these segments first.
+    const { lastIndex } = this.#useless;
+    const isAlone = this.#segments.length === 0 && lastIndex > 0;
+    if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#useless.remove();
+    const writer = await this.#next.take();
+    const index = new SegmentIndex(writer.name, this.#lastIndex + 1);
+    this.#segments.push(index);
+    return { writer, index };
+  }
+
+  /** Closes the active segment in the background, or removes it if it is empty. */
+  #retire(): void {
+    this.#retireWanted = false;
+    const active = this.#active;
+    this.#active = undefined;
+    if (active !== undefined) this.#closer.add(active);
+    else this.#closer.tryAgain();
+  }
+
+  /**
+   * Closes the active segment, so that all entries so far are in closed segments. An open segment does not name its
+   * entries: once there is a snapshot, the next start assumes that they follow it.
+   */
+  async #closeActive(): Promise<void> {
+    if (this.#active?.index.isEmpty === true) {
+      this.#closer.tryAgain();
+    } else {
+      this.#retireWanted = true;
+      // Prepare the next segment now, so that the next append need not wait for it.
+      this.#next.prepare();
+    }
+    while (this.#retireWanted && this.#state === 'appending') await this.#appended.catch(() => {});
+    if (this.#retireWanted && this.#state === 'idle') this.#retire();
+    this.#retireWanted = false;
+    await this.#closer.idle;
+    const failed = this.#state === 'failed' && this.#active?.index.isEmpty === false ? this.#active : undefined;
+    this.#checkClosed(failed ?? this.#closer.oldest);
+  }
+
+  /** Closes the active segment, or removes it if it is empty. Nothing may be appended meanwhile. */
+  async #closeAll(): Promise<void> {
+    this.#retire();
+    await this.#closer.idle;
+    this.#checkClosed(this.#closer.oldest);
+  }
+
+  #checkClosed(open: WrittenSegment | undefined): void {
+    if (open === undefined) return;
+    throw new DqliteError('IO', `${this.#path(open.index.name)} could not be closed`, {
+      hint: 'repair the disk, then restart this node',
+      cause: this.#closer.error,
+    });
+  }
+
+  async #removeSegmentsBefore(first: Index): Promise<void> {
+    for (;;) {
+      const segment = this.#segments[0];
+      if (segment === undefined || segment.lastIndex >= first || segment === this.#active?.index) break;
+      this.#segments.shift();
+      this.#firstIndex = this.#segments[0]?.firstIndex ?? this.#lastIndex + 1;
+      await this.#reader.forget(segment);
+      this.#useless.add({ name: segment.name, first: segment.firstIndex, last: segment.lastIndex });
+    }
+    try {
+      await this.#useless.remove();
+    } catch (error) {
+      this.#options.logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
+    }
+  }
+
+  #path(name: string): string {
+    return this.#files.join(this.#options.directory, name);
+  }
+}
+
+function isNew(
+  { term, vote }: MetadataStore,
+  snapshot: Snapshot | undefined,
+  segments: readonly SegmentIndex[],
+): boolean {
+  return term <= 1 && vote === undefined && snapshot === undefined && segments.length === 0;
+}
+
+async function summaryOf(files: Files, directory: string, loaded: LoadedDirectory): Promise<FoundLog> {
+  const { metadata, snapshot } = loaded;
+  const { firstIndex, segments } = loaded.segments;
+  const reader = new SegmentReader(files, directory);
+  const readEntry = async (index: Index): Promise<Entry> =>
+    (await reader.read([{ segment: segments.find(({ lastIndex }) => lastIndex >= index)!, index }]))[0]!;
+  try {
+    const { term, vote } = metadata;
+    const state = await loadState({ directory, term, vote, snapshot, firstIndex, segments, readEntry });
+    return { files, isNew: isNew(metadata, snapshot, segments), state };
+  } finally {
+    await reader.close();
+  }
+}

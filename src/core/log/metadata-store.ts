@@ -1,0 +1,193 @@
+/**
+ * Term and vote on disk. Versions alternate between two files (raft and disk spec section 5.2). The first write creates
+ * both files with the same term and vote. After that a change needs no more space, so it works on a full disk.
+ */
+
+import {
+  chooseMetadata,
+  decodeMetadata,
+  encodeMetadata,
+  metadataFile,
+  type Metadata,
+  type MetadataFile,
+} from '../disk-format/index.ts';
+import { FileError, isOutOfResources, readSmallFile, type File, type Files } from '../../base/host/index.ts';
+import type { ServerId, Term } from '../raft/index.ts';
+import { damaged } from './damage.ts';
+import { replaceFile } from './replace.ts';
+
+const NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
+
+export class MetadataStore {
+  readonly #files: Files;
+  readonly #directory: string;
+  readonly #open = new Map<string, File>();
+  /** The files that contain a version. */
+  readonly #present: Set<MetadataFile>;
+  #current: Metadata;
+
+  /** Resolves when all calls of `store` so far are done. Never rejects. */
+  #storing: Promise<void> = Promise.resolve();
+
+  private constructor(files: Files, directory: string, current: Metadata, present: Iterable<MetadataFile>) {
+    this.#files = files;
+    this.#directory = directory;
+    this.#current = current;
+    this.#present = new Set(present);
+  }
+
+  /** Reads both files without changing anything. A new directory has version 0 and term 0. */
+  static async load(files: Files, directory: string): Promise<MetadataStore> {
+    const contents = new Map<MetadataFile, Uint8Array | undefined>();
+    for (const name of NAMES) {
+      const bytes = await readSmallFile(files, files.join(directory, name));
+      // After a crash, a new file may have its size but only zeros. It counts as empty.
+      contents.set(name, bytes?.every(byte => byte === 0) === true ? new Uint8Array(0) : bytes);
+    }
+    for (;;) {
+      const choice = chooseMetadata(contents.get('metadata1'), contents.get('metadata2'));
+      switch (choice.kind) {
+        case 'brandNew':
+          return new MetadataStore(files, directory, { version: 0, term: 0, vote: 0n }, []);
+        case 'current': {
+          const reason = contradiction(choice.metadata, contents);
+          if (reason !== undefined) throw inDoubt(directory, reason.file, reason.what);
+          const present = NAMES.filter(name => contents.get(name) !== undefined);
+          return new MetadataStore(files, directory, choice.metadata, present);
+        }
+        case 'short':
+          // Too short to hold a version: treat the file as missing. It will be overwritten.
+          contents.set(choice.file, undefined);
+          break;
+        case 'damaged':
+          throw inDoubt(directory, choice.file, choice.reason);
+      }
+    }
+  }
+
+  /** Writes the loaded version again, because the process that wrote it may have ended before its sync succeeded. */
+  async settle(): Promise<void> {
+    if (this.isNew) return;
+    await this.#write(this.#current);
+    await this.#complete();
+  }
+
+  /** Whether no version was ever stored. */
+  get isNew(): boolean {
+    return this.#current.version === 0;
+  }
+
+  get term(): Term {
+    return this.#current.term;
+  }
+
+  get vote(): ServerId | undefined {
+    return this.#current.vote === 0n ? undefined : this.#current.vote;
+  }
+
+  /** Stores term and vote; durable when it resolves. Calls run one after the other, alternating between the files. */
+  store(term: Term, vote: ServerId | undefined): Promise<void> {
+    return this.#inTurn(() => this.#store(term, vote));
+  }
+
+  /** Writes both files anew, after another program has removed or changed one. */
+  restore(): Promise<void> {
+    return this.#inTurn(() => this.#restore());
+  }
+
+  #inTurn(work: () => Promise<void>): Promise<void> {
+    const stored = this.#storing.then(work);
+    // A failed call must not make the next one fail.
+    this.#storing = stored.catch(() => {});
+    return stored;
+  }
+
+  async #store(term: Term, vote: ServerId | undefined): Promise<void> {
+    const next = { version: this.#current.version + 1, term, vote: vote ?? 0n };
+    try {
+      await this.#write(next);
+    } catch (error) {
+      if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+      return this.#restore(next);
+    }
+    // A vote in a file that the next start does not read could be cast twice.
+    if (await this.#open.get(metadataFile(next.version))!.isInPlace()) await this.#complete();
+    else await this.#restore();
+  }
+
+  async #restore(first: Metadata = this.#current): Promise<void> {
+    for (const next of [first, { ...first, version: first.version + 1 }]) {
+      const name = metadataFile(next.version);
+      const file = this.#open.get(name);
+      this.#open.delete(name);
+      await file?.close();
+      await replaceFile(this.#files, this.#directory, name, copy => copy.write([encodeMetadata(next)], 0));
+      this.#present.add(name);
+      this.#current = next;
+    }
+  }
+
+  /** Creates the second file if it is missing. C dqlite creates it at the second change. */
+  async #complete(): Promise<void> {
+    if (this.#present.size === NAMES.length) return;
+    try {
+      await this.#write({ ...this.#current, version: this.#current.version + 1 });
+    } catch (error) {
+      // Term and vote are durable in the first file. The next change tries again.
+      if (!isOutOfResources(error)) throw error;
+    }
+  }
+
+  async #write(next: Metadata): Promise<void> {
+    const name = metadataFile(next.version);
+    const file = this.#open.get(name) ?? (await this.#openFile(name));
+    await file.write([encodeMetadata(next)], 0);
+    if (!this.#present.has(name)) {
+      await this.#files.syncDirectory(this.#directory);
+      this.#present.add(name);
+    }
+    this.#current = next;
+  }
+
+  async close(): Promise<void> {
+    await this.#storing;
+    const files = [...this.#open.values()];
+    this.#open.clear();
+    for (const file of files) await file.close();
+  }
+
+  async #openFile(name: MetadataFile): Promise<File> {
+    const exists = (await this.#files.list(this.#directory)).includes(name);
+    const path = this.#files.join(this.#directory, name);
+    const file = await this.#files.open(path, { mode: exists ? 'write' : 'create', durable: true });
+    this.#open.set(name, file);
+    return file;
+  }
+}
+
+function inDoubt(directory: string, file: string, what: string): Error {
+  const lost = 'the current term and vote are unknown, and voting again could elect two leaders';
+  return damaged({ directory, file, what, lost });
+}
+
+/**
+ * Returns why one of the two files must be damaged; undefined if there is no sign of it. The files have no checksum,
+ * but odd versions are always in `metadata1`, and a later version never has a lower term.
+ */
+function contradiction(
+  current: Metadata,
+  contents: ReadonlyMap<MetadataFile, Uint8Array | undefined>,
+): { file: MetadataFile; what: string } | undefined {
+  for (const [file, bytes] of contents) {
+    if (bytes === undefined) continue;
+    const { version, term } = decodeMetadata(bytes);
+    if (metadataFile(version) !== file)
+      return { file, what: `version ${version} is stored in the wrong metadata file` };
+    if (term > current.term)
+      return {
+        file,
+        what: `the term decreases from ${term} in version ${version} to ${current.term} in the next version`,
+      };
+  }
+  return undefined;
+}

@@ -1,0 +1,116 @@
+/** The segment that comes after the active one: made in advance, so that appends need not wait for it (design rules, "Segments"). */
+
+import { messageOf } from '../../base/lib/errors.ts';
+import type { Index } from '../raft/index.ts';
+import { formatFileName } from '../disk-format/index.ts';
+import type { Files, Logger } from '../../base/host/types.ts';
+import { removeIfThere } from './remove.ts';
+import { SegmentWriter } from './segment-writer.ts';
+
+export interface NextSegmentOptions {
+  readonly files: Files;
+  readonly directory: string;
+  readonly logger: Logger;
+  readonly segmentSize: number;
+  /** Returns the index of the next entry of the log. */
+  readonly nextIndex: () => Index;
+}
+
+/**
+ * An open segment does not name its entries. So its number says which entries were written before it was created: it is
+ * the index of the next entry then, times 1000, plus a counter. If the segment before it is lost, a start notices. The
+ * numbers of C dqlite count from 1, and say nothing.
+ */
+const COUNTER_RANGE = 1000;
+
+/** Returns the lowest index that the first entry of an open segment with this number can have. */
+export function lowestFirstIndex(number: number): Index {
+  return Math.floor(number / COUNTER_RANGE);
+}
+
+export class NextSegment {
+  readonly #options: NextSegmentOptions;
+  #prepared: Promise<SegmentWriter> | undefined = undefined;
+  #counter = 0;
+  #name: string | undefined = undefined;
+  #isAwaited = false;
+
+  constructor(options: NextSegmentOptions) {
+    this.#options = options;
+  }
+
+  /** Creates the segment. `isAhead`: then fills it with zeros, in the background and until `take` is called. */
+  prepare(isAhead = false): void {
+    if (this.#prepared !== undefined) return;
+    this.#counter = (this.#counter + 1) % COUNTER_RANGE;
+    const counter = this.#options.nextIndex() * COUNTER_RANGE + this.#counter;
+    const name = formatFileName({ kind: 'open', counter });
+    const prepared = this.#create(name, isAhead);
+    this.#prepared = prepared;
+    this.#name = name;
+    // If this fails, the append that needs the segment reports the error.
+    prepared.catch(() => {
+      if (this.#prepared === prepared) this.#prepared = undefined;
+    });
+  }
+
+  async #create(name: string, isAhead: boolean): Promise<SegmentWriter> {
+    const { files, directory, logger, segmentSize } = this.#options;
+    const path = files.join(directory, name);
+    const file = await files.open(path, { mode: 'create', durable: true });
+    try {
+      const writer = await SegmentWriter.create(name, file, segmentSize);
+      await files.syncDirectory(directory);
+      if (isAhead) writer.fill();
+      return writer;
+    } catch (error) {
+      try {
+        await file.close();
+        await removeIfThere(files, path);
+      } catch (second) {
+        logger.warn({ file: name, error: messageOf(second) }, 'an unfinished log segment could not be removed');
+      }
+      throw error;
+    }
+  }
+
+  /** Returns the segment, ready for entries. Creates it if `prepare` was not called. */
+  async take(): Promise<SegmentWriter> {
+    this.prepare();
+    this.#isAwaited = true;
+    try {
+      const writer = await this.#prepared!;
+      if (await writer.isInPlace()) {
+        this.#prepared = undefined;
+        await writer.begin();
+        return writer;
+      }
+    } finally {
+      this.#isAwaited = false;
+    }
+    await this.discard();
+    return this.take();
+  }
+
+  /** Removes the prepared segment if it is one of these files. `take` checks for itself. */
+  async discardIfAmong(names: readonly string[]): Promise<void> {
+    if (!this.#isAwaited && names.some(name => name === this.#name)) await this.discard();
+  }
+
+  /** Removes the segment, if one was prepared. */
+  async discard(): Promise<void> {
+    const { files, directory, logger } = this.#options;
+    const prepared = this.#prepared;
+    if (prepared === undefined) return;
+    this.#prepared = undefined;
+    try {
+      const writer = await prepared;
+      await writer.begin();
+      await writer.abandon();
+      await removeIfThere(files, files.join(directory, writer.name));
+      await files.syncDirectory(directory);
+    } catch (error) {
+      logger.warn({ error: messageOf(error) }, 'a preallocated log segment could not be removed');
+    }
+  }
+}

@@ -1,0 +1,197 @@
+/** The file `pages` of a data directory: opens, syncs, sweeps and verifies it (design rules, "The page file"). */
+
+import { FileError, type File, type Files } from '../../base/host/types.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { DamagedSlot, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import { PAGES } from './own-files.ts';
+import { readSlots, readTable, readTablePages } from './stored-content.ts';
+
+export interface PageStorageOptions {
+  readonly cacheBytes: number;
+  /** Snapshots up to this size are written in C dqlite's format, and larger ones as root files. */
+  readonly flushBytes: number;
+}
+
+/** The file is truncated by at most this many slots (64 MiB) at once, because that blocks the thread. */
+const TRIM_SLOTS = 16_384;
+
+export class PageStorage {
+  readonly file: PageFile;
+  readonly flushBytes: number;
+  readonly #file: File;
+  readonly #openedBytes: number;
+  #synced: Promise<void> = Promise.resolve();
+  #isClosed = false;
+  /** Whether the databases have a damaged page. */
+  isDamaged = false;
+  /** Whether free slots that only a sweep can find might make room for a snapshot. */
+  isSweepWanted = false;
+  /** Whether the file has changed since `checkEnd`, perhaps because another program truncated or overwrote it. */
+  isEndCheckDue = false;
+  /** Whether the file was removed, moved or replaced at the last `checkPlace`. It stays usable until the node stops. */
+  isDetached = false;
+  /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
+  failure: DqliteError | undefined = undefined;
+
+  /** `content`: whether the file is missing, has no slots that any snapshot refers to, or must be kept. */
+  static async open(
+    files: Files,
+    directory: string,
+    content: 'missing' | 'unused' | 'used',
+    options: PageStorageOptions,
+  ): Promise<PageStorage> {
+    const file = await files.open(files.join(directory, PAGES), { mode: content === 'missing' ? 'create' : 'write' });
+    try {
+      if (content === 'unused') {
+        // A killed process may have removed the last root file without syncing the directory.
+        await files.syncDirectory(directory);
+        await file.truncate(0);
+      }
+      return new PageStorage(file, content === 'used' ? await file.size() : 0, options);
+    } catch (error) {
+      await file.close();
+      throw error;
+    }
+  }
+
+  private constructor(file: File, bytes: number, { cacheBytes, flushBytes }: PageStorageOptions) {
+    this.#file = file;
+    this.#openedBytes = bytes;
+    this.file = PageFile.open(file.blocking(), bytes, cacheBytes);
+    this.flushBytes = flushBytes;
+  }
+
+  /** Removes what a refused start has converted from a whole snapshot. Before the first sweep, the file only grows. */
+  async revert(): Promise<void> {
+    if ((await this.#file.size()) > this.#openedBytes) await this.#file.truncate(this.#openedBytes);
+  }
+
+  /** Makes all writes so far durable. After one failure it always rejects, because a later sync would prove nothing. */
+  sync(): Promise<void> {
+    if (this.#isClosed) return Promise.reject(new Error('the page file is closed'));
+    this.#synced = this.#synced.then(() =>
+      this.#file.sync().catch((error: unknown) => {
+        this.failure = new DqliteError('IO', `the page file could not be synced: ${messageOf(error)}`, {
+          cause: error,
+          hint: 'repair the disk, then restart this node. It recovers all data from its last snapshot and its log',
+        });
+        throw this.failure;
+      }),
+    );
+    return this.#synced;
+  }
+
+  /** Returns whether the next start would find this file. Rejects with `FileError`. */
+  async checkPlace(): Promise<boolean> {
+    this.isDetached = !(await this.#file.isInPlace());
+    return !this.isDetached;
+  }
+
+  retain(databases: readonly StoredDatabase[]): void {
+    for (const { stored } of databases) this.file.slots.retain(stored);
+  }
+
+  release(databases: readonly StoredDatabase[]): void {
+    for (const { stored } of databases) this.file.slots.release(stored);
+  }
+
+  // The following methods reject with `DamagedSlot` or `FileError`. Only one of them may run at a time.
+
+  /** Finds the free slots, unless `isCanceled` returns true first. */
+  async sweep(isCanceled: () => boolean): Promise<void> {
+    const { slots } = this.file;
+    this.isSweepWanted = false;
+    const sweep = slots.sweep();
+    try {
+      for (let step = sweep.next(); step.done !== true && !isCanceled();) {
+        step = sweep.next(await this.#readUnlessDamaged(...step.value));
+      }
+    } catch (error) {
+      slots.hasGarbage = true;
+      throw error;
+    }
+    for (const slot of slots.freeSlots) this.file.uncache(slot);
+  }
+
+  async #readUnlessDamaged(slot: number, checksum: number): Promise<Int32Array | undefined> {
+    try {
+      return await readTable(this.#file, slot, checksum);
+    } catch (error) {
+      if (!(error instanceof DamagedSlot || (error instanceof FileError && error.code === 'EIO'))) throw error;
+      this.file.suspect(slot);
+      return undefined;
+    }
+  }
+
+  /** Returns some of the free slots at the end of the file to the file system. Returns whether there were any. */
+  trim(): boolean {
+    const { file, slots } = this.file;
+    if (!slots.trim(TRIM_SLOTS)) return false;
+    file.truncate(slots.count * PAGE_SIZE);
+    return true;
+  }
+
+  /**
+   * A quick check that the file belongs to a snapshot and is complete: reads the table that is nearest to its end. If
+   * that one is damaged, the next one must be intact.
+   */
+  async checkEnd(databases: readonly StoredDatabase[]): Promise<void> {
+    const [last = [0, 0], next] = [...tablesOf(databases.map(({ stored }) => stored))].toSorted(([a], [b]) => b - a);
+    const table = await readTable(this.#file, ...last).catch((error: unknown) => {
+      if (!(error instanceof DamagedSlot) || next === undefined || last[0] >= this.file.slots.count) throw error;
+      this.file.suspect(error.slot);
+      return readTable(this.#file, ...next);
+    });
+    const beyond = table.find((word, i) => i % 2 === 0 && word >= this.file.slots.count);
+    if (beyond !== undefined) throw new DamagedSlot(beyond);
+  }
+
+  /** Verifies one table of a version, and its pages. No sweep runs meanwhile, so the slots are not reused. */
+  async verifyTable(version: StoredVersion, table: number): Promise<void> {
+    await readTablePages(this.#file, version, table);
+  }
+
+  /** Verifies a slot if one of these versions uses it. A reader with an outdated version may have reported a reused slot. */
+  async verifySlot(slot: number, versions: readonly StoredVersion[]): Promise<void> {
+    const tables = tablesOf(versions);
+    if (tables.has(slot)) return void (await readTable(this.#file, slot, tables.get(slot)!));
+    for (const location of tables) {
+      const table = await readTable(this.#file, ...location);
+      const entry = table.findIndex((word, position) => position % 2 === 0 && word === slot);
+      if (entry !== -1) return void (await readSlots(this.#file, table.subarray(entry, entry + 2)));
+    }
+  }
+
+  /**
+   * Adds a slot to `PageFile.lostTables` if it is a table of these versions, and has a wrong checksum in two more reads.
+   * Returns whether it did. May run at any time.
+   */
+  async giveUpTable(slot: number, versions: readonly StoredVersion[]): Promise<boolean> {
+    const checksum = tablesOf(versions).get(slot);
+    if (checksum === undefined || this.file.lostTables.get(slot) === checksum) return false;
+    const isWrong = (): Promise<boolean> =>
+      readTable(this.#file, slot, checksum).then(
+        () => false,
+        (error: unknown) => error instanceof DamagedSlot,
+      );
+    if (!(await isWrong()) || !(await isWrong())) return false;
+    this.file.lostTables.set(slot, checksum);
+    return true;
+  }
+
+  /** No other thread may write to the file any more. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#synced.catch(() => {});
+    await this.#file.close();
+  }
+}
+
+/** Returns the checksums of the tables of these versions, by slot. */
+function tablesOf(versions: readonly StoredVersion[]): Map<number, number> {
+  const tables = new Map<number, number>();
+  for (const { root } of versions) {
+    for (let i = 0; i < root.length; i += 2) if (root[i] !== 0) tables.set(root[i]!, root[i + 1]!);
+  }
+  return tables;
+}

@@ -1,0 +1,59 @@
+/** Writes the databases of a large snapshot from another node directly to the page file. */
+
+import { sortedPages, VersionWriter, type PageFile, type StoredDatabase } from '../pages/index.ts';
+import type { SnapshotSink } from '../disk-format/index.ts';
+
+/** Pages are collected, so that one system call writes many. */
+const BUFFERED_PAGES = 256;
+
+/** Methods throw like those of `PageFile`. */
+export class ReceivedPages implements SnapshotSink {
+  /** The complete databases. Their slots are protected until `close`. */
+  readonly databases: StoredDatabase[] = [];
+  readonly #file: PageFile;
+  readonly #buffered = new Map<number, Uint8Array>();
+  #current: { readonly name: Uint8Array; readonly writer: VersionWriter; size: number } | undefined = undefined;
+
+  constructor(file: PageFile) {
+    this.#file = file;
+  }
+
+  beginDatabase(name: Uint8Array, size: number): void {
+    this.#current = { name: name.slice(), writer: new VersionWriter(this.#file), size };
+    this.#current.writer.resize(size);
+  }
+
+  page(page: number, bytes: Uint8Array): void {
+    // The pages of a WAL can extend the database.
+    this.#current!.size = Math.max(this.#current!.size, page);
+    if (this.#buffered.set(page, new Uint8Array(bytes)).size >= BUFFERED_PAGES) this.#write();
+  }
+
+  sharedPage(page: number, database: number): void {
+    // Only a write limits the tables in memory.
+    if (page % BUFFERED_PAGES === 0) this.#write();
+    this.#current!.writer.link(page, this.databases[database]!.stored);
+  }
+
+  endDatabase(size: number): void {
+    const { name, writer } = this.#current!;
+    this.#write();
+    writer.resize(size);
+    const stored = writer.finish();
+    this.#file.slots.retain(stored);
+    this.databases.push({ name, stored });
+    writer.close();
+  }
+
+  #write(): void {
+    const { writer, size } = this.#current!;
+    writer.resize(size);
+    writer.write(sortedPages(this.#buffered.keys()), page => this.#buffered.get(page)!);
+    this.#buffered.clear();
+  }
+
+  close(): void {
+    this.#current?.writer.close();
+    for (const { stored } of this.databases.splice(0)) this.#file.slots.release(stored);
+  }
+}

@@ -1,0 +1,122 @@
+/**
+ * Closes segments in the background: cuts off the zeros after the last batch, and renames the file to the first and
+ * last index of its entries. This happens strictly in order: an open segment does not name its entries, so the next
+ * start numbers them from the end of the last closed one. Entries in a segment that cannot be closed are safe: the next
+ * start finds them in an open segment.
+ */
+
+import { formatFileName } from '../disk-format/index.ts';
+import { FileError, isOutOfResources, type Files, type Logger } from '../../base/host/types.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { removeIfThere } from './remove.ts';
+import { replaceFile } from './replace.ts';
+import type { SegmentIndex } from './segment-index.ts';
+import type { SegmentWriter } from './segment-writer.ts';
+
+/** A segment that entries are appended to, or were until it was full. */
+export interface WrittenSegment {
+  readonly writer: SegmentWriter;
+  readonly index: SegmentIndex;
+}
+
+export interface SegmentCloserOptions {
+  readonly files: Files;
+  readonly directory: string;
+  readonly logger: Logger;
+}
+
+export class SegmentCloser {
+  readonly #options: SegmentCloserOptions;
+  /** Called when an empty segment was removed. */
+  readonly #removed: (segment: WrittenSegment) => void;
+  /** Segments to close, oldest first. */
+  readonly #waiting: WrittenSegment[] = [];
+  #idle: Promise<void> = Promise.resolve();
+  /** Whether a failure must not be retried. Then segments stay open until the next start. */
+  #failed = false;
+  #error: unknown = undefined;
+
+  constructor(options: SegmentCloserOptions, removed: (segment: WrittenSegment) => void) {
+    this.#options = options;
+    this.#removed = removed;
+  }
+
+  /** Resolves when no segment is being closed. Never rejects. */
+  get idle(): Promise<void> {
+    return this.#idle;
+  }
+
+  /** The oldest segment that is not closed yet. */
+  get oldest(): WrittenSegment | undefined {
+    return this.#waiting[0];
+  }
+
+  /** Why the last attempt to close the oldest segment failed; undefined if it will not be tried again. */
+  get error(): unknown {
+    return this.#failed ? undefined : this.#error;
+  }
+
+  /** Closes a segment after the waiting ones, or removes it if it is empty. */
+  add(segment: WrittenSegment): void {
+    this.#waiting.push(segment);
+    this.tryAgain();
+  }
+
+  /** Tries again to close the waiting segments, for instance after a full disk may have space again. */
+  tryAgain(): void {
+    this.#idle = this.#idle.then(() => this.#closeAll());
+  }
+
+  /** Closes the file descriptors of the segments that could not be closed. */
+  async abandon(): Promise<void> {
+    for (const { writer } of this.#waiting) await writer.abandon();
+  }
+
+  async #closeAll(): Promise<void> {
+    for (;;) {
+      const oldest = this.#waiting[0];
+      if (oldest === undefined || this.#failed) return;
+      try {
+        await this.#close(oldest);
+        this.#error = undefined;
+        this.#waiting.shift();
+      } catch (error) {
+        this.#error = error;
+        this.#failed = !isOutOfResources(error) || oldest.writer.syncFailed;
+        const fields = { file: oldest.writer.name, error: messageOf(error), triedAgain: !this.#failed };
+        this.#options.logger.error(fields, 'a full segment could not be closed');
+        return;
+      }
+    }
+  }
+
+  async #close(segment: WrittenSegment): Promise<void> {
+    const { files, directory } = this.#options;
+    const { writer, index } = segment;
+    if (index.isEmpty) {
+      await writer.abandon();
+      await removeIfThere(files, files.join(directory, writer.name));
+      this.#removed(segment);
+    } else {
+      await writer.finish();
+      const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
+      while (index.name !== name) {
+        if (!(await writer.isInPlace())) await replaceFile(files, directory, writer.name, copy => writer.copyTo(copy));
+        await this.#rename(index, name).catch((error: unknown) => {
+          if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
+        });
+      }
+      await writer.abandon();
+    }
+    await files.syncDirectory(directory);
+  }
+
+  async #rename(index: SegmentIndex, name: string): Promise<void> {
+    const { files, directory } = this.#options;
+    const renamed = files.rename(files.join(directory, index.name), files.join(directory, name)).then(() => {
+      index.name = name;
+    });
+    index.renamed = renamed.catch(() => {});
+    await renamed;
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * The position of each entry in one segment file, so that old entries can be read from the disk. This takes about 35
+ * bytes of memory per entry.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import type { EntryType, Index, Term } from '../raft/index.ts';
+
+export interface EntryPlace {
+  readonly term: Term;
+  readonly type: EntryType;
+  readonly offset: number;
+  readonly size: number;
+}
+
+/** The position of a batch. Checksums cover whole batches. */
+export interface BatchPlace {
+  readonly offset: number;
+  readonly end: number;
+}
+
+export class SegmentIndex {
+  /** The current file name. It changes when the segment is closed. */
+  name: string;
+  /** Resolves when no rename is in progress. */
+  renamed: Promise<void> = Promise.resolve();
+  readonly firstIndex: Index;
+  readonly #offsets: number[] = [];
+  readonly #sizes: number[] = [];
+  readonly #terms: Term[] = [];
+  readonly #types: EntryType[] = [];
+  /** For each batch: its offset in the file, and the position of its first entry in the arrays above. */
+  readonly #batchOffsets: number[] = [];
+  readonly #batchPositions: number[] = [];
+  /** The offset where the last batch ends. */
+  end = 0;
+
+  constructor(name: string, firstIndex: Index) {
+    this.name = name;
+    this.firstIndex = firstIndex;
+  }
+
+  get lastIndex(): Index {
+    return this.firstIndex + this.#offsets.length - 1;
+  }
+
+  /** The highest term of the entries; 0 if there are none. */
+  get newestTerm(): Term {
+    return this.#terms.reduce((max, term) => Math.max(max, term), 0);
+  }
+
+  get isEmpty(): boolean {
+    return this.#offsets.length === 0;
+  }
+
+  /** Starts a new batch. `add` then adds its entries. */
+  beginBatch(offset: number): void {
+    this.#batchOffsets.push(offset);
+    this.#batchPositions.push(this.#offsets.length);
+  }
+
+  add(term: Term, type: EntryType, offset: number, size: number): void {
+    this.#terms.push(term);
+    this.#types.push(type);
+    this.#offsets.push(offset);
+    this.#sizes.push(size);
+  }
+
+  locate(index: Index): EntryPlace {
+    const position = this.#positionOf(index);
+    return {
+      term: this.#terms[position]!,
+      type: this.#types[position]!,
+      offset: this.#offsets[position]!,
+      size: this.#sizes[position]!,
+    };
+  }
+
+  /** Returns the position of the batch that has an entry. */
+  batchOf(index: Index): BatchPlace {
+    const position = this.#positionOf(index);
+    let low = 0;
+    let high = this.#batchPositions.length - 1;
+    while (low < high) {
+      const middle = (low + high + 1) >> 1;
+      if (this.#batchPositions[middle]! <= position) low = middle;
+      else high = middle - 1;
+    }
+    return { offset: this.#batchOffsets[low]!, end: this.#batchOffsets[low + 1] ?? this.end };
+  }
+
+  /** Returns the bytes of entry data from an index to the end of the segment. */
+  bytesFrom(index: Index): number {
+    let bytes = 0;
+    for (let position = Math.max(0, index - this.firstIndex); position < this.#sizes.length; position++) {
+      bytes += this.#sizes[position]!;
+    }
+    return bytes;
+  }
+
+  #positionOf(index: Index): number {
+    const position = index - this.firstIndex;
+    assert(position >= 0 && position < this.#offsets.length, `entry ${index} is not in ${this.name}`);
+    return position;
+  }
+}

@@ -1,0 +1,172 @@
+/**
+ * Writes one segment. A batch is one vectored write to a file that was opened as durable: header, data, and zeros up to
+ * the next preallocation step if the batch reaches beyond the allocated part. While writing is busy, the next segment
+ * is filled with zeros before it is needed. So most writes do not change the file size, which makes their sync cheaper.
+ * The bytes after the last batch are always zeros, because C dqlite refuses a segment that ends inside a batch.
+ */
+
+import { encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
+import { readExactly, type File } from '../../base/host/index.ts';
+
+/** When a batch exceeds the allocated part, zeros are added up to a multiple of this size. */
+const PREALLOCATION_STEP = 256 * 1024;
+/** The size of the writes that fill a segment with zeros in advance. */
+const FILL_STEP = 1024 * 1024;
+/** C dqlite reads 16 bytes after the last batch, to see that none follows. */
+const SPARE_SIZE = 16;
+
+const zeros = new Uint8Array(FILL_STEP + SPARE_SIZE);
+
+interface Batch {
+  readonly offset: number;
+  readonly header: Uint8Array;
+}
+
+export class SegmentWriter {
+  readonly name: string;
+  readonly #file: File;
+  /** A segment is full when it has this many bytes. */
+  readonly #segmentSize: number;
+  readonly #step: number;
+  #allocated = 0;
+  #filling: Promise<void> = Promise.resolve();
+  #fillWanted = false;
+  #lastBatch: Batch | undefined = undefined;
+  /** The batch that was the last one at the previous `hasBatches`. */
+  #checkedBatch: Batch | undefined = undefined;
+  #checking: Promise<unknown> = Promise.resolve();
+  #finished = false;
+  #closed = false;
+  /** The offset where the last batch ends. */
+  used = 0;
+  /** Whether a sync has failed. Then the content on the disk is unknown, and another sync would prove nothing. */
+  syncFailed = false;
+
+  private constructor(name: string, file: File, segmentSize: number) {
+    this.name = name;
+    this.#file = file;
+    this.#segmentSize = segmentSize;
+    this.#step = Math.min(PREALLOCATION_STEP, segmentSize);
+  }
+
+  /** Prepares a newly created file: allocates the first step, so that there is space for the first batch. */
+  static async create(name: string, file: File, segmentSize: number = OPEN_SEGMENT_SIZE): Promise<SegmentWriter> {
+    const writer = new SegmentWriter(name, file, segmentSize);
+    await file.write([zeros.subarray(0, writer.#step)], 0);
+    writer.#allocated = writer.#step;
+    return writer;
+  }
+
+  /** Allocates the rest of the segment in the background, until `begin` is called. */
+  fill(): void {
+    this.#fillWanted = true;
+    this.#filling = this.#fill();
+  }
+
+  async #fill(): Promise<void> {
+    while (this.#fillWanted && this.#allocated < this.#segmentSize) {
+      const next = Math.min(this.#allocated + FILL_STEP, this.#segmentSize + SPARE_SIZE);
+      try {
+        await this.#file.write([zeros.subarray(0, next - this.#allocated)], this.#allocated);
+      } catch {
+        // A partly written piece has only zeros too. If the error persists, the batch that needs the space reports it.
+        return;
+      }
+      this.#allocated = next;
+    }
+  }
+
+  /** Stops filling in advance. Must be called before the first batch. */
+  async begin(): Promise<void> {
+    this.#fillWanted = false;
+    await this.#filling;
+  }
+
+  /** Whether the next batch must go into a new segment. An empty segment takes a batch of any size. */
+  isFullFor(size: number): boolean {
+    return this.used > 0 && this.used + size > this.#segmentSize;
+  }
+
+  /** The offset of the next batch. */
+  get batchOffset(): number {
+    return Math.max(this.used, SEGMENT_HEADER_SIZE);
+  }
+
+  /**
+   * Writes a batch; durable when it resolves. If it rejects, only `repair` or `abandon` may follow. `blocking`: see
+   * `File`.
+   */
+  async write(header: Uint8Array, data: readonly Uint8Array[], blocking = false): Promise<void> {
+    const pieces: Uint8Array[] = this.used === 0 ? [encodeSegmentHeader(), header, ...data] : [header, ...data];
+    let end = this.used;
+    for (const piece of pieces) end += piece.length;
+    let allocated = this.#allocated;
+    if (end + SPARE_SIZE > allocated) {
+      allocated = Math.ceil((end + SPARE_SIZE) / this.#step) * this.#step;
+      pieces.push(zeros.subarray(0, allocated - end));
+    }
+    await this.#file.write(pieces, this.used, blocking);
+    this.#lastBatch = { offset: this.batchOffset, header };
+    this.used = end;
+    this.#allocated = allocated;
+  }
+
+  /** Removes what a failed write left after the last complete batch. */
+  async repair(): Promise<void> {
+    await this.#file.truncate(this.used);
+    await this.#file.sync();
+    this.#allocated = this.used;
+  }
+
+  /** Cuts the file at the end of the last batch. Can be called again after a failure. */
+  async finish(): Promise<void> {
+    if (this.#finished) return;
+    await this.#file.truncate(this.used);
+    try {
+      await this.#file.sync();
+    } catch (error) {
+      this.syncFailed = true;
+      throw error;
+    }
+    this.#finished = true;
+  }
+
+  isInPlace(): Promise<boolean> {
+    return this.#file.isInPlace();
+  }
+
+  /**
+   * Returns false if another program has truncated the file, or overwritten it with an older copy. It reads the header of
+   * the last batch, and of the one that was the last at the previous call, because appends continue after such a gap.
+   */
+  hasBatches(): Promise<boolean> {
+    const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);
+    const check = async (): Promise<boolean> => {
+      for (const { offset, header } of batches) {
+        const found = new Uint8Array(header.length);
+        await this.#file.read(found, offset);
+        if (found.some((byte, position) => byte !== header[position])) return false;
+      }
+      this.#checkedBatch = batches.at(-1);
+      return true;
+    };
+    const result = check();
+    this.#checking = result.catch(() => {});
+    return result;
+  }
+
+  /** Copies all batches. The file stays readable after another program has removed or replaced it. */
+  async copyTo(target: File): Promise<void> {
+    for (let offset = 0; offset < this.used; offset += FILL_STEP) {
+      await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.used - offset))], offset);
+    }
+  }
+
+  /** Closes the file without writing to it. Can be called repeatedly. */
+  async abandon(): Promise<void> {
+    if (this.#closed) return;
+    this.#closed = true;
+    await this.#checking;
+    await this.#file.close();
+  }
+}

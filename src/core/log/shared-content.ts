@@ -1,0 +1,87 @@
+/**
+ * Reads the databases of a root file for another node, and leaves out the pages that an earlier database has too (raft
+ * and disk spec section 5.9). Functions reject with `DamagedSlot` or `FileError`.
+ */
+
+import type { File } from '../../base/host/types.ts';
+import { PAGE_SIZE, TABLE_PAGES, withStatedSize, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import {
+  encodeDatabaseHeader,
+  encodePageSources,
+  encodeSnapshotHeader,
+  pageSourcesSize,
+} from '../disk-format/index.ts';
+import { contentSize, readSlots, readTable } from './stored-content.ts';
+
+/** For each database, the sources (see `encodePageSources`) of the tables that have a shared page, by table number. */
+type Sources = readonly Map<number, Int32Array>[];
+
+interface SharedContent {
+  readonly size: number;
+  chunks(): AsyncGenerator<Uint8Array>;
+}
+
+/** Returns undefined if leaving out shared pages would save nothing. */
+export async function sharedContent(
+  file: File,
+  databases: readonly StoredDatabase[],
+): Promise<SharedContent | undefined> {
+  const sources = await findSources(file, databases);
+  let addedBytes = 0;
+  for (const [database, { stored }] of databases.entries()) {
+    addedBytes += pageSourcesSize(stored.size);
+    for (const table of sources[database]!.values())
+      for (const source of table) if (source !== 0) addedBytes -= PAGE_SIZE;
+  }
+  if (addedBytes >= 0) return undefined;
+  return { size: contentSize(databases) + addedBytes, chunks: () => chunksOf(file, databases, sources) };
+}
+
+/** Forks have a shared page at the same page number, so only tables with the same number are compared. */
+async function findSources(file: File, databases: readonly StoredDatabase[]): Promise<Sources> {
+  const sources = databases.map(() => new Map<number, Int32Array>());
+  let remaining = [...databases.entries()];
+  for (let table = 0; remaining.length > 1; table++) {
+    const owners = new Map<number, number>();
+    for (const [database, { stored }] of remaining) {
+      const locations = await locationsOf(file, stored, table);
+      const found = new Int32Array(locations.length / 2);
+      // Page 1 is always sent, because it states the size of its database.
+      for (let entry = table === 0 ? 1 : 0; entry < found.length; entry++) {
+        const key = locations[2 * entry]! * TABLE_PAGES + entry;
+        found[entry] = owners.get(key) ?? 0;
+        if (found[entry] === 0) owners.set(key, database + 1);
+      }
+      if (found.some(source => source !== 0)) sources[database]!.set(table, found);
+    }
+    remaining = remaining.filter(([, { stored }]) => stored.size > (table + 1) * TABLE_PAGES);
+  }
+  return sources;
+}
+
+async function locationsOf(file: File, { size, root }: StoredVersion, table: number): Promise<Int32Array> {
+  const locations = await readTable(file, root[2 * table]!, root[2 * table + 1]!);
+  return locations.subarray(0, 2 * (size - table * TABLE_PAGES));
+}
+
+async function* chunksOf(
+  file: File,
+  databases: readonly StoredDatabase[],
+  sources: Sources,
+): AsyncGenerator<Uint8Array> {
+  yield encodeSnapshotHeader(databases.length, true);
+  for (const [database, { name, stored }] of databases.entries()) {
+    yield encodeDatabaseHeader({ name, pageCount: stored.size });
+    for (let table = 0; 2 * table < stored.root.length; table++) {
+      const locations = await locationsOf(file, stored, table);
+      const found = sources[database]!.get(table) ?? new Int32Array(locations.length / 2);
+      yield encodePageSources(found);
+      const pages = await readSlots(
+        file,
+        locations.filter((_, word) => found[word >> 1] === 0),
+      );
+      if (table === 0) pages.set(withStatedSize(pages.subarray(0, PAGE_SIZE), stored.size));
+      if (pages.length > 0) yield pages;
+    }
+  }
+}

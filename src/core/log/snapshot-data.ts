@@ -1,0 +1,103 @@
+/**
+ * The data file of a snapshot, in either format. A *whole* snapshot has all pages, as C dqlite writes it (raft and disk
+ * spec section 5.8). A *root file* only refers to slots of the page file (section 5.11). Both are read as the same
+ * content. Functions reject with DecodeError, `DamagedSlot` or `FileError`.
+ */
+
+import { FileError, readExactly, type File, type Files } from '../../base/host/index.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
+import type { StoredDatabase } from '../pages/index.ts';
+import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
+import { PAGES } from './own-files.ts';
+import { sharedContent } from './shared-content.ts';
+import { contentChunks, contentSize } from './stored-content.ts';
+
+/** Bytes that are read and decoded at once, which takes a few milliseconds. */
+const READ_SIZE = 1024 * 1024;
+/** The first bytes of a file: they show its format, and the size of an LZ4 frame's content. */
+const START_SIZE = 32;
+
+/** A snapshot that is read to be sent to another node. */
+export interface SnapshotStream {
+  /** The size of the uncompressed content. */
+  readonly size: number;
+  /** Returns the content in order, uncompressed. */
+  chunks(): AsyncIterable<Uint8Array>;
+  close(): Promise<void>;
+}
+
+/** Returns the databases of a root file, or the content of a whole snapshot, which must be closed. */
+export async function openSnapshotData(files: Files, path: string): Promise<StoredDatabase[] | SnapshotStream> {
+  const file = await files.open(path, { mode: 'read' });
+  let stream: SnapshotStream | undefined;
+  try {
+    const fileSize = await file.size();
+    const start = await readExactly(file, 0, Math.min(fileSize, START_SIZE));
+    if (isRootFile(start)) return decodeRootFile(await readExactly(file, 0, fileSize));
+    const isFrame = isLz4Frame(start);
+    const size = isFrame ? lz4ContentSize(start) : fileSize;
+    stream = { size, chunks: () => wholeChunks(file, fileSize, isFrame), close: () => file.close() };
+    return stream;
+  } finally {
+    if (stream === undefined) await file.close();
+  }
+}
+
+/** Returns whether a data file begins like a whole snapshot. A damaged root file does not. */
+export async function isWholeSnapshot(files: Files, path: string): Promise<boolean> {
+  const file = await files.open(path, { mode: 'read' });
+  try {
+    const start = await readExactly(file, 0, Math.min(await file.size(), 8));
+    // Without compression, the file begins with format 1.
+    return isLz4Frame(start) || (start.length === 8 && start.every((byte, i) => byte === (i === 0 ? 1 : 0)));
+  } finally {
+    await file.close();
+  }
+}
+
+async function* wholeChunks(file: File, fileSize: number, isFrame: boolean): AsyncGenerator<Uint8Array> {
+  const content: Uint8Array[] = [];
+  // The decoder reuses its memory, so copy the pieces.
+  const decoder = isFrame ? new Lz4FrameDecoder(piece => content.push(piece.slice())) : undefined;
+  for (let offset = 0; offset < fileSize; offset += READ_SIZE) {
+    const bytes = await readExactly(file, offset, Math.min(fileSize - offset, READ_SIZE));
+    if (decoder === undefined) {
+      yield bytes;
+      continue;
+    }
+    decoder.push(bytes);
+    yield* content.splice(0);
+  }
+  decoder?.finish();
+  yield* content.splice(0);
+}
+
+export const missingPages = (): DecodeError => new DecodeError(`the file "${PAGES}" is missing`, 0);
+
+/**
+ * Returns the content of a root file's databases. Their slots must not be reused before `close`. `mayShare`: the
+ * reader accepts content that leaves out shared pages.
+ */
+export async function openStored(
+  files: Files,
+  directory: string,
+  databases: readonly StoredDatabase[],
+  mayShare = false,
+): Promise<SnapshotStream> {
+  const file = await openPageFile(files, directory);
+  try {
+    const shared = mayShare ? await sharedContent(file, databases) : undefined;
+    const content = shared ?? { size: contentSize(databases), chunks: () => contentChunks(file, databases) };
+    return { ...content, close: () => file.close() };
+  } catch (error) {
+    await file.close();
+    throw error;
+  }
+}
+
+export function openPageFile(files: Files, directory: string): Promise<File> {
+  return files.open(files.join(directory, PAGES), { mode: 'read' }).catch((error: unknown) => {
+    const isMissing = error instanceof FileError && error.code === 'ENOENT';
+    throw isMissing ? missingPages() : error;
+  });
+}

@@ -1,0 +1,66 @@
+/**
+ * Writes the content of a snapshot to a file as an LZ4 frame, and buffers it, so that many small pieces need few
+ * writes.
+ */
+
+import { StoredFrameWriter } from '../disk-format/index.ts';
+import type { File } from '../../base/host/types.ts';
+
+/** Size of a write. Each one is synced, so that a snapshot does not delay the writes of the log. */
+const WRITE_SIZE = 256 * 1024;
+/** The content is framed in pieces of this size. The buffer has room for one more framed piece than a write needs. */
+const PIECE_SIZE = 16 * 1024;
+const BUFFER_SIZE = WRITE_SIZE + 2 * PIECE_SIZE;
+
+export class SnapshotFile {
+  readonly #file: File;
+  readonly #frame: StoredFrameWriter;
+  readonly #buffer = new Uint8Array(BUFFER_SIZE);
+  #filled = 0;
+  #offset = 0;
+  #closed = false;
+  readonly #emit = (piece: Uint8Array): void => {
+    this.#buffer.set(piece, this.#filled);
+    this.#filled += piece.length;
+  };
+
+  private constructor(file: File, size: number) {
+    this.#file = file;
+    this.#frame = new StoredFrameWriter(size);
+  }
+
+  /** `file` must be empty and opened as durable. `size` is the number of content bytes. */
+  static create(file: File, size: number): SnapshotFile {
+    const snapshot = new SnapshotFile(file, size);
+    snapshot.#emit(snapshot.#frame.header());
+    return snapshot;
+  }
+
+  /** Writes the next part of the content. The caller can reuse `bytes` when it resolves. */
+  async push(bytes: Uint8Array): Promise<void> {
+    for (let start = 0; start < bytes.length; start += PIECE_SIZE) {
+      this.#frame.push(bytes.subarray(start, start + PIECE_SIZE), this.#emit);
+      if (this.#filled >= WRITE_SIZE) await this.#flush();
+    }
+  }
+
+  /** Ends the frame and closes the file. The file is durable when it resolves. */
+  async finish(): Promise<void> {
+    this.#emit(this.#frame.finish());
+    await this.#flush();
+    await this.#file.sync();
+    await this.abandon();
+  }
+
+  async abandon(): Promise<void> {
+    if (this.#closed) return;
+    this.#closed = true;
+    await this.#file.close();
+  }
+
+  async #flush(): Promise<void> {
+    await this.#file.write([this.#buffer.subarray(0, this.#filled)], this.#offset);
+    this.#offset += this.#filled;
+    this.#filled = 0;
+  }
+}

@@ -1,0 +1,80 @@
+/** Sorts the snapshot files of a data directory by their names. */
+
+import type { DqliteError } from '../../base/lib/errors.ts';
+import { formatFileName, parseFileName, type SnapshotName } from '../disk-format/index.ts';
+import type { Index } from '../raft/index.ts';
+import { damaged } from './damage.ts';
+
+export const META_SUFFIX = '.meta';
+
+export interface Leftovers {
+  /** Single files of incomplete snapshots, to be removed. */
+  readonly leftovers: readonly string[];
+  /** The highest index of a snapshot that was not finished; 0 if there is none. */
+  readonly unfinishedIndex: Index;
+}
+
+/** A snapshot that cannot be read. */
+export interface DamagedSnapshot extends SnapshotName {
+  /** Its files: the `.meta` file, unless it is missing, and then the data file. */
+  readonly files: readonly string[];
+  readonly error: DqliteError;
+}
+
+interface Inventory extends Leftovers {
+  /** The snapshots with both files, oldest first. */
+  readonly complete: SnapshotName[];
+  /** Data files without a `.meta` file that are newer than all complete snapshots. */
+  readonly damaged: DamagedSnapshot[];
+}
+
+export function dataFileOf({ term, index, timestampMs }: SnapshotName): string {
+  return formatFileName({ kind: 'snapshot', term, index, timestampMs });
+}
+
+export const metaFileOf = (snapshot: SnapshotName): string => dataFileOf(snapshot) + META_SUFFIX;
+
+/**
+ * Sorts the files into complete snapshots, leftovers and damaged ones. A `.meta` file alone is left from a snapshot
+ * that was not finished. A data file alone is left from the removal of an old snapshot, if there is a newer complete
+ * one; otherwise it is damage.
+ */
+export function inventoryOf(directory: string, names: readonly string[]): Inventory {
+  const all = new Set(names);
+  const complete: SnapshotName[] = [];
+  const dataOnly: { name: string; snapshot: SnapshotName }[] = [];
+  const leftovers: string[] = [];
+  let unfinishedIndex = 0;
+  for (const name of names) {
+    const parsed = parseFileName(name);
+    if (parsed?.kind === 'snapshot') {
+      const { term, index, timestampMs } = parsed;
+      const snapshot = { term, index, timestampMs };
+      if (all.has(`${name}${META_SUFFIX}`)) complete.push(snapshot);
+      else dataOnly.push({ name, snapshot });
+    } else if (parsed?.kind === 'snapshotMeta' && !all.has(name.slice(0, -META_SUFFIX.length))) {
+      leftovers.push(name);
+      unfinishedIndex = Math.max(unfinishedIndex, parsed.index);
+    }
+  }
+  complete.sort(compareAge);
+  const newest = complete[complete.length - 1];
+  const damagedOnes: DamagedSnapshot[] = [];
+  for (const { name, snapshot } of dataOnly) {
+    if (newest === undefined || compareAge(snapshot, newest) > 0) {
+      const what = `its ${META_SUFFIX} file is missing`;
+      const error = damaged({ directory, file: name, what, lost: lostOf(snapshot) });
+      damagedOnes.push({ ...snapshot, files: [name], error });
+    } else leftovers.push(name);
+  }
+  damagedOnes.sort((a, b) => compareAge(b, a));
+  return { complete, damaged: damagedOnes, leftovers, unfinishedIndex };
+}
+
+export function compareAge(a: SnapshotName, b: SnapshotName): number {
+  return a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs;
+}
+
+export function lostOf({ term, index }: SnapshotName): string {
+  return `it holds the state up to entry ${index} of term ${term}`;
+}

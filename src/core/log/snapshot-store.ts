@@ -1,0 +1,557 @@
+/**
+ * The snapshots on disk (raft and disk spec section 5.8). Each has a `.meta` file with the configuration, and a data
+ * file (`snapshot-data.ts`). Both are written to a temporary file first. The two newest snapshots are kept.
+ */
+
+import {
+  decodeSnapshotMeta,
+  encodeRootFile,
+  encodeSnapshotMeta,
+  formatFileName,
+  parseFileName,
+  SnapshotContentReader,
+  type SnapshotMeta,
+  type SnapshotName,
+  type SnapshotSink,
+} from '../disk-format/index.ts';
+import { FileError, readSmallFile } from '../../base/host/index.ts';
+import type { Clock, Files, Logger } from '../../base/host/types.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { DamagedSlot, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
+import { damaged } from './damage.ts';
+import { FrozenFiles } from './frozen-files.ts';
+import { DAMAGED_PREFIX, PAGES, PAGES_SUSPECT } from './own-files.ts';
+import { PageStorage, type PageStorageOptions } from './page-storage.ts';
+import { ReceivedPages } from './received-pages.ts';
+import { removeIfThere } from './remove.ts';
+import { isWholeSnapshot, missingPages, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
+import { SnapshotFile } from './snapshot-file.ts';
+import { compareAge, dataFileOf, inventoryOf, lostOf, metaFileOf } from './snapshot-inventory.ts';
+import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
+import { SnapshotRoots } from './snapshot-roots.ts';
+
+/** The number of snapshots that stay on disk. */
+export const KEPT_SNAPSHOTS = 2;
+/** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
+const SYNC_BYTES = 8 * 1024 * 1024;
+/** The page file needs this much more space than a whole snapshot, for its tables and for the log after the start. */
+const CONVERSION_RATIO = 1.05;
+
+export interface Snapshot extends SnapshotName, SnapshotMeta {}
+
+/** Content of a new snapshot. A piece has at most one page, and is valid until the next one is requested. */
+export interface SnapshotContent {
+  readonly size: number;
+  pieces(): Iterable<Uint8Array>;
+  /** Writes the pages that are only in memory to the page file, and returns all databases. */
+  store?(): Promise<StoredDatabase[]>;
+}
+
+/** A snapshot from another node. It is in a temporary file until it is published or discarded. */
+export interface ReceivedSnapshot {
+  readonly snapshot: Snapshot;
+  /**
+   * Writes the next bytes. The caller can reuse them when it resolves. Rejects with DecodeError if they are invalid.
+   */
+  push(bytes: Uint8Array): Promise<void>;
+  /** Must be called after the last byte. Rejects like `push`. */
+  finish(): Promise<void>;
+  /** Removes the temporary file. */
+  discard(): Promise<void>;
+}
+
+export interface ReceiveOptions {
+  /** Whether the content leaves out shared pages. It then goes to the page file, whatever its size. */
+  readonly isShared?: boolean;
+  /** Rejects at once if the snapshot cannot fit. Otherwise it would fill the disk before it fails. */
+  readonly checksSpace?: boolean;
+}
+
+export interface Latest extends Leftovers {
+  /** The newest snapshot that can be read. */
+  readonly snapshot: Snapshot | undefined;
+  /** The damaged snapshots that are newer, the newest first. */
+  readonly damaged: readonly DamagedSnapshot[];
+}
+
+export interface StoredSink extends SnapshotSink {
+  /** Receives a database that is in the page file already, instead of its pages. Throws like `PageFile`. */
+  adopt?(database: StoredDatabase): void;
+}
+
+/** Returns a new sink for the content of a snapshot. Data that an earlier sink received was damaged: forget it. */
+export type Restore = (pages?: PageStorage) => StoredSink | Promise<StoredSink>;
+
+/** A sink that ignores the content, to check a snapshot only. */
+export const checkOnly = (): SnapshotSink => ({ beginDatabase() {}, page() {}, endDatabase() {} });
+
+export class SnapshotStore {
+  readonly #files: Files;
+  readonly #directory: string;
+  readonly #logger: Logger;
+  readonly #clock: Clock;
+  #lastTimestampMs = 0;
+  /** Whether the last whole snapshot from another node has filled the disk. */
+  #wasFull = false;
+  /** Undefined unless the page file is open for writing. All new snapshots are whole then. */
+  #roots: SnapshotRoots | undefined = undefined;
+
+  /** Returns whether a start would find the files of a snapshot. Older ones are removed only then. */
+  isIntact: (snapshot: SnapshotName) => Promise<boolean> = () => Promise.resolve(true);
+
+  constructor(files: Files, directory: string, clock: Clock, logger: Logger) {
+    this.#files = files;
+    this.#directory = directory;
+    this.#clock = clock;
+    this.#logger = logger;
+  }
+
+  get pages(): PageStorage | undefined {
+    return this.#roots?.pages;
+  }
+
+  /** Returns the databases of a snapshot if it is a root file, and the page file is open. */
+  storedIn(snapshot: SnapshotName): readonly StoredDatabase[] | undefined {
+    return this.#roots?.get(dataFileOf(snapshot));
+  }
+
+  /** Returns whether one of these files is a root file, or a snapshot of an unknown format. */
+  async mayNeedPages(names: readonly string[]): Promise<boolean> {
+    for (const name of names) {
+      if (parseFileName(name)?.kind !== 'snapshot') continue;
+      if (!(await isWholeSnapshot(this.#files, this.#path(name)))) return true;
+    }
+    return false;
+  }
+
+  /** Opens the page file, and protects the slots of all root files. Returns whether a snapshot may depend on it. */
+  async openPages(names: readonly string[], options: PageStorageOptions): Promise<boolean> {
+    const exists = names.includes(PAGES);
+    const isUsed = exists && (await this.mayNeedPages(names));
+    const content = isUsed ? 'used' : exists ? 'unused' : 'missing';
+    this.#roots = new SnapshotRoots(await PageStorage.open(this.#files, this.#directory, content, options));
+    for (const snapshot of isUsed ? inventoryOf(this.#directory, names).complete : []) {
+      try {
+        const data = await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot)));
+        if (Array.isArray(data)) this.#roots.add(dataFileOf(snapshot), data);
+        else await data.close();
+      } catch (error) {
+        // `latest` reports the damage if this snapshot is needed.
+        if (error instanceof DecodeError) continue;
+        await this.closePages(true);
+        throw error;
+      }
+    }
+    return isUsed;
+  }
+
+  /** Closes the page file. Unless it `isUsed`, removes it, which leaves a directory in C dqlite's format. */
+  async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
+    if (this.#roots === undefined) return;
+    const isOurs = await this.#roots.pages.checkPlace().catch(() => false);
+    await this.#roots.pages.close();
+    if (isUsed || !isOurs) return;
+    await removeIfThere(this.#files, this.#path(PAGES))
+      .then(() => this.#files.syncDirectory(this.#directory))
+      .catch(() => {});
+  }
+
+  /**
+   * Finds the newest readable snapshot. With `restore`, its content goes to the sink. Without `restore`, the content is
+   * not read, except to check an older snapshot when a newer one is damaged. Changes no file.
+   */
+  async latest(names: readonly string[], restore: Restore | undefined): Promise<Latest> {
+    const { complete, damaged: found, leftovers, unfinishedIndex } = inventoryOf(this.#directory, names);
+    // The name of a snapshot contains a time. A newer snapshot must have a later one, even if the clock was set back.
+    this.#lastTimestampMs = Math.max(0, ...[...complete, ...found].map(({ timestampMs }) => timestampMs));
+    for (const name of complete.toReversed()) {
+      try {
+        const meta = await this.#readMeta(name);
+        // A start does not read the pages of a root file, unless it has a reason for doubt.
+        const isDoubtful = found.length > 0 || names.includes(PAGES_SUSPECT);
+        const isRead = restore !== undefined && this.storedIn(name) === undefined;
+        if (isDoubtful && !isRead) await this.read(name, checkOnly());
+        if (restore !== undefined) await this.read(name, await restore(this.pages));
+        return { snapshot: { ...name, ...meta }, damaged: found, leftovers, unfinishedIndex };
+      } catch (error) {
+        if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
+        found.push({ ...name, files: [metaFileOf(name), dataFileOf(name)], error });
+      }
+    }
+    // No snapshot is readable, so the log must have all entries. Forget what a damaged snapshot has restored.
+    if (found.length > 0) await restore?.(this.pages);
+    return { snapshot: undefined, damaged: found, leftovers, unfinishedIndex };
+  }
+
+  async #readMeta(snapshot: SnapshotName): Promise<SnapshotMeta> {
+    const file = metaFileOf(snapshot);
+    const bytes = await readSmallFile(this.#files, this.#path(file));
+    try {
+      return decodeSnapshotMeta(bytes ?? new Uint8Array(0));
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      const { offset, message: what } = error;
+      throw damaged({ directory: this.#directory, file, offset, what, lost: lostOf(snapshot) }, error);
+    }
+  }
+
+  /** Renames damaged snapshots, so that a start ignores them. Returns the new names. */
+  async moveAside(snapshots: readonly DamagedSnapshot[]): Promise<string[]> {
+    const names: string[] = [];
+    for (const name of snapshots.flatMap(({ files }) => files)) {
+      const aside = `${DAMAGED_PREFIX}${name}`;
+      await this.#files.rename(this.#path(name), this.#path(aside));
+      // Rename the `.meta` file first, durably. Alone it would look like an unfinished snapshot.
+      await this.#files.syncDirectory(this.#directory);
+      this.#roots?.delete(name);
+      names.push(aside);
+    }
+    return names;
+  }
+
+  /** Passes the content of a snapshot to a sink. Other work can run in between. */
+  async read(snapshot: SnapshotName, sink: StoredSink): Promise<void> {
+    const pages = sink.adopt && this.pages;
+    const stored = pages && this.storedIn(snapshot);
+    if (stored !== undefined) {
+      try {
+        await pages!.checkEnd(stored);
+        for (const database of stored) sink.adopt!(database);
+      } catch (error) {
+        throw this.#explained(snapshot, error);
+      }
+      return;
+    }
+    const stream = await this.open(snapshot);
+    try {
+      if (pages !== undefined && stream.size > pages.flushBytes) this.#checkConversion(pages, stream.size);
+      const reader = new SnapshotContentReader(sink);
+      for await (const chunk of stream.chunks()) reader.push(chunk);
+      reader.finish();
+    } catch (error) {
+      const explained = this.#explained(snapshot, error);
+      const isSlot = explained instanceof DqliteError && explained.cause instanceof DamagedSlot;
+      if (isSlot && this.#files instanceof FrozenFiles) await this.#files.checkSnapshot(snapshot);
+      throw explained;
+    } finally {
+      await stream.close();
+    }
+  }
+
+  /** Throws DqliteError IO if the page file has no room for the content of a whole snapshot. */
+  #checkConversion({ file }: PageStorage, size: number): void {
+    const [needed, free] = [Math.ceil(size * CONVERSION_RATIO), file.file.freeBytes()];
+    if (free >= needed) return;
+    const reason = `converting its snapshot to the page file needs ${needed} bytes of free disk space, but ${free} are free`;
+    throw new DqliteError('IO', `${this.#directory} cannot be opened: ${reason}`, {
+      hint: 'free some space or enlarge the disk. The directory is unchanged, so the previous version can still use it',
+    });
+  }
+
+  /**
+   * Opens a snapshot. Its content stays readable even if this store removes the snapshot meanwhile. Reading it rejects
+   * with DqliteError DAMAGED.
+   */
+  async open(snapshot: SnapshotName, mayShare = false): Promise<SnapshotStream> {
+    const stored = this.storedIn(snapshot);
+    const explain = (error: unknown): unknown => this.#explained(snapshot, error);
+    const release = (): void => this.pages?.release(stored ?? []);
+    this.pages?.retain(stored ?? []);
+    try {
+      const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
+      // `openPages` has created an empty file in place of the missing one.
+      if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPages();
+      const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data, mayShare);
+      return {
+        size: stream.size,
+        async *chunks() {
+          try {
+            yield* stream.chunks();
+          } catch (error) {
+            throw explain(error);
+          }
+        },
+        close: () => stream.close().finally(release),
+      };
+    } catch (error) {
+      release();
+      throw explain(error);
+    }
+  }
+
+  /** Converts an error about the content of a snapshot to DqliteError DAMAGED. */
+  #explained(snapshot: SnapshotName, error: unknown): unknown {
+    if (!(error instanceof DecodeError || error instanceof DamagedSlot)) return error;
+    if (error instanceof DamagedSlot) this.pages?.file.suspect(error.slot);
+    const file = dataFileOf(snapshot);
+    return damaged({ directory: this.#directory, file, what: error.message, lost: lostOf(snapshot) }, error);
+  }
+
+  /**
+   * Writes a snapshot and then removes the oldest ones. When it resolves, the snapshot is durable and the newest one.
+   */
+  async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
+    const snapshot = this.#named(meta);
+    try {
+      // A whole snapshot would need the damaged pages.
+      const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
+      const stored = wantsRoots && (await this.pages!.checkPlace()) ? await content.store?.() : undefined;
+      if (stored !== undefined) await this.#writeRoots(snapshot, stored);
+      else await this.#writeWhole(snapshot, content.size, content.pieces());
+      await this.#publish(snapshot);
+    } catch (error) {
+      await this.#removeUnfinished(snapshot);
+      throw error;
+    }
+    // Outside of the `try`: the snapshot is complete now, and `#removeUnfinished` would remove its `.meta` file.
+    await this.settle();
+    return snapshot;
+  }
+
+  #isLarge(size: number): boolean {
+    return size > (this.pages?.flushBytes ?? Infinity);
+  }
+
+  async #writeWhole(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {
+    const file = await this.#createTemporary(snapshot, size);
+    try {
+      for (const piece of pieces) await file.push(piece);
+      await file.finish();
+    } finally {
+      await file.abandon();
+    }
+  }
+
+  /** Writes a root file under its temporary name. The caller must protect the slots until this resolves. */
+  async #writeRoots(snapshot: Snapshot, databases: readonly StoredDatabase[]): Promise<void> {
+    await this.pages!.sync();
+    if (!(await this.pages!.checkPlace())) throw new DqliteError('IO', `${this.#path(PAGES)} was removed or replaced`);
+    await this.#writeTemporary(dataFileOf(snapshot), encodeRootFile(databases));
+    this.#roots!.add(dataFileOf(snapshot), databases);
+    this.#roots!.unpublished.add(dataFileOf(snapshot));
+  }
+
+  async #writeTemporary(name: string, bytes: Uint8Array): Promise<void> {
+    const file = await this.#files.open(this.#temporaryPath(name), { mode: 'create', durable: true });
+    try {
+      await file.write([bytes], 0);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+  }
+
+  /** Starts to receive a snapshot of `size` bytes. */
+  async receive(
+    meta: Omit<Snapshot, 'timestampMs'>,
+    size: number,
+    { isShared = false, checksSpace = false }: ReceiveOptions = {},
+  ): Promise<ReceivedSnapshot> {
+    const snapshot = this.#named(meta);
+    const { pages } = this;
+    const isPaged = (isShared || this.#isLarge(size)) && (await pages?.checkPlace()) === true;
+    if (isShared && !isPaged) throw new Error(`the file "${PAGES}" was removed or replaced: restart this node`);
+    // A whole snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
+    if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasFull)) {
+      checkSpace(pages, size, isPaged);
+    }
+    if (isPaged) return this.#receivePages(snapshot, pages!);
+    this.#wasFull = false;
+    const noteFull = (error: unknown): never => {
+      this.#wasFull = error instanceof FileError && error.code === 'ENOSPC';
+      throw error;
+    };
+    const file = await this.#createTemporary(snapshot, size);
+    const reader = new SnapshotContentReader(checkOnly());
+    return {
+      snapshot,
+      push: async bytes => {
+        reader.push(bytes);
+        await file.push(bytes).catch(noteFull);
+      },
+      finish: async () => {
+        reader.finish();
+        await file.finish().catch(noteFull);
+      },
+      discard: async () => {
+        await file.abandon();
+        await this.#removeUnfinished(snapshot);
+      },
+    };
+  }
+
+  #receivePages(snapshot: Snapshot, pages: PageStorage): ReceivedSnapshot {
+    const sink = new ReceivedPages(pages.file);
+    const reader = new SnapshotContentReader(sink);
+    let unsyncedBytes = 0;
+    let isDiscarded = false;
+    let finished = Promise.resolve();
+    return {
+      snapshot,
+      push: async bytes => {
+        if (isDiscarded) return;
+        reader.push(bytes);
+        unsyncedBytes += bytes.length;
+        if (unsyncedBytes < SYNC_BYTES) return;
+        unsyncedBytes = 0;
+        await pages.sync();
+      },
+      finish: async () => {
+        if (isDiscarded) throw new Error('the snapshot was discarded');
+        reader.finish();
+        finished = this.#writeRoots(snapshot, [...sink.databases]).then(() => sink.close());
+        await finished;
+      },
+      discard: async () => {
+        isDiscarded = true;
+        await finished.catch(() => {});
+        sink.close();
+        this.#roots!.delete(dataFileOf(snapshot));
+        await this.#removeUnfinished(snapshot);
+      },
+    };
+  }
+
+  /** Returns the complete snapshots that need the page file, or whose format is unknown. */
+  async rootFiles(): Promise<SnapshotName[]> {
+    const roots: SnapshotName[] = [];
+    for (const snapshot of inventoryOf(this.#directory, await this.#files.list(this.#directory)).complete) {
+      if (!(await isWholeSnapshot(this.#files, this.#path(dataFileOf(snapshot))))) roots.push(snapshot);
+    }
+    return roots;
+  }
+
+  /** Removes all root files, and then the page file. The newest snapshot must not be one of them. */
+  async removePageFile(): Promise<void> {
+    const roots = await this.rootFiles();
+    // A start ignores and removes a data file without a `.meta` file, if there is a newer snapshot.
+    for (const name of [...roots.map(metaFileOf), ...roots.map(dataFileOf), PAGES, PAGES_SUSPECT]) {
+      await removeIfThere(this.#files, this.#path(name));
+      await this.#files.syncDirectory(this.#directory);
+    }
+  }
+
+  /** Gives a received snapshot its final name. Call `settle` next, or `unpublish` if this rejects. */
+  publish({ snapshot }: ReceivedSnapshot): Promise<void> {
+    return this.#publish(snapshot);
+  }
+
+  /** Removes a snapshot whose `publish` has rejected; durable when it resolves. Can be called again after a failure. */
+  async unpublish({ snapshot }: ReceivedSnapshot): Promise<void> {
+    // Remove the data file first: without its `.meta` file it would count as damage.
+    for (const name of [dataFileOf(snapshot), metaFileOf(snapshot)]) {
+      await removeIfThere(this.#files, this.#path(name));
+      await this.#files.syncDirectory(this.#directory);
+    }
+    this.#roots?.delete(dataFileOf(snapshot));
+    await this.#removeUnfinished(snapshot);
+  }
+
+  /** Makes a new snapshot's name durable, and then removes the oldest ones. Can be called again after a failure. */
+  async settle(): Promise<void> {
+    await this.#files.syncDirectory(this.#directory);
+    await this.#removeOld();
+  }
+
+  /** Adds a time that is later than that of every older snapshot. */
+  #named(snapshot: Omit<Snapshot, 'timestampMs'>): Snapshot {
+    this.#lastTimestampMs = Math.max(this.#lastTimestampMs + 1, Math.floor(this.#clock.wallMs()));
+    return { ...snapshot, timestampMs: this.#lastTimestampMs };
+  }
+
+  async #createTemporary(snapshot: Snapshot, size: number): Promise<SnapshotFile> {
+    const path = this.#temporaryPath(dataFileOf(snapshot));
+    return SnapshotFile.create(await this.#files.open(path, { mode: 'create', durable: true }), size);
+  }
+
+  /** Writes the `.meta` file and then renames the data file, which is complete in its temporary file. */
+  async #publish(snapshot: Snapshot): Promise<void> {
+    const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
+    try {
+      await this.#writeTemporary(metaName, encodeSnapshotMeta(snapshot));
+      await this.#files.rename(this.#temporaryPath(metaName), this.#path(metaName));
+      await this.#files.syncDirectory(this.#directory);
+      await this.#files.rename(this.#temporaryPath(name), this.#path(name));
+    } finally {
+      // A temporary file that is left after a failure must not keep its slots.
+      this.#roots?.unpublished.delete(name);
+    }
+  }
+
+  async #removeUnfinished(snapshot: Snapshot): Promise<void> {
+    const [name, metaName] = [dataFileOf(snapshot), metaFileOf(snapshot)];
+    await this.#removeQuietly(this.#temporaryPath(name), this.#temporaryPath(metaName), this.#path(metaName));
+  }
+
+  async #removeOld(): Promise<void> {
+    try {
+      const names = await this.#files.list(this.#directory);
+      const { complete } = inventoryOf(this.#directory, names);
+      const old = complete.slice(0, -KEPT_SNAPSHOTS);
+      if (old.length === 0 || (await this.isIntact(complete.at(-1)!))) await this.#remove(old);
+    } catch (error) {
+      // The new snapshot is complete, so this is only a warning.
+      this.#logger.warn({ error: messageOf(error) }, 'older snapshots could not be removed');
+    }
+  }
+
+  /** Removes the snapshots before `newest` that have lost one of these files, or their page file. */
+  async removeBroken(newest: SnapshotName, lost: readonly string[]): Promise<void> {
+    const names = [...lost, ...(this.pages?.isDetached === true ? this.#roots!.names : [])];
+    const broken = names.map(parseFileName).filter(name => name?.kind === 'snapshot' || name?.kind === 'snapshotMeta');
+    const older = broken.filter(snapshot => compareAge(snapshot, newest) < 0);
+    if (older.length > 0 && (await this.isIntact(newest))) await this.#remove(older);
+  }
+
+  async #remove(snapshots: readonly SnapshotName[]): Promise<void> {
+    for (const snapshot of snapshots) {
+      // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
+      const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
+      if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
+    }
+    await this.#releaseRemoved();
+  }
+
+  /** Lets a sweep free the slots of the root files that are gone. */
+  async #releaseRemoved(): Promise<void> {
+    const names = this.#roots?.names.filter(name => !this.#roots!.unpublished.has(name)) ?? [];
+    if (names.length === 0) return;
+    const listing = await this.#files.list(this.#directory);
+    const removed = names.filter(name => !listing.includes(name));
+    if (removed.length > 0) await this.#files.syncDirectory(this.#directory);
+    for (const name of removed) this.#roots!.delete(name);
+  }
+
+  /** Removes unneeded files. If that fails, it logs a warning and returns false. */
+  async #removeQuietly(...paths: string[]): Promise<boolean> {
+    let isRemoved = true;
+    for (const path of paths) {
+      try {
+        await removeIfThere(this.#files, path);
+      } catch (error) {
+        this.#logger.warn({ file: path, error: messageOf(error) }, 'an obsolete file could not be removed');
+        isRemoved = false;
+      }
+    }
+    return isRemoved;
+  }
+
+  #temporaryPath(name: string): string {
+    return this.#path(formatFileName({ kind: 'temporary', of: name }));
+  }
+
+  #path(name: string): string {
+    return this.#files.join(this.#directory, name);
+  }
+}
+
+function checkSpace(pages: PageStorage, size: number, isPaged: boolean): void {
+  const { file, slots } = pages.file;
+  const needed = Math.ceil(size * CONVERSION_RATIO);
+  const room = file.freeBytes() + (isPaged ? slots.freeCount * PAGE_SIZE : 0);
+  if (room >= needed) return;
+  pages.isSweepWanted = true;
+  const what = pages.isDamaged ? 'repair' : 'snapshot';
+  throw new Error(`the ${what} needs ${needed} bytes of free disk space, but ${room} are free: enlarge the disk`);
+}

@@ -1,0 +1,52 @@
+/**
+ * Removes the end of the log (raft and disk spec section 5.7): entries that were never committed and that another
+ * leader has replaced. A crash between any two steps does no harm:
+ *
+ * 1. If the cut is inside a segment, write the entries that stay as a new closed segment `first-(cut-1)`. The old,
+ *    longer segment begins at the same entry.
+ * 2. Remove the segments after the cut, newest first, and then the longer one.
+ *
+ * So two closed segments that begin at the same entry show a truncation that was interrupted. The next start finishes
+ * it (`load-segments.ts`).
+ */
+
+import { encodeBatchHeader, encodeSegmentHeader, formatFileName, crc32 } from '../disk-format/index.ts';
+import type { Files } from '../../base/host/types.ts';
+import type { Entry, Index } from '../raft/index.ts';
+import { removeIfThere } from './remove.ts';
+import { replaceFile } from './replace.ts';
+import { SegmentIndex } from './segment-index.ts';
+
+/** Writes entries, the first at `firstIndex`, as a closed segment of one batch. Durable when it resolves. */
+export async function writeClosedSegment(
+  files: Files,
+  directory: string,
+  firstIndex: Index,
+  entries: readonly Entry[],
+): Promise<SegmentIndex> {
+  const name = formatFileName({ kind: 'closed', first: firstIndex, last: firstIndex + entries.length - 1 });
+  const index = new SegmentIndex(name, firstIndex);
+  const prefix = encodeSegmentHeader();
+  let crc = 0;
+  for (const { data } of entries) crc = crc32(data, crc);
+  const header = encodeBatchHeader(entries, crc);
+  index.beginBatch(prefix.length);
+  let offset = prefix.length + header.length;
+  for (const { term, type, data } of entries) {
+    index.add(term, type, offset, data.length);
+    offset += data.length;
+  }
+  index.end = offset;
+  await replaceFile(files, directory, name, file =>
+    file.write([prefix, header, ...entries.map(({ data }) => data)], 0),
+  );
+  return index;
+}
+
+/** Removes segments, the last one first. Each removal is durable before the next one begins. */
+export async function removeFromEnd(files: Files, directory: string, names: readonly string[]): Promise<void> {
+  for (const name of names.toReversed()) {
+    await removeIfThere(files, files.join(directory, name));
+    await files.syncDirectory(directory);
+  }
+}

@@ -1,0 +1,230 @@
+/**
+ * Records which files the node has left in its data directory, to notice when another program removes, replaces or
+ * adds one (design rules, "Lost files"). All changes that the node makes must go through this class.
+ */
+
+import { FileError, type DirectoryLock, type File, type Files, type FileStamp } from '../../base/host/types.ts';
+import type { OpenOptions } from '../../base/host/types.ts';
+import { isLogFile, isNodeFile, METADATA } from './own-files.ts';
+
+interface Expected {
+  /** Undefined if no file can match. */
+  stamp: FileStamp | undefined;
+  /** Whether the node is writing to the file, so that only its identity is known. */
+  isGrowing: boolean;
+  isLost: boolean;
+}
+
+export class WatchedFiles implements Files {
+  readonly #files: Files;
+  readonly #directory: string;
+  readonly #prefix: string;
+  readonly #expected = new Map<string, Expected>();
+  /** Watched names besides those of the log. */
+  readonly #others = new Set<string>();
+  /** The names of the operations in progress. */
+  readonly #busy = new Set<readonly string[]>();
+  /** The names that the node has changed since the running inspection began. Their stamps prove nothing. */
+  #changed: Set<string> | undefined = undefined;
+  /** Files that a start would read, but that the node has not written, as of the last `inspect`. */
+  unexpected: readonly string[] = [];
+  /** The node's files in the directory at the last `inspect`, and at the one before. */
+  #found = new Map<string, FileStamp>();
+  #foundBefore = new Map<string, FileStamp>();
+
+  /** Takes the files that exist now as the expected ones. */
+  static async of(files: Files, directory: string): Promise<WatchedFiles> {
+    const watched = new WatchedFiles(files, directory);
+    for (const [name, stamp] of (await files.stamps?.(directory, isNodeFile)) ?? []) {
+      watched.#expected.set(name, { stamp, isGrowing: false, isLost: false });
+    }
+    return watched;
+  }
+
+  private constructor(files: Files, directory: string) {
+    this.#files = files;
+    this.#directory = directory;
+    this.#prefix = files.join(directory, '_').slice(0, -1);
+  }
+
+  watch(name: string): void {
+    this.#others.add(name);
+  }
+
+  /** The files that were missing or changed at the last `inspect`, and that the node has not replaced or removed since. */
+  get lost(): string[] {
+    return [...this.#expected].filter(([, { isLost }]) => isLost).map(([name]) => name);
+  }
+
+  /** The names of the node's files at the last `inspect`. */
+  get names(): string[] {
+    return [...this.#found.keys()];
+  }
+
+  /** Whether anybody wrote to a file between the last two inspections. */
+  wasWritten(name: string): boolean {
+    return this.#found.get(name)?.version !== this.#foundBefore.get(name)?.version;
+  }
+
+  /** Makes a file count as lost, also under a new name, until the node removes it. */
+  giveUp(name: string): void {
+    const expected = this.#expected.get(name);
+    if (expected !== undefined) Object.assign(expected, { stamp: undefined, isLost: true });
+  }
+
+  isLost(name: string): boolean {
+    return this.#expected.get(name)?.isLost === true;
+  }
+
+  /**
+   * Compares the directory with the record. `isUnchanged` reads a file that may only have a new modification time. Only
+   * one call may run at a time. Rejects with `FileError`.
+   */
+  async inspect(isUnchanged: (name: string) => Promise<boolean>): Promise<void> {
+    if (this.#files.stamps === undefined) return;
+    const changed = (this.#changed = new Set([...this.#busy].flat()));
+    const isJudged = (name: string): boolean => this.#isWatched(name) && !changed.has(name);
+    let stamps: Map<string, FileStamp>;
+    try {
+      stamps = await this.#files.stamps(this.#directory, isNodeFile);
+      for (const [name, stamp] of stamps) {
+        const expected = this.#expected.get(name);
+        if (!isJudged(name) || expected?.stamp?.identity !== stamp.identity || expected.isLost) continue;
+        if (!matches(expected, stamp) && (await isUnchanged(name)) && isJudged(name)) expected.stamp = stamp;
+      }
+    } finally {
+      this.#changed = undefined;
+    }
+    for (const [name, expected] of this.#expected) {
+      if (isJudged(name)) expected.isLost = !matches(expected, stamps.get(name));
+    }
+    [this.#foundBefore, this.#found] = [this.#found, stamps];
+    this.unexpected = this.names.filter(name => isJudged(name) && !this.#expected.has(name));
+  }
+
+  /** Returns whether these files are as the node has left them. Rejects with `FileError`. */
+  async areIntact(names: readonly string[]): Promise<boolean> {
+    const stamps = await this.#files.stamps?.(this.#directory, names);
+    return stamps === undefined || names.every(name => matches(this.#expected.get(name), stamps.get(name)));
+  }
+
+  open(path: string, options: OpenOptions): Promise<File> {
+    if (options.mode === 'read' || this.#files.stamps === undefined) return this.#files.open(path, options);
+    const name = this.#nameOf(path);
+    return this.#changing([name], async () => {
+      const file = await this.#files.open(path, options);
+      if (options.mode === 'create') {
+        this.#expected.set(name, { stamp: await this.#stampOf(name), isGrowing: false, isLost: false });
+      }
+      const expected = this.#expected.get(name);
+      return expected === undefined ? file : this.#tracked(file, name, expected);
+    });
+  }
+
+  /** Renews the stamp when the file is closed. The metadata files stay open, so theirs is renewed after each write. */
+  #tracked(file: File, name: string, expected: Expected): File {
+    const stamped = (work: () => Promise<void>): Promise<void> =>
+      this.#changing([name], () => work().finally(() => this.#renew(expected)));
+    expected.isGrowing = !METADATA.has(name);
+    return {
+      path: file.path,
+      read: (target, offset) => file.read(target, offset),
+      write: expected.isGrowing
+        ? (pieces, offset, blocking) => file.write(pieces, offset, blocking)
+        : (pieces, offset) => stamped(() => file.write(pieces, offset)),
+      sync: () => file.sync(),
+      truncate: size => file.truncate(size),
+      size: () => file.size(),
+      isInPlace: () => file.isInPlace(),
+      blocking: () => file.blocking(),
+      close: () => (expected.isGrowing ? stamped(() => file.close()) : file.close()),
+    };
+  }
+
+  async #renew(expected: Expected): Promise<void> {
+    // The file may have been renamed while it was open.
+    const [name] = [...this.#expected].find(([, other]) => other === expected) ?? [];
+    const stamp = name === undefined ? undefined : await this.#stampOf(name);
+    if (stamp?.identity === expected.stamp?.identity) expected.stamp = stamp;
+    expected.isGrowing = false;
+  }
+
+  /** A file without a stamp counts as lost, so a failure here only causes a needless repair. */
+  async #stampOf(name: string): Promise<FileStamp | undefined> {
+    return (await this.#files.stamps?.(this.#directory, [name]).catch(() => undefined))?.get(name);
+  }
+
+  rename(from: string, to: string): Promise<void> {
+    const [source, target] = [this.#nameOf(from), this.#nameOf(to)];
+    return this.#changing([source, target], async () => {
+      await this.#files.rename(from, to);
+      const expected = this.#expected.get(source);
+      this.#forget(source);
+      if (expected !== undefined) this.#expected.set(target, expected);
+    });
+  }
+
+  remove(path: string): Promise<void> {
+    const name = this.#nameOf(path);
+    return this.#changing([name], async () => {
+      try {
+        await this.#files.remove(path);
+      } catch (error) {
+        if (error instanceof FileError && error.code === 'ENOENT') this.#forget(name);
+        throw error;
+      }
+      this.#forget(name);
+    });
+  }
+
+  /** Lists the files of the log as the node has left them, so that no cleanup acts on another program's changes. */
+  async list(path: string): Promise<string[]> {
+    const names = await this.#files.list(path);
+    if (this.#files.stamps === undefined) return names;
+    return [...names.filter(name => !isLogFile(name)), ...[...this.#expected.keys()].filter(isLogFile)];
+  }
+
+  makeDirectory(path: string): Promise<void> {
+    return this.#files.makeDirectory(path);
+  }
+
+  syncDirectory(path: string): Promise<void> {
+    return this.#files.syncDirectory(path);
+  }
+
+  join(...parts: string[]): string {
+    return this.#files.join(...parts);
+  }
+
+  lock(path: string): Promise<DirectoryLock> {
+    return this.#files.lock(path);
+  }
+
+  async #changing<Result>(names: readonly string[], work: () => Promise<Result>): Promise<Result> {
+    this.#busy.add(names);
+    for (const name of names) this.#changed?.add(name);
+    try {
+      return await work();
+    } finally {
+      this.#busy.delete(names);
+    }
+  }
+
+  #forget(name: string): void {
+    this.#expected.delete(name);
+    this.unexpected = this.unexpected.filter(other => other !== name);
+  }
+
+  #isWatched(name: string): boolean {
+    return isLogFile(name) || this.#others.has(name);
+  }
+
+  #nameOf(path: string): string {
+    return path.slice(this.#prefix.length);
+  }
+}
+
+function matches(expected: Expected | undefined, found: FileStamp | undefined): boolean {
+  if (expected?.stamp === undefined || found?.identity !== expected.stamp.identity) return false;
+  return expected.isGrowing || found.version === expected.stamp.version;
+}

@@ -1,0 +1,263 @@
+/**
+ * The page images of one database that are in memory, by page and version, and the marks that keep old ones alive.
+ *
+ * When an image is replaced but marked versions still need it, it goes to the list of the *newest* mark that needs it.
+ * When that mark is released, each image in its list goes to the next older mark that needs it, or is freed. So an image
+ * costs constant work per mark, and there is never a search.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { Mark } from './mark.ts';
+import { Nodes, NONE } from './nodes.ts';
+import { COLD } from './page-pool.ts';
+import type { PageSlabs } from './slabs.ts';
+
+/** Images that are examined at once when a mark is released. `recycle` examines the rest. */
+const EXAMINE_AT_ONCE = 512;
+
+/** Returns a number between a version and the previous one. No reader has it. */
+const justBefore = (version: number): number => version - 0.5;
+
+export class ImageChains {
+  readonly #slabs: PageSlabs;
+  readonly #nodes = new Nodes();
+  /** The newest node of each page that has one. */
+  readonly #heads = new Map<number, number>();
+  /** The marked versions in ascending order. */
+  readonly #marks: Mark[] = [];
+  /** All marks by their numbers, and the unused ones among them. */
+  readonly #allMarks: Mark[] = [];
+  readonly #freeMarks: Mark[] = [];
+  /** Released marks that still have images to examine. */
+  readonly #pending: Mark[] = [];
+  /** The number of images that only older versions need. */
+  retainedCount = 0;
+
+  constructor(slabs: PageSlabs) {
+    this.#slabs = slabs;
+  }
+
+  /** Returns the image of a page at a marked version, or COLD. */
+  at(page: number, version: number): number {
+    return this.#imageAt(this.#heads.get(page) ?? NONE, version);
+  }
+
+  /** Returns the version that wrote the image of a page at a marked version, or undefined if the page is cold. */
+  writerOf(page: number, version: number): number | undefined {
+    const node = this.#nodeAt(this.#heads.get(page) ?? NONE, version);
+    return node === NONE ? undefined : this.#nodes.version[node];
+  }
+
+  #imageAt(head: number, version: number): number {
+    const node = this.#nodeAt(head, version);
+    return node === NONE ? COLD : this.#nodes.image[node]!;
+  }
+
+  #nodeAt(head: number, version: number): number {
+    const nodes = this.#nodes;
+    let node = head;
+    while (node !== NONE && nodes.version[node]! > version) node = nodes.older[node]!;
+    return node === NONE || nodes.end[node]! <= version ? NONE : node;
+  }
+
+  /** Returns all images of a marked version, by page. */
+  allAt(version: number): Map<number, number> {
+    const images = new Map<number, number>();
+    for (const [page, head] of this.#heads) {
+      const image = this.#imageAt(head, version);
+      if (image !== COLD) images.set(page, image);
+    }
+    return images;
+  }
+
+  /** Makes an image the content of a page from `version` on, which is the newest one. */
+  replace(page: number, image: number, version: number): void {
+    const nodes = this.#nodes;
+    const node = nodes.allocate();
+    const older = this.#heads.get(page) ?? NONE;
+    nodes.page[node] = page;
+    nodes.version[node] = version;
+    nodes.end[node] = Infinity;
+    nodes.image[node] = image;
+    nodes.older[node] = older;
+    nodes.newer[node] = NONE;
+    this.#heads.set(page, node);
+    if (older === NONE) return;
+    nodes.newer[older] = node;
+    if (nodes.end[older] === Infinity) this.#end(older, version);
+  }
+
+  /** Ends the current images of the selected pages at `version`, which is the newest one. */
+  endAll(version: number, isSelected: (page: number) => boolean): void {
+    for (const [page, head] of this.#heads) {
+      if (this.#nodes.end[head] === Infinity && isSelected(page)) this.#end(head, version);
+    }
+  }
+
+  /** Ends the images that are unchanged since `version` at that version, except page 1. Returns their pages. */
+  evict(version: number): number[] {
+    const nodes = this.#nodes;
+    const pages: number[] = [];
+    for (const [page, head] of this.#heads) {
+      if (page === 1 || nodes.version[head]! > version || nodes.end[head] !== Infinity) continue;
+      // This lets the result of `markBefore` retain the image.
+      nodes.version[head] = Math.min(nodes.version[head]!, justBefore(version));
+      this.#end(head, version);
+      pages.push(page);
+    }
+    return pages;
+  }
+
+  /** Removes the images of all versions after `version`, which must be the newest marked one. */
+  undo(version: number): void {
+    const nodes = this.#nodes;
+    const newest = this.#marks.at(-1)!.version;
+    assert(newest === version, `version ${newest} is pinned and cannot be undone`);
+    for (const [page, first] of this.#heads) {
+      let head = first;
+      while (head !== NONE && nodes.version[head]! > version) {
+        if (nodes.end[head] !== Infinity) this.#unretain(head);
+        this.#remove(head);
+        head = this.#heads.get(page) ?? NONE;
+      }
+      // The mark has kept the image of that version, which is the current one again.
+      if (head !== NONE && nodes.end[head]! > version && nodes.end[head] !== Infinity) {
+        this.#unretain(head);
+        nodes.end[head] = Infinity;
+      }
+    }
+  }
+
+  /** Frees all images. */
+  destroy(): void {
+    for (const head of this.#heads.values()) {
+      for (let node = head; node !== NONE; node = this.#nodes.older[node]!) this.#slabs.free(this.#nodes.image[node]!);
+    }
+    this.#heads.clear();
+    // `recycle` may still be called, and must not free them again: others have the memory now.
+    this.#pending.length = 0;
+  }
+
+  #end(node: number, version: number): void {
+    this.#nodes.end[node] = version;
+    this.#retainOrFree(node);
+  }
+
+  /** Gives a replaced image to the newest mark that needs it, or frees it if none does. */
+  #retainOrFree(node: number): void {
+    const nodes = this.#nodes;
+    const position = this.#marksBefore(nodes.end[node]!) - 1;
+    const mark = position >= 0 ? this.#marks[position]! : undefined;
+    if (mark !== undefined && mark.version >= nodes.version[node]!) {
+      mark.retain(node);
+      this.retainedCount++;
+    } else {
+      this.#remove(node);
+    }
+  }
+
+  #unretain(node: number): void {
+    this.#allMarks[this.#nodes.owner[node]!]!.remove(node);
+    this.retainedCount--;
+  }
+
+  /** Removes a node from its page's chain, and frees it and its image. */
+  #remove(node: number): void {
+    const nodes = this.#nodes;
+    const older = nodes.older[node]!;
+    const newer = nodes.newer[node]!;
+    if (older !== NONE) nodes.newer[older] = newer;
+    if (newer !== NONE) nodes.older[newer] = older;
+    else if (older !== NONE) this.#heads.set(nodes.page[node]!, older);
+    else this.#heads.delete(nodes.page[node]!);
+    this.#slabs.free(nodes.image[node]!);
+    nodes.free(node);
+  }
+
+  // --- Marks ------------------------------------------------------------------------------------------------------
+
+  get oldestMark(): number {
+    return this.#marks[0]!.version;
+  }
+
+  /** Returns whether a version from `from` to before `end` is marked. */
+  hasMarkIn(from: number, end: number): boolean {
+    return this.#marksBefore(end) > this.#marksBefore(from);
+  }
+
+  /** Returns the number of marks with a lower version. */
+  #marksBefore(version: number): number {
+    let low = 0;
+    let high = this.#marks.length;
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (this.#marks[middle]!.version < version) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+
+  mark(version: number): Mark {
+    const position = this.#marksBefore(version);
+    const present = this.#marks[position];
+    if (present?.version === version) {
+      present.references++;
+      return present;
+    }
+    let mark = this.#freeMarks.pop();
+    if (mark === undefined) {
+      mark = new Mark(this.#nodes, this.#allMarks.length);
+      this.#allMarks.push(mark);
+    }
+    mark.version = version;
+    mark.references = 1;
+    if (position === this.#marks.length) this.#marks.push(mark);
+    else this.#marks.splice(position, 0, mark);
+    return mark;
+  }
+
+  /** Returns a mark that keeps the images that `evict(version)` ends. */
+  markBefore(version: number): Mark {
+    return this.mark(justBefore(version));
+  }
+
+  /** Returns whether this was the last reference to the mark. */
+  release(mark: Mark): boolean {
+    assert(mark.references > 0, `version ${mark.version} released more often than pinned`);
+    if (--mark.references > 0) return false;
+    const position = this.#marksBefore(mark.version);
+    if (position === this.#marks.length - 1) this.#marks.pop();
+    else this.#marks.splice(position, 1);
+    this.#examine(mark, EXAMINE_AT_ONCE);
+    return true;
+  }
+
+  get hasPending(): boolean {
+    return this.#pending.length > 0;
+  }
+
+  /** Examines up to `limit` images of released marks. Returns whether there are more. */
+  recycle(limit: number): boolean {
+    let examined = 0;
+    for (let mark = this.#pending.pop(); mark !== undefined; mark = this.#pending.pop()) {
+      examined += this.#examine(mark, limit - examined);
+      if (examined >= limit) break;
+    }
+    return this.#pending.length > 0;
+  }
+
+  /** Examines up to `limit` images of a released mark, and returns their number. `recycle` examines the rest. */
+  #examine(mark: Mark, limit: number): number {
+    for (let examined = 0; examined < limit; examined++) {
+      const node = mark.take();
+      if (node === NONE) {
+        this.#freeMarks.push(mark);
+        return examined;
+      }
+      this.retainedCount--;
+      this.#retainOrFree(node);
+    }
+    this.#pending.push(mark);
+    return limit;
+  }
+}

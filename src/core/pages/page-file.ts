@@ -1,0 +1,196 @@
+/**
+ * Reads and writes the slots of the page file, through the cache. Each thread has its own `PageFile` on the same file
+ * descriptor. All methods block, and throw `DamagedSlot` or the errors of `BlockingFile`.
+ */
+
+import type { BlockingFile, FileHandle, OpenBlocking } from '../../base/lib/blocking-file.ts';
+import { allocateCache, PageCache, type CacheMemory } from './page-cache.ts';
+import { ReadAhead } from './read-ahead.ts';
+import { PAGE_SIZE } from './slabs.ts';
+import { Slots, type Claim } from './slots.ts';
+import { checksumOf, DamagedSlot, entryOf, tableOf, type StoredVersion } from './stored-version.ts';
+
+/** What another thread needs to use the file. */
+export interface SharedPageFile {
+  readonly handle: FileHandle;
+  readonly cache: CacheMemory | undefined;
+  readonly counters: Int32Array;
+}
+
+/** Indexes in `counters`. */
+const HITS = 0;
+const MISSES = 1;
+const SUSPECT = 2;
+
+/** The cache size if the process may not reserve the configured size. */
+const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
+/** Only reads grow the cache beyond this size. It never shrinks, and a bulk load may never be read. */
+const WRITTEN_CACHE_BYTES = 64 * 2 ** 20;
+/** Consecutive slots are written with one system call, up to this many. */
+const RUN_PAGES = 64;
+
+let run: Uint8Array | undefined;
+const location = new Int32Array(2);
+const tableWords = new Int32Array(PAGE_SIZE / 4);
+const tableBytes = new Uint8Array(tableWords.buffer);
+
+export class PageFile {
+  readonly file: BlockingFile;
+  readonly slots: Slots;
+  readonly #counters: Int32Array;
+  readonly #ahead: ReadAhead;
+  #cache: PageCache | undefined = undefined;
+  /** The size of the cache, until it is allocated. Small databases never need it. */
+  #cacheBytes = 0;
+  /** Pages of this thread only go to empty cache lines, so that a scan does not displace what others use. */
+  isScanner = false;
+  /** Tables whose damage was verified: their expected checksums, by slot. Writers replace them (`VersionWriter`). */
+  readonly lostTables: Map<number, number> = new Map();
+
+  /** Opens the file on the node's thread. `bytes` is its size. */
+  static open(file: BlockingFile, bytes: number, cacheBytes: number): PageFile {
+    const counters = new Int32Array(new SharedArrayBuffer(4 * 3));
+    const opened = new PageFile(file, new Slots(Math.ceil(bytes / PAGE_SIZE)), counters);
+    opened.#cacheBytes = cacheBytes;
+    return opened;
+  }
+
+  /** Opens the file on another thread, which can write only if it has a claim. */
+  static attach(open: OpenBlocking, shared: SharedPageFile, claim?: Claim): PageFile {
+    const attached = new PageFile(open(shared.handle), new Slots(claim ?? 0), shared.counters);
+    attached.#cache = shared.cache && new PageCache(shared.cache);
+    return attached;
+  }
+
+  private constructor(file: BlockingFile, slots: Slots, counters: Int32Array) {
+    this.file = file;
+    this.slots = slots;
+    this.#counters = counters;
+    this.#ahead = new ReadAhead(file, (version, page) => this.locate(version, page)[0]!);
+  }
+
+  share(): SharedPageFile {
+    return { handle: this.file.handle, cache: this.#usedCache?.memory, counters: this.#counters };
+  }
+
+  get #usedCache(): PageCache | undefined {
+    if (this.#cacheBytes === 0 || this.slots.count === 1) return this.#cache;
+    try {
+      this.#cache = new PageCache(allocateCache(this.#cacheBytes));
+    } catch {
+      this.#cache = new PageCache(allocateCache(FALLBACK_CACHE_BYTES));
+    }
+    this.#cacheBytes = 0;
+    return this.#cache;
+  }
+
+  /** The bytes of memory that the cache has used so far. */
+  get heldCacheBytes(): number {
+    return this.#cache?.heldBytes ?? 0;
+  }
+
+  /** Removes an outdated slot from the cache, which then reuses its memory instead of growing. It stays readable. */
+  uncache(slot: number): void {
+    this.#cache?.invalidate(slot);
+  }
+
+  /** Returns the page reads of all threads since the last call. The counts are approximate. */
+  takeReads(): { readonly hits: number; readonly misses: number } {
+    return { hits: Atomics.exchange(this.#counters, HITS, 0), misses: Atomics.exchange(this.#counters, MISSES, 0) };
+  }
+
+  /** Asks the node's thread to verify a slot that could not be read. */
+  suspect(slot: number): void {
+    Atomics.store(this.#counters, SUSPECT, slot);
+  }
+
+  /** Returns a slot that was passed to `suspect` since the last call, or 0. */
+  takeSuspect(): number {
+    return Atomics.exchange(this.#counters, SUSPECT, 0);
+  }
+
+  /** Copies a page of a version to `target`. Returns whether it had to read the disk. */
+  read(version: StoredVersion, page: number, target: Uint8Array, at: number, fillsCache = true): boolean {
+    const found = this.locate(version, page);
+    const slot = found[0]!;
+    const checksum = found[1]!;
+    if (this.#readCached(slot, checksum, target, at)) return false;
+    const isScan = this.#ahead.isScanning(page);
+    const hasAdvanced = isScan && this.#ahead.advance(version, page, slot);
+    let content = isScan ? this.#ahead.read(slot, checksum) : undefined;
+    const hasWaited = content === undefined || hasAdvanced;
+    if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
+    else target.set(content, at);
+    // The cache never shrinks, so data that is scanned only once stays out of it.
+    if (fillsCache && (!isScan || this.#cache?.isRescanned(slot) === true)) this.#fill(slot, checksum, content);
+    return hasWaited;
+  }
+
+  /** Returns the slot and checksum of a page, in an array that the next call overwrites. */
+  locate({ root }: StoredVersion, page: number): Int32Array {
+    const slot = root[2 * tableOf(page)] ?? 0;
+    if (slot === 0) return location.fill(0);
+    const checksum = root[2 * tableOf(page) + 1]!;
+    const entry = entryOf(page);
+    const cache = this.#usedCache;
+    if (cache?.readEntry(slot, checksum, entry, location) === true) return location;
+    this.#load(slot, checksum, tableBytes);
+    cache?.fill(slot, checksum, tableBytes);
+    location[0] = tableWords[entry]!;
+    location[1] = tableWords[entry + 1]!;
+    return location;
+  }
+
+  /** Copies a slot to `target`, without filling the cache. Returns whether it had to read the disk. */
+  readSlot(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
+    if (this.#readCached(slot, checksum, target, at)) return false;
+    this.#load(slot, checksum, target.subarray(at, at + PAGE_SIZE));
+    return true;
+  }
+
+  /** Returns false if the slot must be read from the disk. */
+  #readCached(slot: number, checksum: number, target: Uint8Array, at: number): boolean {
+    if (slot === 0) {
+      target.fill(0, at, at + PAGE_SIZE);
+      return true;
+    }
+    const isHit = this.#usedCache?.read(slot, checksum, target, at) === true;
+    this.#counters[isHit ? HITS : MISSES]!++;
+    return isHit;
+  }
+
+  #fill(slot: number, checksum: number, content: Uint8Array): void {
+    const cache = this.#cache;
+    if (!this.isScanner || cache?.hasRoomFor(slot) === true) cache?.fill(slot, checksum, content);
+  }
+
+  #load(slot: number, checksum: number, target: Uint8Array): void {
+    try {
+      this.file.read(target, slot * PAGE_SIZE);
+      if (checksumOf(target) !== checksum) throw new DamagedSlot(slot);
+    } catch (error) {
+      this.suspect(slot);
+      throw error;
+    }
+  }
+
+  /** Writes `content(i)` to `slots[i]`, without a sync. Returns the checksums. */
+  write(slots: Int32Array, content: (index: number) => Uint8Array, fillsCache: boolean): Int32Array {
+    const buffer = (run ??= new Uint8Array(RUN_PAGES * PAGE_SIZE));
+    const cache = this.#usedCache;
+    const checksums = new Int32Array(slots.length);
+    let first = 0;
+    for (const [i, slot] of slots.entries()) {
+      const end = (i - first + 1) * PAGE_SIZE;
+      const copy = buffer.subarray(end - PAGE_SIZE, end);
+      copy.set(content(i));
+      checksums[i] = checksumOf(copy);
+      if (fillsCache) cache?.fill(slot, checksums[i], copy, WRITTEN_CACHE_BYTES);
+      else this.uncache(slot);
+      if (slots[i + 1] === slot + 1 && end < buffer.length) continue;
+      this.file.write(buffer.subarray(0, end), slots[first]! * PAGE_SIZE);
+      first = i + 1;
+    }
+    return checksums;
+  }
+}

@@ -1,0 +1,451 @@
+/**
+ * One database as a versioned page store (docs/internals/architecture.md). A *version* is the state after one
+ * transaction. A reader *pins* a version and reads from it for as long as it needs. The writer publishes a `WriteSet` as
+ * the next version. Two versions are special: the *newest* one is the result of the last transaction, committed or not,
+ * and the *committed* one is stored by a quorum. The versions between them are in batches: those in flight were sealed
+ * for replication, and the open batch collects new versions.
+ *
+ * Recently changed pages have *images* in memory (`image-chains.ts`). All others are *cold*: they are in the version's
+ * *base* in the page file. Condition: there is one writer at a time, and it starts from the newest version. The VFS
+ * ensures that with its lock.
+ *
+ * Invariants
+ * 1. Version numbers only grow and are never reused, not even after an undo. SQLite sees them as the change counter,
+ *    and its page caches depend on that.
+ * 2. committed <= end of each batch in flight, in order <= newest.
+ * 3. Each page can be read at each *marked* version: those that are pinned, committed, the newest, or the end of a
+ *    batch in flight. Images and bases that no marked version needs are released.
+ * 4. A database has at least one page and no holes. Page 1 always has an image.
+ * 5. A version does not show pages beyond its size.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { Flush } from './flush.ts';
+import { LOCK_BYTE_PAGE, sizeField, writeTemplate } from './header.ts';
+import { ImageChains } from './image-chains.ts';
+import type { Mark } from './mark.ts';
+import { COLD, type PageLimits, type PagePool, type VersionPages } from './page-pool.ts';
+import { PageSet } from './page-set.ts';
+import { shareVersion, type SharedVersion } from './shared-version.ts';
+import { Sizes } from './sizes.ts';
+import type { Pin, SqlitePages } from './sqlite-pages.ts';
+import { StoredBases } from './stored-bases.ts';
+import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
+import { WriteSet, type StoredChange } from './write-set.ts';
+import { packPages, type WrittenPages } from './written-pages.ts';
+
+/** The changes from one version to a later one, sealed to become one FRAMES entry. */
+export interface Batch {
+  /** The version that the batch results in. */
+  readonly version: number;
+  /** The size of the database at that version, in pages. */
+  readonly size: number;
+  /**
+   * Whether the database becomes smaller or is deleted. C dqlite 1.11.1 cannot apply that (raft and disk spec section
+   * 4.4).
+   */
+  readonly shrinks: boolean;
+  /** The changed pages, without those beyond the size. */
+  readonly pages: readonly number[] | Int32Array;
+  /** Whether the batch has a `StoredChange`, so that any page may have become cold. */
+  readonly hasSpilled: boolean;
+}
+
+/** A pin that also keeps the version's images and slots in place, for readers that the store cannot notify. */
+export interface Hold {
+  readonly version: number;
+  /**
+   * Returns the version for another thread, which may read it until `release`. With `changes`, a write set that began
+   * on this version, the other thread sees these too. Throws like `WriteSet.finish`.
+   */
+  share(changes?: WriteSet): SharedVersion;
+  /** Returns the version's base, and keeps its slots intact until `release`. */
+  retainBase(): StoredVersion;
+  release(): void;
+}
+
+/** A generation and a 32-bit schema cookie must fit into one safe integer. */
+const MAX_GENERATIONS = 2 ** 21;
+
+export class PageStore implements SqlitePages {
+  readonly pool: PagePool;
+  readonly #images: ImageChains;
+  readonly #bases: StoredBases;
+  readonly #sizes: Sizes;
+  /** The first version and the number of each schema generation that can still be read, in ascending order. */
+  readonly #generations = [{ from: 0, number: 0 }];
+  #newest: number;
+  #lastIssued: number;
+  #committed: Mark;
+  readonly #inFlight = new Queue<{ readonly batch: Batch; readonly mark: Mark }>();
+  /** The pages that the open batch has changed in memory, and in the page file. */
+  #touched = new Set<number>();
+  #spilled: PageSet | undefined = undefined;
+  /** The marks of each open hold. The first one is its version. */
+  readonly #holds = new Set<Mark[]>();
+  mayShrink = true;
+
+  /**
+   * Creates a database with one version, which is committed. By default this is version 1 of a new database, with one
+   * page (raft and disk spec section 4.4).
+   */
+  constructor(pool: PagePool, shared?: SharedVersion) {
+    const { version, size, stored } = shared ?? { version: 1, size: 1, stored: NOTHING_STORED };
+    this.pool = pool;
+    this.#images = new ImageChains(pool.slabs);
+    this.#bases = new StoredBases(pool, stored);
+    this.#newest = version;
+    this.#lastIssued = version;
+    this.#sizes = new Sizes(version, size);
+    pool.databasePages += size;
+    if (shared === undefined) {
+      this.#images.replace(1, pool.slabs.allocate(), version);
+      writeTemplate(this.firstPage(version), 0);
+    }
+    shared?.pages.forEach((page, i) => this.#images.replace(page, shared.images[i]!, version));
+    this.#committed = this.#images.mark(version);
+  }
+
+  /** The version of the last transaction, committed or not. */
+  get newest(): number {
+    return this.#newest;
+  }
+
+  /** The newest version that a quorum has stored. */
+  get committed(): number {
+    return this.#committed.version;
+  }
+
+  /** The size of the newest version in pages. */
+  get size(): number {
+    return this.#sizes.newest;
+  }
+
+  get limits(): PageLimits {
+    return this.pool.limits;
+  }
+
+  /** The present size, and a smaller one, are allowed even if all databases together exceed their limit. */
+  mayHave(size: number): boolean {
+    return size <= this.size || this.pool.databasePages - this.size + size <= this.limits.maxDatabasePages;
+  }
+
+  /** The number of images that only older versions need. */
+  get retainedImages(): number {
+    return this.#images.retainedCount;
+  }
+
+  /** Whether an older version needs slots in the page file that the newest one may not. */
+  get hasOldBases(): boolean {
+    return this.#bases.count > 1;
+  }
+
+  /** Whether versions were published since the last seal. */
+  get hasOpenBatch(): boolean {
+    return this.#newest !== this.#sealedVersion;
+  }
+
+  get #sealedVersion(): number {
+    return this.#inFlight.peekLast()?.batch.version ?? this.#committed.version;
+  }
+
+  /** An upper bound on the number of changed pages in the open batch. */
+  get openBatchPages(): number {
+    return this.#touched.size + (this.#spilled?.size ?? 0);
+  }
+
+  // --- Reading marked versions ------------------------------------------------------------------------------------
+
+  sizeAt(version: number): number {
+    return this.#sizes.at(version);
+  }
+
+  read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    const image = this.#images.at(page, version);
+    if (image === COLD) return this.pool.copyCold(this.baseAt(version), page, target, at, from, size);
+    this.pool.copy(image, target, at, from, size);
+    return false;
+  }
+
+  unchangedSince(page: number, version: number): number {
+    // A base that a spilled transaction has published may differ in any page.
+    return this.#images.writerOf(page, version) ?? this.#bases.at(version).from;
+  }
+
+  /** Like `PagePool.content`. A view is valid until the store changes, or while the version is held. */
+  page(page: number, version: number, buffer?: Uint8Array): Uint8Array {
+    return this.pool.content(this.#images.at(page, version), this.baseAt(version), page, buffer);
+  }
+
+  firstPage(version: number): Uint8Array {
+    return this.pool.slabs.view(this.#images.at(1, version));
+  }
+
+  schemaCookieAt(version: number): number {
+    return this.pool.schemaCookieOf(this.#images.at(1, version));
+  }
+
+  schemaGenerationAt(version: number): number {
+    const generations = this.#generations;
+    let i = generations.length - 1;
+    while (i > 0 && generations[i]!.from > version) i--;
+    return generations[i]!.number;
+  }
+
+  /** Must be called if the next version can have the schema cookie of an earlier, different schema. */
+  beginSchemaGeneration(): void {
+    const generations = this.#generations;
+    while (generations.length > 1 && generations[1]!.from <= this.#images.oldestMark) generations.shift();
+    generations.push({ from: this.#lastIssued + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
+  }
+
+  /** Returns the image of a page, or COLD. Only the `pages` module may use it. */
+  imageAt(page: number, version: number): number {
+    return this.#images.at(page, version);
+  }
+
+  /** Returns the stored version that has the cold pages of a version. */
+  baseAt(version: number): StoredVersion {
+    return this.#bases.at(version).stored;
+  }
+
+  /** Returns the complete copy of a version in the page file, or undefined if some of its pages are only in memory. */
+  storedAt(version: number): StoredVersion | undefined {
+    const { from, stored } = this.#bases.at(version);
+    return from === version ? stored : undefined;
+  }
+
+  pagesAt(version: number): VersionPages {
+    return { size: this.sizeAt(version), images: this.#images.allAt(version), stored: this.baseAt(version) };
+  }
+
+  /** Keeps a version readable until `unpin`. It must be the newest, the committed or an already pinned one. */
+  pin(version: number): Pin {
+    return this.#images.mark(version);
+  }
+
+  unpin(pin: Pin): void {
+    const images = this.#images;
+    if (!images.release(pin as Mark) || this.#bases.count === 1) return;
+    this.#bases.keep((from, end) => end === Infinity || images.hasMarkIn(from, end));
+  }
+
+  /** Like `pin`, for a committed version. */
+  hold(version: number): Hold {
+    const marks = [this.#images.mark(version)];
+    const bases = new Set<StoredVersion>();
+    const slots = this.pool.file?.slots;
+    this.#holds.add(marks);
+    const retainBase = (): StoredVersion => {
+      const base = this.baseAt(version);
+      if (!bases.has(base)) slots?.retain(base);
+      bases.add(base);
+      return base;
+    };
+    const share = (changes?: WriteSet): SharedVersion => {
+      retainBase();
+      return shareVersion(this.pool, version, changes?.preview() ?? this.pagesAt(version));
+    };
+    const release = (): void => {
+      this.#holds.delete(marks);
+      for (const mark of marks) this.unpin(mark);
+      for (const base of bases) slots?.release(base);
+    };
+    return { version, share, retainBase, release };
+  }
+
+  // --- Writing ----------------------------------------------------------------------------------------------------
+
+  /** Returns an empty write set on top of a version, by default the newest one. Only the latter can be published. */
+  begin(version: number = this.#newest): WriteSet {
+    return new WriteSet(this.pool, this.sizeAt(version), () => this.pagesAt(version));
+  }
+
+  /** Returns a write set on top of the committed version, with these pages as they are in a later version. */
+  beginWith(pages: Iterable<number>, version: number): WriteSet {
+    const set = this.begin(this.committed);
+    for (const page of pages) {
+      const isLinked = this.#images.at(page, version) === COLD && set.link(page, this.baseAt(version));
+      if (!isLinked) set.write(page, this.page(page, version));
+    }
+    return set;
+  }
+
+  /**
+   * Publishes a transaction as the newest version. It must have begun on the version that was the newest until now. A
+   * write set is empty afterwards. If `writer` is the writer's pin, it is released, and a pin of the new version is
+   * returned. Throws like `WriteSet.finish`, and then changes nothing.
+   */
+  publish(change: WriteSet | StoredChange, writer?: Pin): Pin | undefined {
+    const stored = change instanceof WriteSet ? change.finish() : change;
+    const size = stored?.stored.size ?? (change as WriteSet).size;
+    const baseSize = this.size;
+    const version = this.#issueVersion(size);
+    // Release the writer's old pin first, so that it does not protect the images that this version replaces.
+    const pin = writer && this.pin(version);
+    if (writer !== undefined) this.unpin(writer);
+    if (stored !== undefined) this.#publishStored(stored, version);
+    else this.#publishImages(change as WriteSet, version);
+    if (size < baseSize) this.#images.endAll(version, page => page > size);
+    if (change instanceof WriteSet) change.discard();
+    return pin;
+  }
+
+  #issueVersion(size: number): number {
+    this.#newest = ++this.#lastIssued;
+    this.pool.databasePages += size - this.size;
+    if (size !== this.size) this.#sizes.change(this.#newest, size);
+    return this.#newest;
+  }
+
+  #publishImages(set: WriteSet, version: number): void {
+    set.fillGaps();
+    for (const [page, image] of set.images) {
+      this.#images.replace(page, image, version);
+      this.#touched.add(page);
+    }
+    set.images.clear();
+  }
+
+  #publishStored({ stored, firstPage, pages }: StoredChange, version: number): void {
+    this.#bases.add(version, stored);
+    this.#images.endAll(version, page => page !== 1);
+    this.#images.replace(1, this.pool.store(firstPage), version);
+    const spilled = (this.#spilled ??= new PageSet());
+    for (const page of pages) spilled.add(page);
+  }
+
+  skipVersion(): void {
+    this.#lastIssued++;
+  }
+
+  /** Seals the open batch: returns the pages that have changed since the last seal. */
+  seal(): Batch {
+    assert(this.hasOpenBatch, 'nothing to seal');
+    const version = this.#newest;
+    const { size } = this;
+    const spilled = this.#spilled;
+    if (spilled !== undefined) for (const page of this.#touched) spilled.add(page);
+    // The lock-byte page reads as zeros, and is never replicated.
+    const isReplicated = (page: number): boolean => page <= size && page !== LOCK_BYTE_PAGE;
+    const pages = spilled?.toArray().filter(isReplicated) ?? [...this.#touched].filter(isReplicated);
+    const sizeBefore = this.sizeAt(this.#sealedVersion);
+    assert(size === sizeBefore || pages.length === 0 || pages.includes(1), 'a batch that changes the size has page 1');
+    // A size field of 0 deletes the database.
+    const isDeletion = pages.length === 1 && pages[0] === 1 && sizeField(this.firstPage(version)) === 0;
+    const batch = { version, size, shrinks: size < sizeBefore || isDeletion, pages, hasSpilled: spilled !== undefined };
+    this.#inFlight.push({ batch, mark: this.#images.mark(version) });
+    this.#clearOpenBatch();
+    return batch;
+  }
+
+  #clearOpenBatch(): void {
+    this.#touched = new Set();
+    this.#spilled = undefined;
+  }
+
+  /** Seals the open batch of a runner's store, and returns it for the node's store. Throws like `PageFile`. */
+  exportBatch(): WrittenPages | StoredChange {
+    const { version, size, pages, hasSpilled } = this.seal();
+    if (!hasSpilled) return { size, pages: packPages(pages as number[], page => this.page(page, version)) };
+    // The node's claim protects the slots, so the flush need not be closed.
+    const stored = this.storedAt(version) ?? new Flush(this.pool, this.pagesAt(version)).finish();
+    return { stored, firstPage: this.firstPage(version).slice(), pages: pages as Int32Array };
+  }
+
+  /** A quorum has stored the oldest batch in flight: its version becomes the committed one. Returns the batch. */
+  commit(): Batch {
+    const oldest = this.#inFlight.shift();
+    assert(oldest !== undefined, 'no batch is in flight');
+    const previous = this.#committed;
+    this.#committed = oldest.mark;
+    this.unpin(previous);
+    this.#sizes.forget(this.#images.oldestMark);
+    return oldest.batch;
+  }
+
+  /**
+   * Publishes and commits changes from the log or from a leader. There must be no uncommitted versions. Returns the
+   * changes as a batch.
+   */
+  apply(change: WriteSet | StoredChange): Batch {
+    assert(this.#newest === this.committed, 'changes of another node cannot follow uncommitted ones');
+    try {
+      this.publish(change);
+    } catch (error) {
+      // A committed transaction cannot be rejected, so it needs memory if the disk is full.
+      if (!(change instanceof WriteSet) || this.hasOpenBatch) throw error;
+      change.keepInMemory();
+      this.publish(change);
+    }
+    this.seal();
+    return this.commit();
+  }
+
+  /**
+   * Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets
+   * its own images.
+   */
+  applyCopy({ size, images, stored }: VersionPages, firstPage: Uint8Array): Batch {
+    assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
+    const { pool } = this;
+    const shrinks = size < this.size;
+    // The base is missing the images, so it must not count as a complete copy of the new version.
+    this.#bases.add(++this.#lastIssued, stored);
+    const version = this.#issueVersion(size);
+    this.#images.endAll(version, page => page !== 1);
+    for (const [page, image] of images) {
+      if (page !== 1) this.#images.replace(page, pool.store(pool.slabs.view(image)), version);
+    }
+    this.#images.replace(1, pool.store(firstPage), version);
+    const pages = new Int32Array(size < LOCK_BYTE_PAGE ? size : size - 1);
+    for (let i = 0; i < pages.length; i++) pages[i] = i + 1 < LOCK_BYTE_PAGE ? i + 1 : i + 2;
+    const batch = { version, size, shrinks, pages, hasSpilled: true };
+    this.#inFlight.push({ batch, mark: this.#images.mark(version) });
+    return this.commit();
+  }
+
+  /** Removes all versions after the committed one. None of them may be pinned. */
+  undo(): void {
+    const { committed } = this;
+    for (const { mark } of this.#inFlight.drain()) this.#images.release(mark);
+    this.pool.databasePages -= this.size;
+    this.#sizes.undo(committed);
+    this.pool.databasePages += this.size;
+    this.#newest = committed;
+    this.#images.undo(committed);
+    this.#bases.keep(from => from <= committed);
+    this.#clearOpenBatch();
+  }
+
+  // --- Memory -----------------------------------------------------------------------------------------------------
+
+  /**
+   * Makes `stored`, the result of a `Flush`, the base of a pinned, committed version. Its images end there, as if a
+   * transaction had replaced them, so that only older readers keep them. Returns the pages that have become cold.
+   */
+  evict(version: number, stored: StoredVersion): number[] {
+    // A hold of this or a later version may be using these images. A mark just before the version keeps them.
+    for (const marks of this.#holds) if (marks[0]!.version >= version) marks.push(this.#images.markBefore(version));
+    this.#bases.add(version, stored);
+    return this.#images.evict(version);
+  }
+
+  /** Whether `recycle` has images to examine. */
+  get hasPending(): boolean {
+    return this.#images.hasPending;
+  }
+
+  /** Examines up to `limit` images of released marks. Returns whether there are more. */
+  recycle(limit: number): boolean {
+    return this.#images.recycle(limit);
+  }
+
+  /** Releases all images and bases. The store cannot be used afterwards. */
+  destroy(): void {
+    this.pool.databasePages -= this.size;
+    this.#images.destroy();
+    this.#bases.keep(() => false);
+  }
+}

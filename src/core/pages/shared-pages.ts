@@ -1,0 +1,388 @@
+/**
+ * The newest committed version of a database that another thread has (`shared-table.ts`). A read takes no lock. It copies
+ * pages, and its result counts only if `isIntact` returns true afterwards.
+ *
+ * A transaction of this thread reads a version that the node holds for it. It has the write lock, so that is the newest
+ * version until its end. The pages that it writes stay here, and `letGo` returns them.
+ */
+
+import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
+import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
+import { PageCache } from './page-cache.ts';
+import { PageFile } from './page-file.ts';
+import { COLD, PagePool, type PageLimits } from './page-pool.ts';
+import { NOTICES, placeOf, settle, SIZE, VERSION } from './shared-table.ts';
+import type { HeldVersion, Places, RemotePages, TableNotice } from './shared-table.ts';
+import { PAGE_SIZE, PageSlabs } from './slabs.ts';
+import { keyOf } from './sparse-table.ts';
+import type { Pin, SqlitePages } from './sqlite-pages.ts';
+import { NOTHING_STORED } from './stored-version.ts';
+import { WriteSet } from './write-set.ts';
+import { packPages, type WrittenPages } from './written-pages.ts';
+
+/** How often to look whether the node has entered a version completely. That takes it some microseconds. */
+const MAX_LOOKS = 10_000;
+
+const OVERTAKEN = new Error('concurrent commits invalidated this read');
+
+/** Of a table that has no database. */
+const noCells = (): Int32Array => new Int32Array(placeOf(SIZE) + 2);
+
+/**
+ * Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a
+ * timeout.
+ */
+export type FetchPage = (page: number, answers: Int32Array, seen: number) => boolean;
+
+const scratch = new Uint8Array(PAGE_SIZE);
+
+export class SharedPages implements SqlitePages {
+  readonly mayShrink = true;
+  readonly limits: PageLimits;
+  readonly #pool: PagePool;
+  readonly #openFile: OpenBlocking;
+  readonly #take: () => TableNotice | undefined;
+  readonly #fetch: FetchPage;
+  #base = NOTHING_STORED;
+  #remote: (RemotePages & { readonly lines: PageCache }) | undefined = undefined;
+  #cells: Int32Array = noCells();
+  /** The number of notices of the table that were taken. */
+  #noticesTaken = -1;
+  /** The version that the read sees, as the table counts it, and the size of the database. */
+  #version = 0;
+  #size = 0;
+  /**
+   * The version as SQLite sees it. SQLite keeps its page cache as long as this is the same, so there is a new one after a
+   * read that was not intact.
+   */
+  #label = 1;
+  /** A version that the table has begun to show. */
+  #coming = 0;
+  /** The positions of the stamps that this read relies on, and their values. */
+  #stamps = new Int32Array(64);
+  #stampCount = 0;
+  #isOvertaken = false;
+  #isOpen = false;
+  /** Which one of the tables of the database this is. */
+  #table = 0;
+  /** Of the schema when the latest transaction began. */
+  #cookie = -1;
+  /** Whether a transaction of this thread is open. */
+  #isHeld = false;
+  /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
+  #written: WriteSet | undefined = undefined;
+  /**
+   * The pages that the last transaction changed, until the next read or transaction starts. A query whose user function
+   * has ended the transaction is still running then, and nobody will call `isIntact` for it.
+   */
+  #outdated: ReadonlySet<number> | undefined = undefined;
+  readonly #mark = { version: 0 };
+  readonly #own = new Int32Array(new SharedArrayBuffer(4));
+  /**
+   * Whether SQLite may have parsed a schema that never was, or that another one has replaced under the same cookie. To be
+   * reset by the caller, when SQLite has forgotten it.
+   */
+  isSchemaDoubtful = false;
+
+  /**
+   * `take` returns the next notice that has come; undefined if there is none. `spare`: memory for the pages of
+   * transactions, which all databases of this thread share.
+   */
+  constructor(
+    take: () => TableNotice | undefined,
+    openFile: OpenBlocking,
+    spare: Uint8Array[] = [],
+    fetch: FetchPage = () => false,
+  ) {
+    this.#fetch = fetch;
+    this.#take = take;
+    this.#openFile = openFile;
+    this.#pool = new PagePool(new PageSlabs(spare));
+    this.limits = this.#pool.limits;
+  }
+
+  /** Handles a notice. To be called between reads. */
+  received(notice: TableNotice): void {
+    switch (notice.kind) {
+      case 'table':
+        // Others have committed, and the stamps of the new table would not show it to an open transaction.
+        if (this.#isHeld) this.#isOvertaken = true;
+        this.#cells = notice.cells;
+        this.#table = notice.number;
+        this.#attach(notice.places);
+        this.#noticesTaken = -1;
+        this.#coming = 0;
+        this.#isOpen = true;
+        this.#doubt();
+        return;
+      case 'places':
+        this.#attach(notice.places);
+        return;
+      case 'closed':
+        this.close();
+    }
+  }
+
+  #attach({ memories, base, file, remote }: Places): void {
+    this.#remote = remote && { ...remote, lines: new PageCache(remote.cache) };
+    this.#pool.slabs.attach(memories);
+    this.#pool.file = file && PageFile.attach(this.#openFile, file);
+    this.#base = base;
+  }
+
+  /** Whether the node lets this thread read. */
+  get isOpen(): boolean {
+    return this.#isOpen;
+  }
+
+  /** Drops all memory of the node. */
+  close(): void {
+    this.#isOpen = false;
+    this.#attach({ memories: [], base: NOTHING_STORED, file: undefined });
+  }
+
+  /** As `close`, but notices of another table will come. */
+  restart(): void {
+    this.close();
+    this.#cells = noCells();
+    this.#noticesTaken = -1;
+  }
+
+  #takeNotices(): void {
+    let cells: Int32Array;
+    do {
+      cells = this.#cells;
+      // Count first: a notice that comes meanwhile is taken at the next look.
+      const count = Atomics.load(cells, NOTICES);
+      for (let notice = this.#take(); notice !== undefined; notice = this.#take()) this.received(notice);
+      this.#noticesTaken = count;
+    } while (cells !== this.#cells);
+  }
+
+  /** Begins a read of the newest version. Returns false if there is none. */
+  start(): boolean {
+    if (Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) this.#takeNotices();
+    const cells = this.#cells;
+    this.#stampCount = 0;
+    this.#outdated = undefined;
+    this.#isOvertaken = false;
+    let version = Atomics.load(cells, VERSION);
+    for (let looks = 0; version < this.#coming && looks < MAX_LOOKS; looks++) version = Atomics.load(cells, VERSION);
+    if (version !== this.#version) this.#label++;
+    this.#version = version;
+    this.#size = Atomics.load(cells, placeOf(SIZE));
+    this.#isOvertaken = !this.#isOld(Atomics.load(cells, placeOf(SIZE) + 1));
+    return this.#isOpen;
+  }
+
+  #isOld(stamp: number): boolean {
+    if (stamp <= this.#version) return true;
+    this.#coming = stamp;
+    return false;
+  }
+
+  /**
+   * Returns whether the read has seen one version: nothing that it has copied was replaced before. Otherwise its result
+   * means nothing, and neither does its error.
+   */
+  isIntact(): boolean {
+    // The copies must be complete before the stamps are looked at.
+    Atomics.store(this.#own, 0, 0);
+    settle(this.#own);
+    const cells = this.#cells;
+    let isIntact = !this.#isOvertaken && Atomics.load(cells, NOTICES) === this.#noticesTaken;
+    for (let i = 0; isIntact && i < this.#stampCount; i += 2) {
+      isIntact = Atomics.load(cells, this.#stamps[i]!) === this.#stamps[i + 1];
+    }
+    if (!isIntact) this.#doubt();
+    return isIntact;
+  }
+
+  // --- Transactions ---------------------------------------------------------------------------------------------
+
+  /** Begins a transaction. Returns false if the version is not the newest one here. */
+  hold({ table, version }: HeldVersion): boolean {
+    if (!this.start() || this.#isOvertaken || this.#table !== table || this.#version !== version) return false;
+    this.#isHeld = true;
+    // For some statements, such as ALTER TABLE, SQLite does not look whether the schema that it has parsed is the newest.
+    let cookie: number;
+    try {
+      cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
+    } catch (error) {
+      this.#isHeld = false;
+      if (error === OVERTAKEN) return false;
+      throw error;
+    }
+    if (cookie !== this.#cookie) this.isSchemaDoubtful = true;
+    this.#cookie = cookie;
+    return true;
+  }
+
+  /** Whether others have committed something since the transaction began: it has lost the lock. */
+  get hasLostLock(): boolean {
+    return !this.#isOpen || this.#isOvertaken;
+  }
+
+  /** Whether SQLite has committed pages that `letGo` has not returned yet. */
+  get hasCommitted(): boolean {
+    return this.#written !== undefined;
+  }
+
+  /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
+  letGo(): WrittenPages | undefined {
+    const written = this.#written && this.#pack(this.#written);
+    this.#outdated = new Set(this.#written?.images.keys());
+    this.#size = this.sizeAt(this.#label);
+    this.#written = undefined;
+    this.#isHeld = false;
+    this.#pool.slabs.clear();
+    // Nobody knows yet whether the next version will have what SQLite has in its cache.
+    if (written !== undefined) this.#label++;
+    return written;
+  }
+
+  #pack({ size, images }: WriteSet): WrittenPages {
+    const numbers = [...images.keys()].filter(page => page !== LOCK_BYTE_PAGE);
+    return { size, pages: packPages(numbers, page => this.#pool.slabs.view(images.get(page)!)) };
+  }
+
+  /** The image stays as it is while the node holds the version, also when others have committed something. */
+  #heldImageOf(page: number): number {
+    while (!this.hasLostLock) {
+      const cells = this.#cells;
+      const image = Atomics.load(cells, placeOf(page)) - 1;
+      if (!this.#isOld(Atomics.load(cells, placeOf(page) + 1))) break;
+      if (Atomics.load(cells, NOTICES) === this.#noticesTaken) return image;
+      // More slabs or a new base do not invalidate the version.
+      this.#takeNotices();
+      if (cells !== this.#cells) break;
+    }
+    this.#isOvertaken = true;
+    throw OVERTAKEN;
+  }
+
+  #doubt(): void {
+    this.#label++;
+    this.isSchemaDoubtful = true;
+  }
+
+  // --- As SQLite sees it ----------------------------------------------------------------------------------------
+
+  get committed(): number {
+    return this.#label;
+  }
+
+  get newest(): number {
+    return this.#label;
+  }
+
+  sizeAt(_version: number): number {
+    return this.#written?.size ?? this.#size;
+  }
+
+  /** Also throws if a newer version has replaced the page. */
+  read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    if (this.#outdated === undefined) return this.#copy(page, target, at, from, size);
+    this.#stampCount = 0;
+    this.#isOvertaken ||= this.#outdated.has(page);
+    const hasWaited = this.#copy(page, target, at, from, size);
+    if (this.isIntact()) return hasWaited;
+    this.#isOvertaken = true;
+    throw OVERTAKEN;
+  }
+
+  #copy(page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    for (;;) {
+      const image = this.#imageOf(page);
+      if (image !== COLD) {
+        this.#pool.copy(image, target, at, from, size);
+        return false;
+      }
+      if (this.#remote !== undefined) {
+        if (!this.#readCached(page, size === PAGE_SIZE ? target : scratch, size === PAGE_SIZE ? at : 0)) continue;
+        if (size !== PAGE_SIZE) target.set(scratch.subarray(from, from + size), at);
+        return false;
+      }
+      try {
+        return this.#pool.copyCold(this.#base, page, target, at, from, size);
+      } catch (error) {
+        // The node may have replaced the base and reused its slots during the read.
+        if (Atomics.load(this.#cells, NOTICES) === this.#noticesTaken) throw error;
+      }
+    }
+  }
+
+  /** Copies a page from the cache of a partial mirror. On a miss, waits for the page and returns false. */
+  #readCached(page: number, target: Uint8Array, at: number): boolean {
+    const { lines, firstVersion, answers } = this.#remote!;
+    const seen = Atomics.load(answers, 0);
+    const stamp = Atomics.load(this.#cells, placeOf(page) + 1);
+    // The caller's next attempt deals with a change of the page or the table.
+    if (!this.#isOld(stamp) || Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) return false;
+    if (lines.read(page, keyOf(firstVersion, stamp), target, at)) return true;
+    if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
+    this.#isOvertaken = true;
+    throw OVERTAKEN;
+  }
+
+  /** In a partial mirror, the view is valid only until the next read. */
+  firstPage(): Uint8Array {
+    if (this.#remote === undefined) return this.#pool.slabs.view(this.#imageOf(1));
+    this.#copy(1, scratch, 0, 0, PAGE_SIZE);
+    return scratch;
+  }
+
+  #imageOf(page: number): number {
+    if (this.#isHeld) return this.#written?.images.get(page) ?? this.#heldImageOf(page);
+    const cells = this.#cells;
+    const place = placeOf(page);
+    const image = Atomics.load(cells, place) - 1;
+    const stamp = Atomics.load(cells, place + 1);
+    if (this.#isOvertaken || !this.#isOld(stamp) || Atomics.load(cells, NOTICES) !== this.#noticesTaken) {
+      this.#isOvertaken = true;
+      throw OVERTAKEN;
+    }
+    if (this.#stampCount === this.#stamps.length) {
+      const more = new Int32Array(2 * this.#stampCount);
+      more.set(this.#stamps);
+      this.#stamps = more;
+    }
+    this.#stamps[this.#stampCount++] = place + 1;
+    this.#stamps[this.#stampCount++] = stamp;
+    return image;
+  }
+
+  schemaCookieAt(_version: number): number {
+    return this.#remote === undefined ? this.#pool.schemaCookieOf(this.#imageOf(1)) : schemaCookie(this.firstPage());
+  }
+
+  pin(version: number): Pin {
+    this.#mark.version = version;
+    return this.#mark;
+  }
+
+  unpin(_pin: Pin): void {}
+
+  mayHave(_size: number): boolean {
+    return true;
+  }
+
+  begin(version: number = this.#label): WriteSet {
+    return new WriteSet(this.#pool, this.sizeAt(version));
+  }
+
+  /** Keeps the pages for `letGo`. */
+  publish(set: WriteSet): Pin {
+    const { firstPage } = set;
+    if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#label)) {
+      this.isSchemaDoubtful = true;
+    }
+    (this.#written ??= this.begin()).absorb(set);
+    return this.pin(++this.#label);
+  }
+
+  skipVersion(): void {
+    // A query that is still running keeps its pin, and its functions may write again.
+    this.pin(++this.#label);
+  }
+}

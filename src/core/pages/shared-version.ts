@@ -1,0 +1,44 @@
+/** One version of a database as a message for another thread, which reads its pages in place. */
+
+import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
+import { PageFile, type SharedPageFile } from './page-file.ts';
+import { PagePool, type VersionPages } from './page-pool.ts';
+import { PageSlabs } from './slabs.ts';
+import type { Claim } from './slots.ts';
+import type { StoredVersion } from './stored-version.ts';
+import { sortedPages } from './write-set.ts';
+
+export interface SharedVersion {
+  readonly version: number;
+  /** In pages. */
+  readonly size: number;
+  /** The pages that are in memory, in ascending order, and their images. */
+  readonly pages: Int32Array;
+  readonly images: Int32Array;
+  readonly memories: readonly SharedArrayBuffer[];
+  /** Has all other pages. */
+  readonly stored: StoredVersion;
+  readonly file: SharedPageFile | undefined;
+}
+
+/** The images and the stored version must stay valid for as long as the other thread reads them. */
+export function shareVersion(pool: PagePool, version: number, { size, images, stored }: VersionPages): SharedVersion {
+  const pages = sortedPages(images.keys());
+  const places = { pages, images: pages.map(page => images.get(page)!), stored };
+  return { version, size, ...places, memories: pool.slabs.memories, file: pool.file?.share() };
+}
+
+/** Returns the pool for a runner that has received a version. For `spare`, see `PageSlabs`. */
+export function attachPool(
+  { memories, file }: SharedVersion,
+  open: OpenBlocking,
+  spare: Uint8Array[],
+  claim?: Claim,
+): PagePool {
+  const pool = new PagePool(new PageSlabs(spare));
+  pool.slabs.attach(memories);
+  if (file === undefined) return pool;
+  pool.file = PageFile.attach(open, file, claim);
+  pool.file.isScanner = true;
+  return pool;
+}

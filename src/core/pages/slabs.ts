@@ -1,0 +1,97 @@
+/**
+ * Memory for page images: blocks of 4 KiB in slabs of 32 MiB, which all databases of a node share.
+ *
+ * An image is a number, slab * 8192 + position, so the page store can keep its bookkeeping in typed arrays instead of
+ * one object per page. The system provides a slab's memory page by page, when it is first written. Freed images are
+ * reused first, because new memory costs page faults: without that, inserts took three times as long.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+
+export const PAGE_SIZE = 4096;
+/** The number of images in a slab. */
+export const SLAB_IMAGES = 8192;
+/** Threads that read the node's slabs number their own ones from here: no node has 256 GiB of them. */
+const FIRST_PRIVATE_SLAB = 8192;
+
+export class PageSlabs {
+  /** The slabs that this thread allocates from. */
+  readonly #own: Uint8Array[] = [];
+  /** The slabs of the node's thread, if this is another thread. */
+  #foreign: Uint8Array[] = [];
+  /** The number of the first image in `#own`. */
+  readonly #firstImage: number;
+  readonly #free: number[] = [];
+  /** The number of images that were ever used, for which the system has provided memory. */
+  #touched = 0;
+  readonly #spare: Uint8Array[];
+
+  /** A thread that reads the node's slabs passes `spare`, where its transactions leave a slab for the next one. */
+  constructor(spare?: Uint8Array[]) {
+    this.#spare = spare ?? [];
+    this.#firstImage = spare === undefined ? 0 : FIRST_PRIVATE_SLAB * SLAB_IMAGES;
+  }
+
+  /** The memory of the slabs, for `attach` on another thread. Slabs are only ever added. */
+  get memories(): SharedArrayBuffer[] {
+    return this.#own.map(({ buffer }) => buffer as SharedArrayBuffer);
+  }
+
+  get slabCount(): number {
+    return this.#own.length;
+  }
+
+  /** Makes the images of another thread readable here. */
+  attach(memories: readonly SharedArrayBuffer[]): void {
+    this.#foreign = memories.map(memory => new Uint8Array(memory));
+  }
+
+  /** The number of images in use. */
+  get used(): number {
+    return this.#touched - this.#free.length;
+  }
+
+  /** Bytes that the system has provided, including those of free images. */
+  get heldBytes(): number {
+    return this.#touched * PAGE_SIZE;
+  }
+
+  /** Reserves an image. Its content is undefined. */
+  allocate(): number {
+    const freed = this.#free.pop();
+    if (freed !== undefined) return freed;
+    if (this.#touched === this.#own.length * SLAB_IMAGES) {
+      this.#own.push(this.#spare.pop() ?? new Uint8Array(new SharedArrayBuffer(SLAB_IMAGES * PAGE_SIZE)));
+    }
+    return this.#firstImage + this.#touched++;
+  }
+
+  free(image: number): void {
+    assert(image >= this.#firstImage && this.used > 0, 'an image was freed twice, or by another thread');
+    this.#free.push(image);
+  }
+
+  /** Frees all images of this thread. */
+  clear(): void {
+    if (this.#own.length > 0) this.#spare[0] = this.#own[0]!;
+    this.#own.length = 0;
+    this.#free.length = 0;
+    this.#touched = 0;
+  }
+
+  /** Returns the slab that has the image. */
+  bytesOf(image: number): Uint8Array {
+    const own = image - this.#firstImage;
+    return own >= 0 ? this.#own[Math.floor(own / SLAB_IMAGES)]! : this.#foreign[Math.floor(image / SLAB_IMAGES)]!;
+  }
+
+  /** Returns the offset of an image in its slab, in bytes. */
+  offsetOf(image: number): number {
+    return (image % SLAB_IMAGES) * PAGE_SIZE;
+  }
+
+  view(image: number): Uint8Array {
+    const offset = this.offsetOf(image);
+    return this.bytesOf(image).subarray(offset, offset + PAGE_SIZE);
+  }
+}

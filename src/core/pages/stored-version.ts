@@ -1,0 +1,45 @@
+/**
+ * The layout of the page file (raft and disk spec section 5.11). The file is an array of 4 KiB *slots*. A slot holds a
+ * page, or a *table* with the locations of 512 consecutive pages. A location is a slot number and the CRC-32 of that
+ * slot. Slot 0 is never written, and stands for a page or table of zeros.
+ */
+
+import { crc32 } from '../../base/lib/crc32.ts';
+import { PAGE_SIZE } from './slabs.ts';
+
+/** The number of pages that one table describes. */
+export const TABLE_PAGES: number = PAGE_SIZE / 8;
+
+/** One version of a database in the page file. It is immutable, and small enough for a message: 4 kB per GiB. */
+export interface StoredVersion {
+  /** In pages. */
+  readonly size: number;
+  /** The location of each table. */
+  readonly root: Int32Array;
+}
+
+export const NOTHING_STORED: StoredVersion = { size: 0, root: new Int32Array(0) };
+
+export interface StoredDatabase {
+  readonly name: Uint8Array;
+  readonly stored: StoredVersion;
+}
+
+/** Returns the number of the table that describes a page. */
+export const tableOf = (page: number): number => Math.floor((page - 1) / TABLE_PAGES);
+
+/** Returns the index of a page's slot number in its table. The checksum follows it. */
+export const entryOf = (page: number): number => 2 * ((page - 1) % TABLE_PAGES);
+
+export const checksumOf = (slot: Uint8Array): number => crc32(slot) | 0;
+
+/** A slot does not have the content that was written to it. */
+export class DamagedSlot extends Error {
+  override readonly name = 'DamagedSlot';
+  readonly slot: number;
+
+  constructor(slot: number) {
+    super(`the page at offset ${slot * PAGE_SIZE} of the file "pages" has a wrong checksum`);
+    this.slot = slot;
+  }
+}

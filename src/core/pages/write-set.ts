@@ -1,0 +1,246 @@
+/**
+ * The pages that one transaction has written so far. Only its connection sees them until the transaction is published
+ * (`PageStore.publish`) or discarded. SQLite may write a page several times, read it back, and truncate: it does so
+ * when its page cache is full, and in rollbacks.
+ *
+ * A large set *spills* to the page file, where it builds a complete version of the database: its base with the written
+ * pages on top. Publishing it only adopts that version's root. If the disk fails, the pages stay in memory.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { NO_PAGES, type PagePool, type VersionPages } from './page-pool.ts';
+import { PageSet } from './page-set.ts';
+import { PAGE_SIZE } from './slabs.ts';
+import type { StoredVersion } from './stored-version.ts';
+import { VersionWriter } from './version-writer.ts';
+
+/** A complete new version in the page file. Its slots must stay protected until it is published. */
+export interface StoredChange {
+  readonly stored: StoredVersion;
+  readonly firstPage: Uint8Array;
+  /** The pages that differ from the previous version, in ascending order. */
+  readonly pages: Int32Array;
+}
+
+export const sortedPages = (pages: Iterable<number>): Int32Array => Int32Array.from(pages).sort();
+
+const ZEROS = new Uint8Array(PAGE_SIZE);
+const scratch = new Uint8Array(PAGE_SIZE);
+
+export class WriteSet {
+  readonly #pool: PagePool;
+  /** Returns the version that the set began on. */
+  readonly #base: () => VersionPages;
+  /** The images of the written pages that are in memory. Only the `pages` module may use them. */
+  readonly images: Map<number, number> = new Map();
+  /** The size of the database in this transaction so far, in pages. */
+  size: number;
+  /** The last page that still has its content from before the transaction. Later ones are zeros unless written. */
+  baseLimit: number;
+  #writer: VersionWriter | undefined = undefined;
+  /** The written pages that are only in the page file. */
+  #spilled: PageSet | undefined = undefined;
+  /** The smallest size since the last spill. */
+  #writerLimit = Infinity;
+  #spillsAt: number;
+  /** Why the last attempt to spill has failed. */
+  spillFailure: Error | undefined = undefined;
+
+  /** Without a base, the set replaces the whole database, and can be published on any version. */
+  constructor(pool: PagePool, baseSize = 0, base: () => VersionPages = () => NO_PAGES) {
+    this.#pool = pool;
+    this.#base = base;
+    this.#spillsAt = pool.limits.spillPages;
+    this.size = baseSize;
+    this.baseLimit = baseSize;
+  }
+
+  get pageCount(): number {
+    return this.images.size + (this.#spilled?.size ?? 0);
+  }
+
+  /** The number of written pages that are in memory. */
+  get residentCount(): number {
+    return this.images.size;
+  }
+
+  /** A view of page 1 if it was written. It never spills, and the caller may change it. */
+  get firstPage(): Uint8Array | undefined {
+    const image = this.images.get(1);
+    return image === undefined ? undefined : this.#pool.slabs.view(image);
+  }
+
+  /** Returns the free space next to the page file, or Infinity if the set has not spilled. */
+  freeDiskBytes(): number {
+    return this.#writer === undefined ? Infinity : this.#pool.freeDiskBytes();
+  }
+
+  has(page: number): boolean {
+    return this.images.has(page) || this.#spilled?.has(page) === true;
+  }
+
+  /** Like `SqlitePages.read`, for a page that was written. */
+  read(page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
+    const image = this.images.get(page);
+    if (image !== undefined) {
+      this.#pool.copy(image, target, at, from, size);
+      return false;
+    }
+    const hasWaited = this.#writer!.read(page, scratch, 0);
+    target.set(scratch.subarray(from, from + size), at);
+    return hasWaited;
+  }
+
+  /** Writes the page that starts at `at` in `source`. */
+  write(page: number, source: Uint8Array, at = 0): void {
+    const image = this.images.get(page);
+    if (image !== undefined) return this.#pool.overwrite(image, source, at);
+    if (this.images.size >= this.#spillsAt) this.#trySpill();
+    this.images.set(page, this.#pool.store(source, at));
+    this.#spilled?.delete(page);
+    if (page > this.size) this.size = page;
+  }
+
+  /** Writes an unwritten page by referring to its slot in a stored version. Returns false if the disk fails. */
+  link(page: number, source: StoredVersion): boolean {
+    if (this.#writer === undefined && this.spillFailure === undefined) this.#trySpill();
+    if (this.#writer === undefined) return false;
+    if (page > this.size) this.size = page;
+    this.#resize(this.#writer);
+    this.#writer.link(page, source);
+    this.#spilled!.add(page);
+    return true;
+  }
+
+  /** Adds zero pages, because SQLite does not write pages that it allocates and frees within one transaction. */
+  fillGaps(): void {
+    const { images } = this;
+    for (let page = this.baseLimit + 1; page <= this.size; page++) {
+      if (!images.has(page)) images.set(page, this.#pool.store(ZEROS));
+    }
+  }
+
+  /** Takes over the pages of the next transaction. Neither set may have spilled. */
+  absorb(next: WriteSet): void {
+    next.fillGaps();
+    this.truncate(Math.max(1, next.baseLimit));
+    for (const [page, image] of next.images) {
+      this.#drop(page);
+      this.images.set(page, image);
+    }
+    next.images.clear();
+    this.size = next.size;
+  }
+
+  /** Undoes the writes of page 1. */
+  dropFirstPage(): void {
+    this.#drop(1);
+  }
+
+  #drop(page: number): void {
+    const image = this.images.get(page);
+    if (image === undefined) return;
+    this.#pool.slabs.free(image);
+    this.images.delete(page);
+  }
+
+  truncate(size: number): void {
+    assert(size >= 1, 'a database has at least one page');
+    if (size < this.size) {
+      for (const page of this.images.keys()) if (page > size) this.#drop(page);
+      this.#spilled?.deleteAbove(size);
+    }
+    this.size = size;
+    this.baseLimit = Math.min(this.baseLimit, size);
+    this.#writerLimit = Math.min(this.#writerLimit, size);
+  }
+
+  discard(): void {
+    for (const image of this.images.values()) this.#pool.slabs.free(image);
+    this.images.clear();
+    this.#writer?.close();
+    this.#writer = undefined;
+    this.#spilled = undefined;
+  }
+
+  /** Returns where the pages of the new version are, without publishing it. Throws like `finish`. */
+  preview(): VersionPages {
+    const { size } = this;
+    const stored = this.finish()?.stored;
+    if (stored !== undefined) return { size, stored, images: this.images };
+    const base = this.#base();
+    return { size, stored: base.stored, images: new Map([...base.images, ...this.images]) };
+  }
+
+  /**
+   * If the set has spilled, completes its version in the page file. Throws like `PageFile`, and the set stays valid.
+   */
+  finish(): StoredChange | undefined {
+    if (this.#writer === undefined) return undefined;
+    const writer = this.#spill();
+    const firstPage = this.firstPage?.slice() ?? new Uint8Array(PAGE_SIZE);
+    if (this.images.has(1)) writer.write(Int32Array.of(1), () => firstPage);
+    else writer.read(1, firstPage, 0);
+    const changed = new PageSet();
+    for (let page = 1; page <= this.size; page++) if (page > this.baseLimit || this.has(page)) changed.add(page);
+    return { stored: writer.finish(), firstPage, pages: changed.toArray() };
+  }
+
+  /** Stops spilling, and reads the spilled pages back. Throws like `PageFile`. */
+  keepInMemory(): void {
+    this.#spillsAt = Infinity;
+    for (const page of this.#spilled?.toArray() ?? []) {
+      this.#writer!.read(page, scratch, 0);
+      this.write(page, scratch);
+    }
+    this.#writer?.close();
+    this.#writer = undefined;
+  }
+
+  #trySpill(): void {
+    if (this.#pool.file === undefined) return;
+    try {
+      this.#spill();
+      this.spillFailure = undefined;
+    } catch (error) {
+      this.spillFailure = error as Error;
+    }
+    this.#spillsAt = this.images.size + this.#pool.limits.spillPages;
+  }
+
+  /** Moves all pages but the first to the page file. */
+  #spill(): VersionWriter {
+    const writer = (this.#writer ??= this.#startWriter());
+    const spilled = (this.#spilled ??= new PageSet());
+    this.#resize(writer);
+    const pages = sortedPages(this.images.keys()).filter(page => page !== 1);
+    writer.write(pages, page => this.#pool.slabs.view(this.images.get(page)!));
+    for (const page of pages) {
+      spilled.add(page);
+      this.#drop(page);
+    }
+    return writer;
+  }
+
+  /** Applies the truncations since the last spill. */
+  #resize(writer: VersionWriter): void {
+    writer.resize(Math.min(this.#writerLimit, this.size));
+    writer.resize(this.size);
+    this.#writerLimit = Infinity;
+  }
+
+  /** The base may be evicted or replaced at any time, so the new version gets its own copy of the base's images. */
+  #startWriter(): VersionWriter {
+    const { images, stored } = this.#base();
+    const writer = new VersionWriter(this.#pool.file!, stored);
+    try {
+      writer.resize(this.baseLimit);
+      const pages = sortedPages(images.keys()).filter(page => page <= this.baseLimit);
+      writer.write(pages, page => this.#pool.slabs.view(images.get(page)!), true);
+      return writer;
+    } catch (error) {
+      writer.close();
+      throw error;
+    }
+  }
+}

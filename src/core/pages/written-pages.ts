@@ -1,0 +1,42 @@
+/** The changed pages of a transaction, as bytes that can be sent to another thread or process. */
+
+import { uint32At } from '../../base/lib/bytes.ts';
+import { LOCK_BYTE_PAGE } from './header.ts';
+import { PAGE_SIZE } from './slabs.ts';
+import type { WriteSet } from './write-set.ts';
+
+export interface WrittenPages {
+  /** The size of the database, in pages. */
+  readonly size: number;
+  /** For each page its number as a word of 64 bits, and its content. */
+  readonly pages: Uint8Array;
+}
+
+const NUMBER_SIZE = 8;
+const RECORD_SIZE = NUMBER_SIZE + PAGE_SIZE;
+
+/** Encodes `WrittenPages.pages`. */
+export function packPages(numbers: readonly number[], content: (page: number) => Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(numbers.length * RECORD_SIZE);
+  const view = new DataView(bytes.buffer);
+  for (const [i, page] of numbers.entries()) {
+    view.setUint32(i * RECORD_SIZE, page, true);
+    bytes.set(content(page), i * RECORD_SIZE + NUMBER_SIZE);
+  }
+  return bytes;
+}
+
+/** Decodes the result of `packPages`. The contents are views. */
+export function* packedPages(bytes: Uint8Array): Generator<[page: number, content: Uint8Array]> {
+  for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
+    yield [uint32At(bytes, start), bytes.subarray(start + NUMBER_SIZE, start + RECORD_SIZE)];
+  }
+}
+
+/** Writes the result of `packPages` into a set. */
+export function unpackPages(bytes: Uint8Array, set: WriteSet): void {
+  for (let start = 0; start < bytes.length; start += RECORD_SIZE) {
+    const page = uint32At(bytes, start);
+    if (page !== LOCK_BYTE_PAGE) set.write(page, bytes, start + NUMBER_SIZE);
+  }
+}

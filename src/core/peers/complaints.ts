@@ -1,0 +1,30 @@
+/**
+ * Warns of peers whose messages are refused. A peer repeats them at every heartbeat, so each peer gets one line a
+ * minute.
+ */
+
+import type { Clock, Logger } from '../../base/host/types.ts';
+
+const INTERVAL_MS = 60_000;
+/** Limits the memory for names: anybody can connect under any name. */
+const MAX_PEERS = 1000;
+
+export class Complaints {
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  /** When the last warning was logged. */
+  readonly #lastMs = new Map<string, number>();
+
+  constructor(clock: Clock, logger: Logger) {
+    this.#clock = clock;
+    this.#logger = logger;
+  }
+
+  warn(peer: string, reason: string, message = 'a peer broke the protocol'): void {
+    const nowMs = this.#clock.monotonicMs();
+    if (nowMs - (this.#lastMs.get(peer) ?? -Infinity) < INTERVAL_MS) return;
+    if (this.#lastMs.size >= MAX_PEERS) this.#lastMs.clear();
+    this.#lastMs.set(peer, nowMs);
+    this.#logger.warn({ peer, reason }, message);
+  }
+}

@@ -1,0 +1,142 @@
+/**
+ * Receives raft messages on a connection that a peer has opened (raft and disk spec section 1.2). After CONNECT the
+ * peer sends messages, and this node never sends anything back on it. If a peer sends invalid bytes, only its
+ * connection ends.
+ */
+
+import type { Connection } from '../../base/host/types.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
+import type { InstallSnapshot, Message, Peer, Sender } from '../raft/index.ts';
+import { PeerParser, type PeerEvent } from './protocol/index.ts';
+
+/** Receives the data of one snapshot. */
+export interface SnapshotReceiver {
+  /** Takes the next bytes. The caller can reuse them when it resolves. Never rejects. */
+  push(bytes: Uint8Array): Promise<void>;
+  /** Called after the last byte. */
+  finish(): Promise<void>;
+  /** Called instead of `finish` if the connection ends before the last byte. */
+  abandon(): void;
+}
+
+export interface PeerHandler {
+  message(from: Sender, message: Exclude<Message, InstallSnapshot>): void;
+  /** `size` bytes of data follow. Returns the receiver for them; undefined if the snapshot is not wanted. */
+  snapshot(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
+  /** Bytes have arrived from the peer. */
+  heard(): void;
+  /** Page deltas have made a message smaller by this many bytes. */
+  saved(bytes: number): void;
+  /** The memory that incomplete messages and the bases of page deltas take has changed by `difference` bytes. */
+  buffered(difference: number): void;
+  /** The connection has ended. `error` is set if invalid bytes were the reason. */
+  gone(inbound: PeerInbound, error: DecodeError | undefined): void;
+}
+
+export class PeerInbound {
+  /** The peer's id and address as it claims them. They are not checked here (raft and disk spec section 1.1). */
+  from: Sender;
+  /** The identity of the peer's cluster; undefined if the peer has sent none. */
+  readonly cluster: string | undefined;
+  readonly #connection: Connection;
+  readonly #handler: PeerHandler;
+  readonly #parser: PeerParser;
+  #receiver: SnapshotReceiver | undefined = undefined;
+  /** Whether reading is paused until snapshot data is stored. */
+  #waiting = false;
+  /** Whether the peer sends nothing more. */
+  #ended = false;
+  #over = false;
+  /** The memory that the incomplete message and the bases of page deltas take. */
+  bufferedBytes: number = 0;
+
+  constructor(
+    connection: Connection,
+    from: Peer,
+    cluster: string | undefined,
+    allocate: (size: number) => Uint8Array,
+    handler: PeerHandler,
+  ) {
+    this.#connection = connection;
+    this.from = from;
+    this.cluster = cluster;
+    this.#handler = handler;
+    this.#parser = new PeerParser({ allocate, saved: bytes => handler.saved(bytes) });
+  }
+
+  received(bytes: Uint8Array): void {
+    if (this.#over) return;
+    this.#handler.heard();
+    this.#parser.push(bytes);
+    this.#pump();
+    if (!this.#over) this.#count(this.#parser.bufferedBytes);
+  }
+
+  /**
+   * The peer sends nothing more. It ends a connection right after the last byte of a snapshot, so bytes that have arrived
+   * can still wait for the disk.
+   */
+  close(): void {
+    this.#ended = true;
+    if (!this.#waiting) this.abort();
+  }
+
+  /** Closes the connection. A snapshot that is not complete is given up. */
+  abort(error?: DecodeError): void {
+    if (this.#over) return;
+    this.#over = true;
+    this.#count(0);
+    this.#connection.destroy();
+    this.#receiver?.abandon();
+    this.#receiver = undefined;
+    this.#handler.gone(this, error);
+  }
+
+  #count(bytes: number): void {
+    const difference = bytes - this.bufferedBytes;
+    this.bufferedBytes = bytes;
+    this.#handler.buffered(difference);
+  }
+
+  #pump(): void {
+    try {
+      while (!this.#waiting && !this.#over) {
+        const event = this.#parser.next();
+        if (event === undefined) return;
+        this.#take(event);
+      }
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      this.abort(error);
+    }
+  }
+
+  #take(event: PeerEvent): void {
+    switch (event.kind) {
+      case 'message':
+        return this.#handler.message(this.from, event.message);
+      case 'snapshot':
+        this.#receiver = this.#handler.snapshot(this.from, event.message, event.size);
+        return;
+      case 'snapshotData':
+        if (this.#receiver !== undefined) this.#wait(this.#receiver.push(event.bytes));
+        return;
+      case 'snapshotEnd':
+        if (this.#receiver !== undefined) this.#wait(this.#receiver.finish());
+        this.#receiver = undefined;
+    }
+  }
+
+  #wait(done: Promise<void>): void {
+    this.#waiting = true;
+    this.#connection.pause();
+    void done.then(() => {
+      this.#waiting = false;
+      if (this.#over) return;
+      if (!this.#ended) this.#connection.resume();
+      this.#pump();
+      if (this.#ended && !this.#waiting) this.abort();
+      if (!this.#over) this.#count(this.#parser.bufferedBytes);
+    });
+  }
+}

@@ -1,0 +1,216 @@
+/**
+ * Sends messages to one peer over a one-way connection. The connection carries both requests and responses, and the
+ * peer opens another for the other direction (raft and disk spec section 1.2). The link connects on demand. Messages
+ * that cannot be sent are dropped, because Raft retransmits what it needs.
+ *
+ * After a network outage, TCP's next retransmission may take as long as the outage lasted. The link therefore
+ * reconnects in two cases (design rules, "Links after an outage"): when the peer stays silent although this node is
+ * sending, and when the peer reconnects, which suggests that it has heard nothing from this node. Connections younger
+ * than `silenceMs` are not replaced.
+ */
+
+import type { Clock, Connection, Net } from '../../base/host/types.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
+import { Writer } from '../../base/lib/bytes.ts';
+import type { InstallSnapshot, Message, Peer } from '../raft/index.ts';
+import { encodeRequest, protocolVersion } from '../../protocol/wire/index.ts';
+import { Bases, encodeDeltas, encodeMessage, suitsDeltas } from './protocol/index.ts';
+import { DeltaTrial } from './delta-trial.ts';
+
+type LinkMessage = Exclude<Message, InstallSnapshot>;
+
+export interface PeerLinkOptions {
+  readonly net: Net;
+  readonly clock: Clock;
+  readonly self: Peer;
+  /** Returns this node's cluster id, if it has one. */
+  readonly cluster: () => string | undefined;
+  readonly connectTimeoutMs: number;
+  /** If the peer has sent nothing for this long after a message from this node, the link opens a new connection. */
+  readonly silenceMs: number;
+}
+
+/** The maximum number of unsent bytes. Beyond it, the peer has stalled and messages are dropped. */
+const MAX_PENDING_BYTES = 64 * 1024 * 1024;
+/** The maximum number of messages queued while connecting. */
+const MAX_QUEUED = 64;
+const BACKOFF = { firstMs: 20, maxMs: 1000 };
+/** The silence timeout is extended by the time needed to transfer the unanswered bytes at this rate (1 MB/s). */
+const SLOWEST_BYTES_PER_MS = 1000;
+/** If the peer never responds, the timeout doubles with each reconnection, up to this multiple of `silenceMs`. */
+const MAX_SILENCE_FACTOR = 16;
+
+/** Encodes the CONNECT message, which starts a peer connection (raft and disk spec section 1.1). */
+export function encodeConnect({ id, address }: Peer, cluster: string | undefined): Uint8Array {
+  const writer = new Writer();
+  writer.uint64(protocolVersion.current);
+  encodeRequest(writer, { kind: 'connect', id, address, cluster });
+  return writer.copy();
+}
+
+export class PeerLink {
+  readonly peer: Peer;
+  readonly #options: PeerLinkOptions;
+  /** Called when the connection was lost or could not be opened. Messages that were sent may not have arrived. */
+  readonly #unreachable: () => void;
+  #connection: Connection | undefined = undefined;
+  /** The bases of the page deltas that were sent on this connection. */
+  #bases = new Bases();
+  readonly #trial = new DeltaTrial();
+  /** Whether the peer's last result since this connection was opened has allowed page deltas. */
+  acceptsDeltas: boolean = false;
+  #connectedMs = 0;
+  #connecting = false;
+  #dialledMs = 0;
+  /** When the first message was sent since the peer was last heard from, and the size of all messages since then. */
+  #unansweredMs: number | undefined = undefined;
+  #unansweredBytes = 0;
+  #silenceFactor = 1;
+  #queue: LinkMessage[] = [];
+  /** When the newest message was queued. */
+  #queuedMs = 0;
+  #failures = 0;
+  #notBeforeMs = 0;
+  #closed = false;
+
+  constructor(peer: Peer, options: PeerLinkOptions, unreachable: () => void) {
+    this.peer = peer;
+    this.#options = options;
+    this.#unreachable = unreachable;
+  }
+
+  /** Whether the network has accepted all messages. */
+  get isIdle(): boolean {
+    return this.#queue.length === 0 && (this.#connection?.pendingBytes ?? 0) === 0;
+  }
+
+  /** Sends a message. The data of its entries must not change before `isIdle` is true. */
+  send(message: LinkMessage): void {
+    if (this.#closed) return;
+    if (this.#isSilent) {
+      this.#silenceFactor = Math.min(this.#silenceFactor * 2, MAX_SILENCE_FACTOR);
+      this.#replace();
+    }
+    const connection = this.#connection;
+    if (connection !== undefined) {
+      if (connection.pendingBytes > MAX_PENDING_BYTES) return;
+      this.#unansweredMs ??= this.#options.clock.monotonicMs();
+      // Encode only what is certain to be sent, because deltas change the bases.
+      const pieces = this.#encode(message);
+      for (const piece of pieces) {
+        connection.send(piece, pieces.length === 1);
+        this.#unansweredBytes += piece.length;
+      }
+      return;
+    }
+    // Drop the oldest: the newest messages matter most.
+    if (this.#queue.length >= MAX_QUEUED) this.#queue.shift();
+    this.#queue.push(message);
+    this.#queuedMs = this.#options.clock.monotonicMs();
+    if (!this.#connecting) this.#connect();
+  }
+
+  /** The peer has sent bytes on its own connection. */
+  heard(): void {
+    this.#unansweredMs = undefined;
+    this.#unansweredBytes = 0;
+    this.#silenceFactor = 1;
+  }
+
+  /** Must be called when the peer reconnects. Replaces this node's connection, which may be dead too. */
+  peerConnected(): void {
+    const ageMs = this.#options.clock.monotonicMs() - this.#connectedMs;
+    if (this.#connection !== undefined && ageMs >= this.#options.silenceMs) this.#replace();
+  }
+
+  /** Closes the connection, so that the next message opens a new one, with a new CONNECT. */
+  renew(): void {
+    if (this.#connection !== undefined) this.#replace();
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#queue = [];
+    this.#connection?.destroy();
+    this.#connection = undefined;
+  }
+
+  #encode(message: LinkMessage): readonly Uint8Array[] {
+    if (!this.acceptsDeltas || message.kind !== 'appendEntries' || !suitsDeltas(message.entries)) {
+      return encodeMessage(message);
+    }
+    const fullBytes = message.entries.reduce((sum, { data }) => sum + data.length, 0);
+    if (!this.#trial.admits(fullBytes)) return encodeMessage(message);
+    const bytes = encodeDeltas(message, this.#bases);
+    this.#trial.sent(fullBytes, bytes.length);
+    return [bytes];
+  }
+
+  get #isSilent(): boolean {
+    if (this.#connection === undefined || this.#unansweredMs === undefined) return false;
+    const { clock, silenceMs } = this.#options;
+    const limitMs = silenceMs * this.#silenceFactor + this.#unansweredBytes / SLOWEST_BYTES_PER_MS;
+    return clock.monotonicMs() - this.#unansweredMs >= limitMs;
+  }
+
+  /** Closes the connection. The next message opens a new one. */
+  #replace(): void {
+    this.#connection?.destroy();
+    this.#connection = undefined;
+    this.#unreachable();
+  }
+
+  #connect(): void {
+    const { net, clock, self, cluster, connectTimeoutMs, silenceMs } = this.#options;
+    if (clock.monotonicMs() < this.#notBeforeMs) {
+      this.#queue = [];
+      return;
+    }
+    this.#connecting = true;
+    this.#dialledMs = clock.monotonicMs();
+    net.connect(this.peer.address, connectTimeoutMs).then(
+      attach => {
+        this.#connecting = false;
+        const lost = (): void => this.#ended(connection);
+        const connection = attach({ received() {}, drained() {}, ended: lost, closed: lost });
+        if (this.#closed) return connection.destroy();
+        this.#connection = connection;
+        this.#bases = new Bases();
+        // The peer may have restarted with another version.
+        this.acceptsDeltas = false;
+        this.#connectedMs = clock.monotonicMs();
+        this.#unansweredMs = undefined;
+        this.#unansweredBytes = 0;
+        this.#failures = 0;
+        connection.send(encodeConnect(self, cluster()));
+        const queue = this.#queue;
+        this.#queue = [];
+        for (const message of queue) this.send(message);
+      },
+      () => {
+        this.#connecting = false;
+        const newest = this.#queue.at(-1);
+        this.#lost();
+        // Dial again for the newest message. A candidate asks for votes only once in several seconds, so its request
+        // must go out as soon as the network is back.
+        if (this.#closed || newest === undefined || clock.monotonicMs() - this.#queuedMs > 2 * silenceMs) return;
+        this.#queue = [newest];
+        this.#connect();
+      },
+    );
+  }
+
+  #ended(connection: Connection): void {
+    // A replaced connection reports its end later. Ignore that.
+    if (connection !== this.#connection) return;
+    this.#connection = undefined;
+    connection.destroy();
+    this.#lost();
+  }
+
+  #lost(): void {
+    this.#queue = [];
+    this.#notBeforeMs = Math.max(this.#dialledMs, this.#connectedMs) + delayOf(BACKOFF, this.#failures++);
+    if (!this.#closed) this.#unreachable();
+  }
+}

@@ -1,0 +1,189 @@
+/** All connections to other members: one outbound link to each, and the connections that they open. */
+
+import type { Connection, Logger } from '../../base/host/types.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
+import {
+  acceptsDeltas,
+  withDeltas,
+  type AppendEntriesResult,
+  type InstallSnapshot,
+  type Message,
+  type Peer,
+  type ReadProbeResult,
+  type ServerId,
+} from '../raft/index.ts';
+import { DeltaMismatch, encodeInstallSnapshot } from './protocol/index.ts';
+import { PeerInbound, type PeerHandler } from './peer-inbound.ts';
+import { encodeConnect, PeerLink, type PeerLinkOptions } from './peer-link.ts';
+import { sendSnapshot } from './snapshot-sender.ts';
+
+/** Handles what the other members send. */
+export interface PeerEvents extends Pick<PeerHandler, 'message' | 'snapshot'> {
+  /** Messages recently sent to this peer may not have arrived. */
+  unreachable(peer: ServerId): void;
+  /** Returns whether a peer must not connect, because it belongs to another cluster or has the id of this node. */
+  isRefused(peer: Peer, cluster: string | undefined): boolean;
+  /** Returns whether this node's configuration has a member with this id. */
+  isMember(peer: ServerId): boolean;
+}
+
+export interface PeersOptions extends PeerLinkOptions {
+  readonly logger: Logger;
+  /**
+   * The memory limit for incomplete messages and the bases of page deltas, for all peers. Beyond it, the connection with
+   * the largest buffer is closed. Default 1 GiB. An entry is at most 64 MiB, unless `maxEntryBytes` was raised.
+   */
+  readonly maxBufferedBytes?: number;
+  /** Returns memory for an entry that is being received. */
+  readonly allocate: (size: number) => Uint8Array;
+}
+
+/** The maximum number of inbound connections. Beyond it, the oldest is closed, preferably a non-member's. */
+const MAX_INBOUND = 256;
+const DEFAULT_MAX_BUFFERED_BYTES = 1024 * 1024 * 1024;
+/** After a mismatch, this node asks for full pages for this long. Each mismatch delays replication by a reconnection. */
+const DELTA_PAUSE_MS = 600_000;
+
+export class Peers {
+  readonly #options: PeersOptions;
+  readonly #events: PeerEvents;
+  /** Keyed by address, because leaders of different clusters can have the same id. */
+  readonly #links = new Map<string, PeerLink>();
+  readonly #inbound = new Set<PeerInbound>();
+  #bufferedBytes = 0;
+  #isClosed = false;
+  #deltasFromMs = -Infinity;
+  #deltaSavedBytes = 0;
+  #deltaMismatches = 0;
+
+  constructor(options: PeersOptions, events: PeerEvents) {
+    this.#options = options;
+    this.#events = events;
+  }
+
+  send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
+    // Raft may still send messages when a disk write completes during shutdown.
+    if (this.#isClosed) return;
+    this.#link(to).send(this.#announcing(message));
+  }
+
+  /** Allows the receiver of a result to send page deltas (design rules, "Page deltas"). */
+  #announcing(message: Exclude<Message, InstallSnapshot>): Exclude<Message, InstallSnapshot> {
+    if (!isResult(message) || message.features === undefined) return message;
+    if (this.#options.clock.monotonicMs() < this.#deltasFromMs) return message;
+    return { ...message, features: withDeltas(message.features) };
+  }
+
+  /** Counts the page deltas that this node has received. */
+  get deltaMetrics(): { readonly deltaSavedBytes: number; readonly deltaMismatches: number } {
+    return { deltaSavedBytes: this.#deltaSavedBytes, deltaMismatches: this.#deltaMismatches };
+  }
+
+  /** Sends a snapshot. Rejects if the network does not accept all of it. */
+  sendSnapshot(to: Peer, message: InstallSnapshot, size: number, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    const { net, self, cluster } = this.#options;
+    return sendSnapshot(net, encodeConnect(self, cluster()), to, encodeInstallSnapshot(message, size), chunks);
+  }
+
+  /** Takes over a connection whose first request was CONNECT. Returns the receiver of the bytes that follow. */
+  accept(connection: Connection, from: Peer, cluster: string | undefined): PeerInbound {
+    let isNew = true;
+    const inbound = new PeerInbound(connection, from, cluster, this.#options.allocate, {
+      message: (peer, message) => {
+        const link = this.#links.get(peer.address);
+        // A message on a new connection shows that the peer has replaced its link. Snapshots use separate connections.
+        if (isNew) link?.peerConnected();
+        isNew = false;
+        if (link?.peer.id === peer.id && isResult(message)) link.acceptsDeltas = acceptsDeltas(message.features);
+        this.#events.message(peer, message);
+      },
+      heard: () => this.#links.get(from.address)?.heard(),
+      snapshot: (peer, message, size) => this.#events.snapshot(peer, message, size),
+      saved: bytes => (this.#deltaSavedBytes += bytes),
+      buffered: difference => this.#buffered(difference),
+      gone: (gone, error) => this.#gone(gone, error),
+    });
+    this.#inbound.add(inbound);
+    this.#judge(inbound);
+    if (this.#inbound.size > MAX_INBOUND) {
+      const all = [...this.#inbound];
+      (all.find(({ from: { id } }) => !this.#events.isMember(id)) ?? all[0]!).abort();
+    }
+    return inbound;
+  }
+
+  /** Must be called when this node learns its cluster id. Reconnects, so that the other members learn it too. */
+  clusterChanged(): void {
+    for (const inbound of this.#inbound) this.#judge(inbound);
+    for (const link of this.#links.values()) link.renew();
+  }
+
+  #judge(inbound: PeerInbound): void {
+    const { from, cluster } = inbound;
+    if (this.#events.isRefused(from, cluster)) inbound.abort();
+    else if (cluster !== undefined) inbound.from = { ...from, isSameCluster: cluster === this.#options.cluster() };
+  }
+
+  /** Returns the newest connection that a peer has opened to this node. */
+  inboundOf({ id, address }: Peer): PeerInbound | undefined {
+    return [...this.#inbound].findLast(({ from }) => from.id === id && from.address === address);
+  }
+
+  /** Closes the links to all peers that are not in `peers`. */
+  keepOnly(peers: readonly Peer[]): void {
+    for (const [address, link] of this.#links) {
+      if (peers.some(peer => peer.address === address && peer.id === link.peer.id)) continue;
+      link.close();
+      this.#links.delete(address);
+    }
+  }
+
+  /** Whether the network has accepted all messages. */
+  get isIdle(): boolean {
+    for (const link of this.#links.values()) if (!link.isIdle) return false;
+    return true;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const link of this.#links.values()) link.close();
+    for (const inbound of this.#inbound) inbound.abort();
+  }
+
+  #link(peer: Peer): PeerLink {
+    const link = this.#links.get(peer.address);
+    if (link?.peer.id === peer.id) return link;
+    // The address belongs to another server now.
+    link?.close();
+    const made = new PeerLink(peer, this.#options, () => this.#events.unreachable(peer.id));
+    this.#links.set(peer.address, made);
+    return made;
+  }
+
+  #buffered(difference: number): void {
+    this.#bufferedBytes += difference;
+    const { maxBufferedBytes = DEFAULT_MAX_BUFFERED_BYTES } = this.#options;
+    if (difference <= 0 || this.#bufferedBytes <= maxBufferedBytes) return;
+    const [largest] = [...this.#inbound].sort((a, b) => b.bufferedBytes - a.bufferedBytes);
+    largest!.abort(new DecodeError('incomplete messages exceed the memory limit', 0));
+  }
+
+  #gone(inbound: PeerInbound, error: DecodeError | undefined): void {
+    this.#inbound.delete(inbound);
+    if (error === undefined) return;
+    const { id, address } = inbound.from;
+    const fields = { peer: `${id} ${address}`, error: error.message };
+    const { clock, logger } = this.#options;
+    if (!(error instanceof DeltaMismatch)) {
+      return logger.warn(fields, 'a peer sent an invalid message: its connection was closed');
+    }
+    // The leader reconnects with empty bases, and resends the entries that were not acknowledged.
+    this.#deltaMismatches++;
+    this.#deltasFromMs = clock.monotonicMs() + DELTA_PAUSE_MS;
+    logger.warn(fields, 'a page delta failed verification: this node requests full pages for 10 minutes');
+  }
+}
+
+function isResult(message: Message): message is AppendEntriesResult | ReadProbeResult {
+  return message.kind === 'appendEntriesResult' || message.kind === 'readProbeResult';
+}

@@ -1,0 +1,180 @@
+/**
+ * Page deltas: an encoding of AppendEntries that omits the unchanged blocks of each database page (raft and disk spec
+ * section 2.10; design rules, "Page deltas").
+ *
+ * Both ends of a connection keep the same table of base pages, which starts with zeros. Each page is compared with the
+ * base in one slot, and then replaces it. Any content is a valid base, so the table needs no invalidation: two pages
+ * that share a slot only produce larger messages.
+ */
+
+import { DecodeError, uint32At, type Reader, type Writer } from '../../../base/lib/bytes.ts';
+import { crc32 } from '../../../base/lib/crc32.ts';
+import type { Entry } from '../../raft/index.ts';
+import { decodeCommand, type FramesCommand } from '../../disk-format/index.ts';
+import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
+
+const PAGE_SIZE = 4096;
+const SLOTS = 1024;
+/** Keeps keys within the small integers of V8. */
+const KEY_MASK = 2 ** 30 - 1;
+const BLOCK_SIZE = 32;
+/** The bitmap has one bit for each block of a page. It is processed in words of 32 bits. */
+const BITMAP_SIZE = PAGE_SIZE / BLOCK_SIZE / 8;
+const ALL_BLOCKS = new Uint8Array(BITMAP_SIZE).fill(0xff);
+const BYTES_PER_BITMAP_WORD = 32 * BLOCK_SIZE;
+/** Larger entries come from bulk writes. Their pages are mostly new, and would displace the useful bases. */
+const ENTRY_SIZE_MAX = 1024 * 1024;
+/** Messages with fewer bytes of entries cannot contain a page. */
+const DATA_SIZE_MIN = PAGE_SIZE;
+
+/** A rebuilt entry has the wrong checksum, so the two ends of the connection have different bases. */
+export class DeltaMismatch extends DecodeError {}
+
+interface Base {
+  readonly bytes: Uint8Array;
+  readonly view: DataView;
+  /** On the sender, a hash of the database and page that the slot holds. A collision only costs a comparison. */
+  key: number | undefined;
+}
+
+/** The base pages at one end of a connection. A slot takes memory from its first use. */
+export class Bases {
+  readonly #slots: (Base | undefined)[] = [];
+  /** The memory in use. At most 4 MiB. */
+  bytes: number = 0;
+
+  at(slot: number): Base {
+    return this.#slots[slot] ?? this.#add(slot);
+  }
+
+  #add(slot: number): Base {
+    // Keep the array dense: V8 turns a sparse one into a hash table.
+    while (this.#slots.length < slot) this.#slots.push(undefined);
+    const buffer = new ArrayBuffer(PAGE_SIZE);
+    this.bytes += PAGE_SIZE;
+    return (this.#slots[slot] = { bytes: new Uint8Array(buffer), view: new DataView(buffer), key: undefined });
+  }
+}
+
+/** Returns whether the entries of a message should be sent as deltas. */
+export function suitsDeltas(entries: readonly Entry[]): boolean {
+  let size = 0;
+  for (const { data } of entries) {
+    if (data.length > ENTRY_SIZE_MAX) return false;
+    size += data.length;
+  }
+  return size >= DATA_SIZE_MIN && size + entries.length * ENTRY_HEADER_SIZE <= DELTA_DATA_MAX;
+}
+
+/** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
+export function writeDelta(writer: Writer, { type, data }: Entry, bases: Bases): void {
+  const frames = type === 'command' ? framesOf(data) : undefined;
+  const count = frames?.count ?? 0;
+  const pagesOffset = frames?.pagesOffset ?? data.length;
+  const pagesEnd = pagesOffset + count * PAGE_SIZE;
+  writer.uint32(crc32(data));
+  writer.uint32(pagesOffset);
+  writer.uint32(count);
+  writer.raw(data.subarray(0, pagesOffset));
+  if (frames === undefined) return;
+  const view = new DataView(data.buffer, data.byteOffset, data.length);
+  const nameHash = hashOf(frames.name);
+  for (let index = 0; index < count; index++) {
+    const key = (nameHash + frames.pageNumber(index)) & KEY_MASK;
+    const base = bases.at(key % SLOTS);
+    writer.uint32(key % SLOTS);
+    if (base.key === key) {
+      writer.reserve(BITMAP_SIZE + PAGE_SIZE);
+      writer.offset = writePage(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, base.view);
+    } else {
+      // Comparing with another page would save few bytes, and copying is several times faster.
+      base.key = key;
+      base.bytes.set(frames.pageData(index));
+      writer.raw(ALL_BLOCKS);
+      writer.raw(base.bytes);
+    }
+  }
+  if (pagesEnd < data.length) writer.raw(data.subarray(pagesEnd));
+}
+
+/** Rebuilds the data of an entry in `data`, and updates `bases`. Throws `DeltaMismatch` or another `DecodeError`. */
+export function readDelta(reader: Reader, data: Uint8Array, bases: Bases): void {
+  const start = reader.offset;
+  const checksum = reader.uint32('entry checksum');
+  const pagesOffset = reader.uint32('offset of the pages');
+  const count = reader.uint32('page count');
+  const pagesEnd = pagesOffset + count * PAGE_SIZE;
+  if (pagesEnd > data.length) throw new DecodeError(`${count} pages do not fit in their entry`, start);
+  data.set(reader.slice(pagesOffset, 'bytes before the pages'));
+  for (let offset = pagesOffset; offset < pagesEnd; offset += PAGE_SIZE) {
+    const slot = reader.uint32('slot');
+    if (slot >= SLOTS) throw new DecodeError(`invalid slot ${slot}`, reader.offset - 4);
+    const base = bases.at(slot).bytes;
+    readPage(reader, base);
+    data.set(base, offset);
+  }
+  if (pagesEnd < data.length) data.set(reader.slice(data.length - pagesEnd, 'bytes after the pages'), pagesEnd);
+  if (crc32(data) !== checksum) throw new DeltaMismatch('a rebuilt entry has the wrong checksum', start);
+}
+
+/** Returns undefined for a command without pages, and for one that this version cannot decode. */
+function framesOf(data: Uint8Array): FramesCommand | undefined {
+  try {
+    const command = decodeCommand(data);
+    return command.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    return undefined;
+  }
+}
+
+/** Similar names get distant hashes, so that small databases rarely share slots. */
+function hashOf(name: Uint8Array): number {
+  let hash = 0;
+  for (const byte of name) hash = Math.imul(hash ^ byte, 0x9e3779b1);
+  return hash >>> 12;
+}
+
+/** Writes the bitmap and the changed blocks of the page at `pageOffset`. Returns the offset after them. */
+function writePage(target: DataView, offset: number, source: DataView, pageOffset: number, base: DataView): number {
+  let end = offset + BITMAP_SIZE;
+  let at = 0;
+  for (let word = 0; word < BITMAP_SIZE; word += 4) {
+    let bits = 0;
+    for (let bit = 0; bit < 32; bit++, at += BLOCK_SIZE) {
+      const from = pageOffset + at;
+      const difference =
+        (source.getInt32(from, true) ^ base.getInt32(at, true)) |
+        (source.getInt32(from + 4, true) ^ base.getInt32(at + 4, true)) |
+        (source.getInt32(from + 8, true) ^ base.getInt32(at + 8, true)) |
+        (source.getInt32(from + 12, true) ^ base.getInt32(at + 12, true)) |
+        (source.getInt32(from + 16, true) ^ base.getInt32(at + 16, true)) |
+        (source.getInt32(from + 20, true) ^ base.getInt32(at + 20, true)) |
+        (source.getInt32(from + 24, true) ^ base.getInt32(at + 24, true)) |
+        (source.getInt32(from + 28, true) ^ base.getInt32(at + 28, true));
+      if (difference === 0) continue;
+      bits |= 1 << bit;
+      for (let i = 0; i < BLOCK_SIZE; i += 4) {
+        const value = source.getInt32(from + i, true);
+        base.setInt32(at + i, value, true);
+        target.setInt32(end + i, value, true);
+      }
+      end += BLOCK_SIZE;
+    }
+    target.setInt32(offset + word, bits, true);
+  }
+  return end;
+}
+
+/** Copies the changed blocks of a page into its base. Adjacent blocks are copied together. */
+function readPage(reader: Reader, base: Uint8Array): void {
+  const bitmap = reader.skip(BITMAP_SIZE, 'bitmap');
+  for (let word = 0; word < BITMAP_SIZE / 4; word++) {
+    let bits = uint32At(reader.bytes, bitmap + 4 * word);
+    for (let at = word * BYTES_PER_BITMAP_WORD; bits !== 0; at += BLOCK_SIZE, bits >>>= 1) {
+      const start = at;
+      for (; (bits & 1) !== 0; bits >>>= 1) at += BLOCK_SIZE;
+      if (at > start) base.set(reader.slice(at - start, 'changed blocks'), start);
+    }
+  }
+}

@@ -1,0 +1,179 @@
+/**
+ * Splits the bytes from a peer into messages (raft and disk spec section 1.4).
+ *
+ * A C leader may send everything that a follower lacks in one AppendEntries message of hundreds of megabytes. The
+ * parser returns such a message as several smaller ones, each valid by itself. So it holds at most one batch or one
+ * entry. It returns the data of snapshots as it arrives, and rebuilds entries that arrive as page deltas.
+ */
+
+import { ByteQueue } from '../../../base/lib/byte-queue.ts';
+import { DecodeError } from '../../../base/lib/bytes.ts';
+import type { AppendEntries, Entry, InstallSnapshot, Message } from '../../raft/index.ts';
+import { APPEND_ENTRIES_SIZE, ENTRY_HEADER_SIZE, HEADER_SIZE_MAX, messageType, PREAMBLE_SIZE } from './codes.ts';
+import { decodeDeltas, decodeHeader, type AppendEntriesHeader } from './decode.ts';
+import { Bases } from './deltas.ts';
+
+export type PeerEvent =
+  | { readonly kind: 'message'; readonly message: Exclude<Message, InstallSnapshot> }
+  /** `size` bytes of data follow as `snapshotData`, then `snapshotEnd`. */
+  | { readonly kind: 'snapshot'; readonly message: InstallSnapshot; readonly size: number }
+  /** `bytes` is a view of a chunk. */
+  | { readonly kind: 'snapshotData'; readonly bytes: Uint8Array }
+  | { readonly kind: 'snapshotEnd' };
+
+export interface PeerParserOptions {
+  /** Limit for the entry data in one message. A single larger entry gets its own message. */
+  readonly maxBatchBytes?: number;
+  /** Returns memory for the data of a large entry. */
+  readonly allocate?: (size: number) => Uint8Array;
+  /** Called for each message with page deltas, with the number of bytes that they have saved. */
+  readonly saved?: (bytes: number) => void;
+}
+
+const DEFAULT_MAX_BATCH_BYTES = 4 * 1024 * 1024;
+/** Data of larger entries is copied into its final memory as it arrives. So it is never in memory twice. */
+const LARGE_ENTRY_SIZE = 64 * 1024;
+/** Only these bits of the type are used. */
+const TYPE_MASK = 0xffff;
+
+/** The data of an entry that has arrived in part. */
+interface Partial {
+  readonly data: Uint8Array;
+  filled: number;
+}
+
+export class PeerParser {
+  readonly #maxBatchBytes: number;
+  readonly #allocate: (size: number) => Uint8Array;
+  readonly #saved: (bytes: number) => void;
+  readonly #bytes = new ByteQueue();
+  readonly #bases = new Bases();
+  #append: AppendEntriesHeader | undefined = undefined;
+  /** The number of entries of `#append` in earlier messages. `#entries` are for the next one. */
+  #emitted = 0;
+  #entries: Entry[] = [];
+  #entriesBytes = 0;
+  #partial: Partial | undefined = undefined;
+  /** The bytes of the snapshot that have not arrived yet; undefined if no snapshot is being received. */
+  #snapshotLeft: number | undefined = undefined;
+
+  constructor(options: PeerParserOptions = {}) {
+    this.#maxBatchBytes = options.maxBatchBytes ?? DEFAULT_MAX_BATCH_BYTES;
+    this.#allocate = options.allocate ?? (size => new Uint8Array(size));
+    this.#saved = options.saved ?? (() => {});
+  }
+
+  /** Bytes that have arrived but were not returned yet, and the bases of page deltas. */
+  get bufferedBytes(): number {
+    return this.#bytes.size + this.#entriesBytes + (this.#partial?.filled ?? 0) + this.#bases.bytes;
+  }
+
+  /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
+  push(chunk: Uint8Array): void {
+    this.#bytes.push(chunk);
+  }
+
+  /** Returns the next event; undefined if it has not arrived yet. After a DecodeError nothing more can be read. */
+  next(): PeerEvent | undefined {
+    if (this.#snapshotLeft !== undefined) return this.#nextSnapshotData(this.#snapshotLeft);
+    if (this.#append === undefined) {
+      const event = this.#nextHeader();
+      if (event !== undefined) return event;
+    }
+    return this.#append === undefined ? undefined : this.#nextEntries(this.#append);
+  }
+
+  #nextHeader(): PeerEvent | undefined {
+    if (this.#bytes.size < PREAMBLE_SIZE) return undefined;
+    const type = this.#bytes.uint32(0) & TYPE_MASK;
+    const size = this.#bytes.uint32(8) + this.#bytes.uint32(12) * 2 ** 32;
+    if (!Number.isSafeInteger(size)) throw new DecodeError('header size: number too large', 8);
+    if (size === 0) throw new DecodeError('empty header', 8);
+    if (size > HEADER_SIZE_MAX) throw new DecodeError(`oversized header (${size} bytes; limit ${HEADER_SIZE_MAX})`, 8);
+    if (this.#bytes.size < PREAMBLE_SIZE + size) return undefined;
+    this.#bytes.skip(PREAMBLE_SIZE);
+    if (type === messageType.appendDeltas) return { kind: 'message', message: this.#rebuild(this.#bytes.take(size)) };
+    const header = decodeHeader(type, this.#bytes.take(size));
+    switch (header.kind) {
+      case 'appendEntriesHeader':
+        this.#append = header;
+        this.#emitted = 0;
+        return undefined;
+      case 'installSnapshotHeader':
+        this.#snapshotLeft = header.size;
+        return { kind: 'snapshot', message: header.message, size: header.size };
+      default:
+        return { kind: 'message', message: header };
+    }
+  }
+
+  #rebuild(bytes: Uint8Array): AppendEntries {
+    const allocate = (size: number): Uint8Array =>
+      size > LARGE_ENTRY_SIZE ? this.#allocate(size) : new Uint8Array(size);
+    const message = decodeDeltas(bytes, this.#bases, allocate);
+    let fullSize = APPEND_ENTRIES_SIZE;
+    for (const { data } of message.entries) fullSize += ENTRY_HEADER_SIZE + data.length;
+    this.#saved(Math.max(0, fullSize - bytes.length));
+    return message;
+  }
+
+  #nextSnapshotData(left: number): PeerEvent | undefined {
+    if (left === 0) {
+      this.#snapshotLeft = undefined;
+      return { kind: 'snapshotEnd' };
+    }
+    const bytes = this.#bytes.takeSome(left);
+    if (bytes === undefined) return undefined;
+    this.#snapshotLeft = left - bytes.length;
+    return { kind: 'snapshotData', bytes };
+  }
+
+  #nextEntries(append: AppendEntriesHeader): PeerEvent | undefined {
+    for (;;) {
+      const header = append.entries[this.#emitted + this.#entries.length];
+      if (header === undefined) break;
+      const isFull = this.#entries.length > 0 && this.#entriesBytes + header.size > this.#maxBatchBytes;
+      if (isFull) break;
+      const data = this.#takeData(header.size);
+      if (data === undefined) return undefined;
+      this.#entries.push({ term: header.term, type: header.type, data });
+      this.#entriesBytes += data.length;
+    }
+    return { kind: 'message', message: this.#cut(append) };
+  }
+
+  /** Returns a message with the entries that are complete. */
+  #cut(append: AppendEntriesHeader): AppendEntries {
+    const first = this.#emitted;
+    const entries = this.#entries;
+    this.#emitted += entries.length;
+    this.#entries = [];
+    this.#entriesBytes = 0;
+    if (this.#emitted === append.entries.length) this.#append = undefined;
+    return {
+      kind: 'appendEntries',
+      term: append.term,
+      previousIndex: append.previousIndex + first,
+      previousTerm: first === 0 ? append.previousTerm : append.entries[first - 1]!.term,
+      commitIndex: append.commitIndex,
+      entries,
+    };
+  }
+
+  #takeData(size: number): Uint8Array | undefined {
+    if (this.#partial === undefined) {
+      if (this.#bytes.size >= size) return this.#bytes.take(size);
+      if (size <= LARGE_ENTRY_SIZE) return undefined;
+      this.#partial = { data: this.#allocate(size), filled: 0 };
+    }
+    const partial = this.#partial;
+    while (partial.filled < size) {
+      const bytes = this.#bytes.takeSome(size - partial.filled);
+      if (bytes === undefined) return undefined;
+      partial.data.set(bytes, partial.filled);
+      partial.filled += bytes.length;
+    }
+    this.#partial = undefined;
+    return partial.data;
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * Sends a snapshot on a connection of its own, so that heartbeats never wait behind a gigabyte (design rules,
+ * "Snapshots"). C nodes accept several connections from one peer.
+ */
+
+import type { Connection, Net } from '../../base/host/types.ts';
+import type { Peer } from '../raft/index.ts';
+
+const CONNECT_MS = 5000;
+/** Limit of bytes that the network has not accepted yet. */
+const MAX_PENDING_BYTES = 1024 * 1024;
+
+/**
+ * `connect` is this node's CONNECT message. Resolves when the network has accepted everything. Rejects if the
+ * connection cannot be opened or is lost.
+ */
+export async function sendSnapshot(
+  net: Net,
+  connect: Uint8Array,
+  to: Peer,
+  header: Uint8Array,
+  chunks: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  const attach = await net.connect(to.address, CONNECT_MS);
+  let wake: (() => void) | undefined;
+  let isLost = false;
+  const lost = (): void => {
+    isLost = true;
+    wake?.();
+  };
+  const connection: Connection = attach({
+    received() {},
+    drained: () => wake?.(),
+    ended: lost,
+    closed: lost,
+  });
+  const taken = async (limit: number): Promise<void> => {
+    while (connection.pendingBytes > limit && !isLost) await new Promise<void>(resolve => (wake = resolve));
+    if (isLost) throw new Error(`the connection to ${to.address} was lost`);
+  };
+  try {
+    connection.send(connect);
+    connection.send(header);
+    for await (const chunk of chunks) {
+      connection.send(chunk);
+      await taken(MAX_PENDING_BYTES);
+    }
+    await taken(0);
+    connection.end();
+  } catch (error) {
+    connection.destroy();
+    throw error;
+  }
+}

@@ -1,0 +1,137 @@
+/**
+ * The members of a cluster, and their encoding (raft and disk spec section 3), which is the same in the log, in
+ * InstallSnapshot and in snapshot metadata. Configurations are immutable: every change returns a new one.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { DecodeError, encodeUtf8, Reader, textLength, Writer } from '../../base/lib/bytes.ts';
+
+/** Voters vote and can lead. Standbys receive the log but do not vote. Spares do not receive it. */
+export type Role = 'voter' | 'standby' | 'spare';
+
+export interface Server {
+  /** Never 0. */
+  readonly id: bigint;
+  /** The address that peers connect to. Compared byte by byte; has no NUL. */
+  readonly address: string;
+  readonly role: Role;
+}
+
+/**
+ * 1. No two servers have the same id or the same address.
+ * 2. Servers are in the order in which they were added.
+ */
+export interface Configuration {
+  readonly servers: readonly Server[];
+}
+
+const FORMAT = 1;
+/** Role codes in messages and files. The client protocol and `info.yaml` use other numbers. */
+const ROLES: readonly Role[] = ['standby', 'voter', 'spare'];
+/** An id, an empty address with its NUL, and a role. */
+const SERVER_SIZE_MIN = 10;
+/** Configurations are padded to a multiple of 8 bytes. */
+const PADDING_SIZE_MAX = 7;
+
+const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+
+/** `configuration` must have a server. */
+export function encodeConfiguration(configuration: Configuration): Uint8Array {
+  assert(configuration.servers.length > 0, 'a configuration without servers cannot be stored');
+  const writer = new Writer();
+  writer.uint8(FORMAT);
+  writer.safeUint64(configuration.servers.length);
+  for (const { id, address, role } of configuration.servers) {
+    assert(id !== 0n && !address.includes('\0'), `server ${id} "${address}" cannot be stored`);
+    writer.uint64(id);
+    writer.raw(encodeUtf8(address));
+    writer.uint8(0);
+    writer.uint8(ROLES.indexOf(role));
+  }
+  writer.padFrom(0);
+  return writer.copy();
+}
+
+/** Decodes the configuration that fills `bytes` from `start` on, except for padding. Throws DecodeError. */
+export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration {
+  const reader = new Reader(bytes, start);
+  const format = reader.uint8('configuration format');
+  if (format !== FORMAT) throw new DecodeError(`unsupported configuration format ${format}`, start);
+  const countOffset = reader.offset;
+  const count = reader.uint64('server count');
+  if (count === 0n || count > Math.floor(reader.remaining / SERVER_SIZE_MIN)) {
+    throw new DecodeError(
+      `invalid server count ${count} for a configuration of ${bytes.length - start} bytes`,
+      countOffset,
+    );
+  }
+  const servers: Server[] = [];
+  const ids = new Set<bigint>();
+  const addresses = new Set<string>();
+  while (servers.length < count) {
+    const offset = reader.offset;
+    const server = decodeServer(reader);
+    if (server.id === 0n) throw new DecodeError('invalid server id 0', offset);
+    if (ids.has(server.id)) throw new DecodeError(`duplicate server id ${server.id}`, offset);
+    if (addresses.has(server.address)) throw new DecodeError(`duplicate address "${server.address}"`, offset);
+    ids.add(server.id);
+    addresses.add(server.address);
+    servers.push(server);
+  }
+  // Do not check the content of the padding: C writes uninitialised memory there.
+  if (reader.remaining > PADDING_SIZE_MAX) {
+    throw new DecodeError(`${reader.remaining} unexpected bytes after the configuration`, reader.offset);
+  }
+  return { servers };
+}
+
+function decodeServer(reader: Reader): Server {
+  const id = reader.uint64('server id');
+  const addressOffset = reader.offset;
+  const length = textLength(reader.bytes, addressOffset, reader.end);
+  if (length < 0) throw new DecodeError('unterminated address', addressOffset);
+  const address = decodeAddress(reader.slice(length, 'address'), addressOffset);
+  reader.skip(1, 'end of the address');
+  const roleOffset = reader.offset;
+  const code = reader.uint8('role');
+  const role = ROLES[code];
+  if (role === undefined) throw new DecodeError(`unknown role ${code}`, roleOffset);
+  return { id, address, role };
+}
+
+/** Decodes strictly: after a lossy decoding, encoding would return another address. */
+function decodeAddress(bytes: Uint8Array, offset: number): string {
+  try {
+    return strictUtf8.decode(bytes);
+  } catch {
+    throw new DecodeError('address is not UTF-8', offset);
+  }
+}
+
+export function findServer(configuration: Configuration, id: bigint): Server | undefined {
+  return configuration.servers.find(server => server.id === id);
+}
+
+export function voters(configuration: Configuration): readonly Server[] {
+  return configuration.servers.filter(server => server.role === 'voter');
+}
+
+/** Returns the configuration with `server` added at the end. Its id and address must be new. */
+export function withServer(configuration: Configuration, server: Server): Configuration {
+  const { servers } = configuration;
+  assert(!servers.some(other => other.id === server.id), `server ${server.id} is already a member`);
+  assert(!servers.some(other => other.address === server.address), `"${server.address}" is already a member`);
+  return { servers: [...servers, server] };
+}
+
+/** Returns the configuration without member `id`, which must exist. */
+export function withoutServer(configuration: Configuration, id: bigint): Configuration {
+  assert(findServer(configuration, id) !== undefined, `server ${id} is not a member`);
+  return { servers: configuration.servers.filter(server => server.id !== id) };
+}
+
+/** Returns the configuration with another role for member `id`, which must exist. */
+export function withRole(configuration: Configuration, id: bigint, role: Role): Configuration {
+  assert(findServer(configuration, id) !== undefined, `server ${id} is not a member`);
+  return { servers: configuration.servers.map(server => (server.id === id ? { ...server, role } : server)) };
+}

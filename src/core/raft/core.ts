@@ -1,0 +1,330 @@
+/**
+ * The state that all roles share, and the order of its outputs.
+ *
+ * Invariants
+ * 1. Term and vote are durable before any message or log write that belongs to the term leaves the core. Such outputs
+ *    wait in `#held` until `storeTerm` is answered (Raft paper, figure 2: "updated on stable storage before
+ *    responding").
+ * 2. commitIndex <= storedIndex <= log.lastIndex: this node counts an entry as committed only if its own disk has it.
+ * 3. storedIndex counts only entries that are still in the log. If entries were truncated while they were being
+ *    written, the answer to that write counts only up to the truncation.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import type { Configuration } from './configuration.ts';
+import { encodeFeatures } from './features.ts';
+import { Configurations } from './membership.ts';
+import type { InstallSnapshot, Message } from './messages.ts';
+import { settingsOf, type LoadedState, type RaftOptions, type Settings } from './options.ts';
+import type { RaftLog } from './raft-log.ts';
+import type { Demotion } from './restoration.ts';
+import type {
+  Entry,
+  Index,
+  Output,
+  Peer,
+  RaftErrorCode,
+  RaftRole,
+  RequestId,
+  Sender,
+  ServerId,
+  SnapshotInfo,
+  Term,
+} from './types.ts';
+import { Witness } from './witness.ts';
+
+/** Limit of the outputs that wait for a durable term. Beyond it messages are dropped, as a network may drop them. */
+const MAX_HELD = 10_000;
+
+export class Core {
+  readonly settings: Settings;
+  readonly log: RaftLog;
+  readonly configurations: Configurations;
+  readonly witness: Witness;
+  /** The feature word that this node sends in its results. */
+  features: bigint;
+  #wantsCommits = false;
+  #isDamaged = false;
+  nowMs = 0;
+  role: RaftRole = 'follower';
+  leader: Peer | undefined = undefined;
+  commitIndex: Index;
+  storedIndex: Index;
+  snapshot: SnapshotInfo | undefined;
+  /**
+   * The last entry that made a database smaller. C dqlite 1.11.1 cannot apply such an entry, so a member of that
+   * version gets a snapshot instead of entries up to here (design rules, "Shrinking databases"). Starts at the loaded
+   * snapshot's index, because any entry before it may have made a database smaller.
+   */
+  shrunkIndex: Index;
+  /** Writing to the log has failed. Nothing is appended until writing works again. */
+  storeFailed = false;
+  /** The newest demotion of a voter that had lost entries, if this node has not tried to undo it. */
+  demotion: Demotion | undefined = undefined;
+  /** Members that this node's log does not name yet (see `addProven`): their addresses by id. */
+  readonly #proven = new Map<ServerId, string>();
+  /** The transfer after which this node stepped down. It is answered when the next leader is known. */
+  #transfer: { readonly request: RequestId; readonly endMs: number } | undefined = undefined;
+  #term: Term;
+  #votedFor: ServerId | undefined;
+  #isTermDirty = false;
+  #termWrites = 0;
+  readonly #truncations = new Queue<Index>();
+  #outputs: Output[] = [];
+  readonly #held = new Queue<Output>();
+
+  constructor(options: RaftOptions, state: LoadedState) {
+    this.settings = settingsOf(options);
+    this.features = this.#encodeFeatures();
+    this.log = state.log;
+    this.witness = new Witness(this, this.settings.witnessIndex);
+    this.#term = state.term;
+    this.#votedFor = state.votedFor;
+    this.commitIndex = state.snapshotIndex;
+    this.shrunkIndex = state.snapshotIndex;
+    this.storedIndex = state.log.lastIndex;
+    const { id } = this.settings;
+    this.configurations = new Configurations(id, state.committedConfiguration, state.committedConfigurationIndex);
+    if (state.uncommittedConfiguration !== undefined) {
+      this.configurations.append(state.uncommittedConfigurationIndex, state.uncommittedConfiguration);
+    }
+    this.snapshot =
+      state.snapshotConfiguration === undefined
+        ? undefined
+        : {
+            index: state.snapshotIndex,
+            term: state.snapshotTerm,
+            configuration: state.snapshotConfiguration,
+            configurationIndex: state.snapshotConfigurationIndex ?? 0,
+          };
+  }
+
+  /** Asks the leader to announce commits at once, or no longer, from the next answer on. */
+  wantCommits(isWanted: boolean): void {
+    this.#wantsCommits = isWanted;
+    this.features = this.#encodeFeatures();
+  }
+
+  /** Whether this node's databases are damaged. Its answers then ask the leader for a snapshot. */
+  get isDamaged(): boolean {
+    return this.#isDamaged;
+  }
+
+  set isDamaged(isDamaged: boolean) {
+    this.#isDamaged = isDamaged;
+    this.features = this.#encodeFeatures();
+  }
+
+  #encodeFeatures(): bigint {
+    const { leases, electionTimeoutMs } = this.settings;
+    return encodeFeatures(leases ? electionTimeoutMs : 0, this.#wantsCommits, this.#isDamaged);
+  }
+
+  get id(): ServerId {
+    return this.settings.id;
+  }
+
+  get self(): Peer {
+    return { id: this.settings.id, address: this.settings.address };
+  }
+
+  get term(): Term {
+    return this.#term;
+  }
+
+  get votedFor(): ServerId | undefined {
+    return this.#votedFor;
+  }
+
+  /** Whether all of the log is durable: no write or truncation is under way, and writing works. */
+  get isSettled(): boolean {
+    return this.storedIndex === this.log.lastIndex && this.#truncations.length === 0 && !this.storeFailed;
+  }
+
+  /**
+   * Returns whether a peer may belong to this cluster. A node that its own configurations do not name accepts every
+   * peer: while it receives the log from the beginning, its configurations may name only members that were removed long
+   * ago.
+   */
+  mayBeMember({ id, address, isSameCluster }: Sender): boolean {
+    const { configurations } = this;
+    if (isSameCluster === true || !configurations.names(this.id) || configurations.names(id, address)) return true;
+    return this.#proven.get(id) === address;
+  }
+
+  /** Notes that a peer is a member of this cluster, although this node's log does not name it yet. */
+  addProven({ id, address }: Peer): void {
+    this.#proven.set(id, address);
+  }
+
+  begin(nowMs: number): void {
+    this.nowMs = nowMs;
+    this.#outputs = [];
+  }
+
+  /** Returns the outputs of this step. */
+  end(): Output[] {
+    if (this.#isTermDirty) {
+      this.#isTermDirty = false;
+      this.#termWrites++;
+      this.#outputs.push({ kind: 'storeTerm', term: this.#term, votedFor: this.#votedFor });
+    }
+    return this.#outputs;
+  }
+
+  emit(output: Output): void {
+    this.#outputs.push(output);
+  }
+
+  /** Emits an output that must not leave before the term is durable. */
+  #emitInTerm(output: Output): void {
+    if (!this.#isTermDirty && this.#termWrites === 0) {
+      this.#outputs.push(output);
+    } else if (output.kind !== 'send' || this.#held.length < MAX_HELD) {
+      this.#held.push(output);
+    }
+  }
+
+  send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
+    this.#emitInTerm({ kind: 'send', to, message });
+  }
+
+  finish(request: RequestId, error: RaftErrorCode | undefined): void {
+    this.emit({ kind: 'finished', request, error });
+  }
+
+  /**
+   * Sets term and vote. Terms never decrease, and a vote is never changed within a term (design rules, "One vote per
+   * term").
+   */
+  setTerm(term: Term, votedFor: ServerId | undefined): void {
+    assert(
+      term > this.#term || (term === this.#term && this.#votedFor === undefined),
+      'a term never decreases and a vote never changes',
+    );
+    this.#term = term;
+    this.#votedFor = votedFor;
+    this.#isTermDirty = true;
+  }
+
+  /**
+   * Handles the end of one write of term and vote. If no newer one is pending, releases the held outputs and returns
+   * true.
+   */
+  termStored(): boolean {
+    assert(this.#termWrites > 0, 'termStored answers a storeTerm');
+    this.#termWrites--;
+    if (this.#termWrites > 0 || this.#isTermDirty) return false;
+    for (const output of this.#held.drain()) this.#outputs.push(output);
+    return true;
+  }
+
+  setRole(role: RaftRole): void {
+    if (role === this.role) return;
+    this.role = role;
+    this.emit({ kind: 'roleChanged', role, term: this.#term });
+  }
+
+  setLeader(leader: Peer | undefined): void {
+    if (leader?.id === this.leader?.id && leader?.address === this.leader?.address) return;
+    this.leader = leader === undefined ? undefined : { id: leader.id, address: leader.address };
+    this.emit({ kind: 'leaderChanged', leader: this.leader });
+    if (leader !== undefined) this.#endTransfer(leader.id === this.id ? 'noConnection' : undefined);
+  }
+
+  /**
+   * Answers a transfer as soon as the next leader is known. If there is none within one election timeout, the transfer
+   * counts as successful all the same, because this node no longer leads.
+   */
+  transferred(request: RequestId): void {
+    this.#transfer = { request, endMs: this.nowMs + this.settings.electionTimeoutMs };
+    if (this.leader !== undefined) this.#endTransfer(undefined);
+  }
+
+  tick(): void {
+    if (this.#transfer !== undefined && this.nowMs >= this.#transfer.endMs) this.#endTransfer(undefined);
+  }
+
+  #endTransfer(error: RaftErrorCode | undefined): void {
+    if (this.#transfer === undefined) return;
+    this.finish(this.#transfer.request, error);
+    this.#transfer = undefined;
+  }
+
+  append(entries: readonly Entry[]): void {
+    const firstIndex = this.log.lastIndex + 1;
+    for (const entry of entries) this.log.append(entry);
+    this.#emitInTerm({ kind: 'append', firstIndex, entries });
+  }
+
+  truncate(firstIndex: Index): void {
+    assert(firstIndex > this.commitIndex, 'committed entries are never removed');
+    this.#dropFrom(firstIndex);
+    this.#truncations.push(firstIndex);
+    this.#emitInTerm({ kind: 'truncate', firstIndex });
+  }
+
+  truncated(): void {
+    assert(this.#truncations.shift() !== undefined, 'truncated answers a truncate');
+  }
+
+  /** Sets the last durable index. Returns whether it has grown. */
+  stored(index: Index): boolean {
+    let valid = index;
+    // The host answers in order, so this write happened before the unanswered truncations removed part of it.
+    for (const truncation of this.#truncations) valid = Math.min(valid, truncation - 1);
+    assert(valid <= this.log.lastIndex, `entry ${index} was stored but not appended`);
+    if (valid <= this.storedIndex) return false;
+    this.storedIndex = valid;
+    return true;
+  }
+
+  /** A write has failed: drops all entries that are not on disk from the log. */
+  dropUnstored(): void {
+    this.storeFailed = true;
+    // `append`s that the host has not seen yet are dropped too. Truncations still have to be carried out.
+    for (const output of this.#held.drain()) if (output.kind !== 'append') this.#held.push(output);
+    const firstLost = this.storedIndex + 1;
+    if (this.log.lastIndex >= firstLost) this.#dropFrom(firstLost);
+  }
+
+  #dropFrom(firstIndex: Index): void {
+    this.log.truncate(firstIndex);
+    this.shrunkIndex = Math.min(this.shrunkIndex, firstIndex - 1);
+    this.storedIndex = Math.min(this.storedIndex, firstIndex - 1);
+    if (this.configurations.truncate(firstIndex)) this.#configurationChanged();
+  }
+
+  useConfiguration(index: Index, configuration: Configuration): void {
+    this.configurations.append(index, configuration);
+    this.#configurationChanged();
+  }
+
+  #configurationChanged(): void {
+    this.emit({ kind: 'configurationChanged', configuration: this.configurations.current });
+  }
+
+  /** Commits the entries up to `index`. Returns whether a configuration is among them. */
+  commit(index: Index): boolean {
+    assert(index > this.commitIndex && index <= this.storedIndex, `entry ${index} cannot be committed`);
+    this.commitIndex = index;
+    this.emit({ kind: 'commit', index });
+    return this.configurations.commit(index);
+  }
+
+  installSnapshot(snapshot: SnapshotInfo): void {
+    this.#emitInTerm({ kind: 'installSnapshot', snapshot });
+  }
+
+  snapshotInstalled(snapshot: SnapshotInfo): void {
+    assert(this.#truncations.length === 0, 'answers come in order');
+    this.log.reset(snapshot.index, snapshot.term);
+    this.storedIndex = snapshot.index;
+    this.commitIndex = snapshot.index;
+    this.snapshot = snapshot;
+    this.storeFailed = false;
+    this.configurations.reset(snapshot.configuration, snapshot.configurationIndex);
+    this.#configurationChanged();
+  }
+}

@@ -1,0 +1,312 @@
+/**
+ * Elections (Raft paper, section 5.2; dissertation, sections 4.2.3 and 9.6; raft and disk spec section 6.3).
+ *
+ * Candidates: after an election timeout a candidate first asks for pre-votes, even if its last election failed (design
+ * rules, "Pre-vote and quorum").
+ *
+ * Voters: a node that has a leader refuses to vote. So does a node that has heard from a leader within the last
+ * election timeout, even if it has learned of a higher term since, because that leader's lease may depend on it (design
+ * rules, "Leases"). A node that has just started does not know whether it supports a lease, so it votes for nobody,
+ * itself included, for one election timeout. Only an election that the leader itself asked for overrides these
+ * refusals. A leader that is a candidate in a later term does not count as a leader any more.
+ */
+
+import { SeededRandom } from '../../base/lib/random.ts';
+import type { Core } from './core.ts';
+import type { RequestVote, RequestVoteResult, TimeoutNow } from './messages.ts';
+import { majorityOf } from './quorum.ts';
+import type { Transitions } from './roles.ts';
+import type { Peer, ServerId, Term } from './types.ts';
+
+/** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */
+const GRANT_MS = 100;
+
+/**
+ * An only voter skips fewer terms than this in each election (design rules, "Terms of an only voter"). A member that was
+ * away during thousands of restarts must still accept the term (`oddities.ts`).
+ */
+const SKIPPED_TERMS = 1000;
+
+/** The leader that this node last heard from, and when. */
+interface Followed {
+  readonly leader: Peer;
+  readonly term: Term;
+  readonly atMs: number;
+}
+
+export class Election {
+  readonly #core: Core;
+  readonly #transitions: Transitions;
+  readonly #random: SeededRandom;
+  #phase: 'preVote' | 'vote' | 'takeover' = 'preVote';
+  readonly #granted = new Set<ServerId>();
+  #timeoutMs = 0;
+  #lastContactMs = 0;
+  /** Whether `forgiveLateTick` has extended the timeout since the last contact with the leader. It does so once. */
+  #hasForgivenLateTick = false;
+  #refuseUntilMs = -Infinity;
+  /** When this node last granted a vote or a pre-vote. */
+  #grantedMs = -Infinity;
+  #followed: Followed | undefined = undefined;
+  /** A TimeoutNow that waits until this node's log is durable. C leaders send it before that. */
+  #pendingTimeoutNow: { readonly from: Peer; readonly message: TimeoutNow } | undefined = undefined;
+  /** A received snapshot is replacing the log. */
+  isInstalling = false;
+
+  constructor(core: Core, transitions: Transitions) {
+    this.#core = core;
+    this.#transitions = transitions;
+    this.#random = new SeededRandom(core.settings.seed);
+  }
+
+  start(): void {
+    const core = this.#core;
+    this.resetTimer();
+    // A node in term 0 has never followed a leader, so no lease depends on it.
+    if (core.term > 0 && core.settings.mayOweLease) this.#refuseUntilMs = core.nowMs + core.settings.electionTimeoutMs;
+    this.leadIfOnlyVoter();
+  }
+
+  /** Lets the only voter lead without waiting for an election timeout, unless it is held. */
+  leadIfOnlyVoter(): void {
+    const core = this.#core;
+    const { configurations } = core;
+    if (!configurations.isOnlyVoter || core.witness.isHeld) return;
+    // The founder of a cluster leads term 1 without an election, as in C. After that another node may have been the
+    // leader, even if the configuration names only this node now, or this directory may be an older copy. So this node
+    // needs a term of its own.
+    if (core.log.lastIndex <= 1 && core.term <= 1) this.#transitions.becomeLeader();
+    // An uncommitted change may have made this node the only voter. The leader that made the change may still hold a
+    // lease that depends on this node, so wait for one election timeout. If the change is committed, that leader has
+    // stepped down. If this node has voted for itself in this term, it has waited already.
+    else if (configurations.isChanging && core.votedFor !== core.id) this.#timeoutMs = core.settings.electionTimeoutMs;
+    else this.#startElection(false);
+  }
+
+  /** Restarts the timer with a new random timeout between one and two election timeouts. */
+  resetTimer(): void {
+    const { electionTimeoutMs } = this.#core.settings;
+    this.#timeoutMs = electionTimeoutMs + this.#random.float() * electionTimeoutMs;
+    this.restartTimer();
+  }
+
+  /** Restarts the timer, because the leader of the current term has sent a message. */
+  heardFromLeader(leader: Peer): void {
+    this.#followed = { leader, term: this.#core.term, atMs: this.#core.nowMs };
+    this.restartTimer();
+  }
+
+  /** Returns whether a leader other than this peer has sent a message within the last election timeout. */
+  hasOtherLeader({ id, address }: Peer): boolean {
+    const { nowMs, settings } = this.#core;
+    const followed = this.#followed;
+    if (followed === undefined || nowMs - followed.atMs >= settings.electionTimeoutMs) return false;
+    return followed.leader.id !== id || followed.leader.address !== address;
+  }
+
+  /** Restarts the timer with the same timeout: the leader is alive, or this node has voted for another candidate. */
+  restartTimer(): void {
+    this.#lastContactMs = this.#core.nowMs;
+    this.#hasForgivenLateTick = false;
+  }
+
+  /**
+   * Forgives a late tick: this node was suspended, and the leader may have been too, if it runs on the same machine.
+   * Only one late tick is forgiven until the leader is heard from again. On a node with too little processor time every
+   * tick is late, and it too must notice that its leader is gone (design rules, "Late ticks").
+   */
+  forgiveLateTick(ms: number): void {
+    if (!this.#hasForgivenLateTick) this.#lastContactMs += ms;
+    this.#hasForgivenLateTick = true;
+  }
+
+  tick(): void {
+    const core = this.#core;
+    if (core.role === 'leader' || core.nowMs - this.#lastContactMs < this.#timeoutMs) return;
+    if (this.#mayCampaign) {
+      this.#startPreVote();
+    } else {
+      // This node cannot be elected now, but another candidate may need its vote. So forget the silent leader.
+      this.resetTimer();
+      core.setLeader(undefined);
+    }
+  }
+
+  get leaderHeardMs(): number {
+    return this.#followed?.atMs ?? -Infinity;
+  }
+
+  /** Forgets the leader, so that this node can vote for another one. */
+  leaderGone(leader: ServerId): void {
+    const core = this.#core;
+    if (core.settings.leases || core.role !== 'follower' || core.leader?.id !== leader) return;
+    this.#followed = undefined;
+    core.setLeader(undefined);
+  }
+
+  /** Asks for pre-votes without waiting for the election timeout, unless this node has just granted a vote. */
+  campaign(): void {
+    const core = this.#core;
+    if (core.role === 'leader' || core.leader !== undefined || core.nowMs - this.#grantedMs < GRANT_MS) return;
+    if (this.#mayCampaign) this.#startPreVote();
+  }
+
+  get #mayCampaign(): boolean {
+    const { configurations, witness, isSettled } = this.#core;
+    return configurations.mayLead && isSettled && !this.isInstalling && !(witness.isHeld && configurations.isOnlyVoter);
+  }
+
+  /**
+   * Starts a term that this node leads without a vote, because the witness has named it. The peer cannot win any term
+   * without this node's vote. But it may hold a lease, and this node waits for that to end.
+   */
+  takeOver(): void {
+    const core = this.#core;
+    const { leases, electionTimeoutMs } = core.settings;
+    if ((core.role === 'candidate' && this.#phase === 'takeover') || !this.#mayCampaign) return;
+    const leaseEndMs = Math.max(this.#refuseUntilMs, leases ? this.leaderHeardMs + electionTimeoutMs : -Infinity);
+    if (core.nowMs < leaseEndMs) return;
+    this.#startTerm(this.#random.below(SKIPPED_TERMS));
+    this.#phase = 'takeover';
+  }
+
+  #startPreVote(): void {
+    const core = this.#core;
+    core.setRole('candidate');
+    core.setLeader(undefined);
+    this.resetTimer();
+    this.#phase = 'preVote';
+    this.#granted.clear();
+    this.#request(false);
+    this.#countVote(core.id);
+  }
+
+  /** Starts an election in a new term, with a vote for this node. */
+  #startElection(disruptLeader: boolean): void {
+    const core = this.#core;
+    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(SKIPPED_TERMS) : 0);
+    this.#phase = 'vote';
+    this.#granted.clear();
+    this.#request(disruptLeader);
+  }
+
+  #startTerm(skipped: number): void {
+    const core = this.#core;
+    core.setTerm(core.term + 1 + skipped, core.id);
+    core.setRole('candidate');
+    core.setLeader(undefined);
+    this.resetTimer();
+  }
+
+  #request(disruptLeader: boolean): void {
+    const core = this.#core;
+    const preVote = this.#phase === 'preVote';
+    for (const { id, address } of core.configurations.voters) {
+      if (id === core.id) continue;
+      core.send(
+        { id, address },
+        {
+          kind: 'requestVote',
+          term: preVote ? core.term + 1 : core.term,
+          candidate: core.id,
+          lastIndex: core.log.lastIndex,
+          lastTerm: core.log.lastTerm,
+          disruptLeader,
+          preVote,
+        },
+      );
+    }
+  }
+
+  #countVote(voter: ServerId): void {
+    const core = this.#core;
+    this.#granted.add(voter);
+    const { voters } = core.configurations;
+    if (voters.filter(({ id }) => this.#granted.has(id)).length < majorityOf(voters.length)) return;
+    if (this.#phase === 'preVote') this.#startElection(false);
+    else this.#transitions.becomeLeader();
+  }
+
+  /** Counts the candidate's vote for itself, now that term and vote are durable. */
+  termStored(): void {
+    const core = this.#core;
+    if (core.role !== 'candidate' || core.votedFor !== core.id) return;
+    if (this.#phase === 'vote') this.#countVote(core.id);
+    else if (this.#phase === 'takeover') this.#transitions.becomeLeader();
+  }
+
+  requestVote(from: Peer, message: RequestVote): void {
+    const core = this.#core;
+    const granted = this.#decide(message);
+    if (granted) this.#grantedMs = core.nowMs;
+    if (granted && !message.preVote) {
+      if (core.votedFor === undefined) core.setTerm(core.term, message.candidate);
+      this.restartTimer();
+    }
+    // The answer to a pre-vote repeats the term of the request. But if this node's own term is higher, the answer has
+    // that term, so that a candidate in an older term learns of it.
+    const term = message.preVote ? Math.max(message.term, core.term) : core.term;
+    core.send(from, { kind: 'requestVoteResult', term, granted, preVote: message.preVote });
+  }
+
+  /**
+   * Returns whether to grant the vote. Adopts a higher term, but not from a pre-vote, and not while there may be a live
+   * leader.
+   */
+  #decide(message: RequestVote): boolean {
+    const core = this.#core;
+    if (!message.disruptLeader && this.#hasLeader(message)) return false;
+    if (!message.preVote && message.term > core.term) this.#transitions.becomeFollower(message.term, undefined);
+    // Do not check whether the candidate or this node is a voter. This node may lack the entry that made them voters,
+    // and without its vote there might never be a leader (dissertation, section 4.1). A C node that is not a voter
+    // refuses.
+    if (this.isInstalling || message.term < core.term) return false;
+    if (!message.preVote && core.votedFor !== undefined && core.votedFor !== message.candidate) return false;
+    const { lastTerm, lastIndex } = core.log;
+    return message.lastTerm > lastTerm || (message.lastTerm === lastTerm && message.lastIndex >= lastIndex);
+  }
+
+  /** Returns whether there may be a live leader that the candidate would replace. */
+  #hasLeader({ candidate, term }: RequestVote): boolean {
+    const { role, leader, nowMs, settings } = this.#core;
+    if (role === 'leader' || nowMs < this.#refuseUntilMs) return true;
+    const followed = this.#followed;
+    // If the leader itself asks for votes in a later term, it no longer leads.
+    if (followed === undefined || (followed.leader.id === candidate && term > followed.term)) return false;
+    return leader !== undefined || nowMs - followed.atMs < settings.electionTimeoutMs;
+  }
+
+  requestVoteResult(from: Peer, message: RequestVoteResult): void {
+    const core = this.#core;
+    if (core.role !== 'candidate' || !core.configurations.voters.some(({ id }) => id === from.id)) return;
+    const isPreVote = this.#phase === 'preVote';
+    const asked = isPreVote ? core.term + 1 : core.term;
+    if (message.term > asked) {
+      this.#transitions.becomeFollower(message.term, undefined);
+      return;
+    }
+    if (message.term < asked || !message.granted) return;
+    if (message.preVote !== undefined && message.preVote !== isPreVote) return;
+    this.#countVote(from.id);
+  }
+
+  /**
+   * Handles the leader's request to take over: starts an election without a pre-vote, as soon as this node's log is
+   * durable.
+   */
+  timeoutNow(from: Peer, message: TimeoutNow): void {
+    const core = this.#core;
+    this.#pendingTimeoutNow = undefined;
+    const isFollowing = core.role === 'follower' && core.leader?.id === from.id && message.term === core.term;
+    if (!isFollowing || this.isInstalling || !core.configurations.isVoter) return;
+    if (core.log.lastIndex !== message.lastIndex || core.log.lastTerm !== message.lastTerm) return;
+    if (core.isSettled) this.#startElection(true);
+    else this.#pendingTimeoutNow = { from, message };
+  }
+
+  /** Handles a TimeoutNow that waited for the log, after a write or a truncation has become durable. */
+  stored(): void {
+    const pending = this.#pendingTimeoutNow;
+    if (pending !== undefined) this.timeoutNow(pending.from, pending.message);
+  }
+}

@@ -1,0 +1,370 @@
+/**
+ * How a node handles the messages of a leader (Raft paper, figure 2; raft and disk spec sections 6.6 and 6.10).
+ *
+ * A follower acknowledges entries when they are durable. It never acknowledges entries that it has not compared with
+ * the leader's log, because they may come from another leader.
+ */
+
+import { DecodeError } from '../../base/lib/bytes.ts';
+import { decodeConfiguration, findServer, voters, type Configuration } from './configuration.ts';
+import type { Core } from './core.ts';
+import type { Election } from './election.ts';
+import type { AppendEntries, InstallSnapshot, ReadProbe } from './messages.ts';
+import type { Transitions } from './roles.ts';
+import type { Entry, Index, Peer, Sender, SnapshotInfo, Term } from './types.ts';
+
+/** A snapshot whose data is arriving. */
+interface Receiving {
+  readonly from: Peer;
+  readonly index: Index;
+  progressMs: number;
+}
+
+function tryDecode(data: Uint8Array): Configuration | undefined {
+  try {
+    return decodeConfiguration(data);
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}
+
+/** The only cause of a difference between committed entries that is known, and what to do. */
+const OLDER_COPY =
+  ': one of the two nodes was restored from an older copy. Restart the node that has less data with an empty directory';
+
+export class Follower {
+  readonly #core: Core;
+  readonly #election: Election;
+  readonly #transitions: Transitions;
+  /** The log is the same as the leader's up to here. */
+  #matchIndex: Index = 0;
+  #leaderCommit: Index = 0;
+  /**
+   * The commit index in the leader's last message, even if this node's log does not match the leader's yet. Undefined
+   * after a liveness probe, which is the only heartbeat that a member gets while it waits for a snapshot.
+   */
+  reportedCommit: Index | undefined = 0;
+  /** The last index of each message whose entries are not durable yet, and so not acknowledged. */
+  #unacknowledged: Index[] = [];
+  #receiving: Receiving | undefined = undefined;
+  #installing: SnapshotInfo | undefined = undefined;
+
+  constructor(core: Core, election: Election, transitions: Transitions) {
+    this.#core = core;
+    this.#election = election;
+    this.#transitions = transitions;
+  }
+
+  /** The last entry that the leader had committed, by its last message that fits this log. 0 if there was none in this term. */
+  get leaderCommit(): Index {
+    return this.#leaderCommit;
+  }
+
+  /** Forgets what was compared with the last leader's log. Called when the term or the role changes. */
+  reset(): void {
+    this.#matchIndex = 0;
+    this.#leaderCommit = 0;
+    this.#unacknowledged = [];
+  }
+
+  appendEntries(from: Sender, message: AppendEntries): void {
+    const core = this.#core;
+    if (message.term < core.term) {
+      this.#answerOldLeader(from, message.previousIndex);
+      return;
+    }
+    if (!core.mayBeMember(from) && !this.#proveMembership(from, message)) return;
+    if (!this.#follow(from, message.term)) return;
+    this.reportedCommit = message.commitIndex;
+    if (this.#installing !== undefined && message.entries.length > 0) return;
+    const { previousIndex, entries } = message;
+    if (!this.#matches(previousIndex, message.previousTerm)) {
+      if (previousIndex <= core.commitIndex) {
+        this.#violation(
+          from,
+          `its entry ${previousIndex} has term ${message.previousTerm}, which differs from the committed entry${OLDER_COPY}`,
+        );
+      } else {
+        this.#answer(from, previousIndex, this.#hint(message));
+      }
+      return;
+    }
+    const isNew = this.#appendNew(from, message);
+    if (isNew === undefined) return;
+    this.#matchIndex = Math.max(this.#matchIndex, previousIndex + entries.length);
+    this.#leaderCommit = Math.max(this.#leaderCommit, message.commitIndex);
+    this.#commit();
+    if (isNew) this.#unacknowledged.push(this.#matchIndex);
+    else this.#answer(from, 0, Math.min(core.storedIndex, this.#matchIndex));
+  }
+
+  /**
+   * Answers a leader of an earlier term, which steps down when it sees the higher term. The leader of another cluster
+   * gets no answer, because it must not step down.
+   */
+  #answerOldLeader(from: Sender, rejected: Index): void {
+    const core = this.#core;
+    if (core.mayBeMember(from)) this.#answer(from, rejected, core.log.lastIndex);
+  }
+
+  /** Returns the highest index below the previous index where the log may match the leader's. */
+  #hint({ previousIndex, previousTerm }: AppendEntries): Index {
+    const { log, commitIndex } = this.#core;
+    return Math.max(log.lastIndexOfTerm(Math.min(previousIndex - 1, log.lastIndex), previousTerm), commitIndex);
+  }
+
+  /**
+   * Handles the entries of a leader that this node's configurations do not name. Either the leader was added by an
+   * entry that this node lacks, or it leads another cluster. Until that entry arrives, this node stores nothing and
+   * keeps its term. Returns whether the message contains the entry. If it comes later in the log, the leader's list of
+   * members decides.
+   */
+  #proveMembership(from: Sender, message: AppendEntries): boolean {
+    const core = this.#core;
+    const { term, previousIndex, previousTerm, entries } = message;
+    const changes: Configuration[] = [];
+    for (const { type, data } of entries) {
+      if (type !== 'change') continue;
+      const configuration = tryDecode(data);
+      if (configuration === undefined) break;
+      changes.push(configuration);
+      const server = findServer(configuration, from.id);
+      if (server?.address !== from.address || !core.configurations.leadTo(...changes)) continue;
+      core.addProven(from);
+      return true;
+    }
+    if (previousIndex > core.commitIndex && !this.#matches(previousIndex, previousTerm)) {
+      const { features } = core;
+      const lastIndex = this.#hint(message);
+      core.send(from, { kind: 'appendEntriesResult', term, rejected: previousIndex, lastIndex, features });
+    } else if (entries.length > 0) {
+      core.emit({ kind: 'readMembers', from });
+    }
+    return false;
+  }
+
+  readProbe(from: Sender, { term, number }: ReadProbe): void {
+    const core = this.#core;
+    if (!core.mayBeMember(from)) {
+      // Probe 0 only asks whether this node is alive. Other probes confirm reads, and only members may do that.
+      const { features, storedIndex: lastIndex } = core;
+      if (number === 0 && term >= core.term)
+        core.send(from, { kind: 'readProbeResult', term, number, lastIndex, features });
+      return;
+    }
+    if (term >= core.term && !this.#follow(from, term)) return;
+    if (number === 0 && term === core.term) this.reportedCommit = undefined;
+    const { features, storedIndex } = core;
+    core.send(from, { kind: 'readProbeResult', term: core.term, number, lastIndex: storedIndex, features });
+  }
+
+  /** Commits and acknowledges entries, after more of the log has become durable. */
+  stored(): void {
+    const core = this.#core;
+    this.#commit();
+    const isComplete = this.#unacknowledged.some(index => index <= core.storedIndex);
+    if (!isComplete || core.leader === undefined) return;
+    // One answer acknowledges all complete messages, so there are never more answers than messages.
+    this.#unacknowledged = this.#unacknowledged.filter(index => index > core.storedIndex);
+    this.#answer(core.leader, 0, Math.min(core.storedIndex, this.#matchIndex));
+  }
+
+  storeFailed(): void {
+    this.#matchIndex = Math.min(this.#matchIndex, this.#core.storedIndex);
+    this.#unacknowledged = [];
+  }
+
+  snapshotOffered(from: Sender, message: InstallSnapshot): void {
+    const core = this.#core;
+    if (message.term < core.term) {
+      this.#answerOldLeader(from, message.lastIndex);
+      return;
+    }
+    if (!core.mayBeMember(from)) {
+      if (!core.configurations.leadTo(message.configuration)) {
+        core.emit({ kind: 'readMembers', from });
+        return;
+      }
+      core.addProven(from);
+    }
+    if (!this.#follow(from, message.term) || this.#installing !== undefined) return;
+    if (this.#acknowledgeIfKnown(from, message)) return;
+    if (core.storeFailed) {
+      this.#answer(from, message.lastIndex, core.log.lastIndex);
+      return;
+    }
+    const { electionTimeoutMs } = core.settings;
+    const { from: sender, progressMs = -Infinity } = this.#receiving ?? {};
+    // The leader before may have died while it sent its snapshot. If this one were ignored, the member would wait until
+    // the new leader tries again.
+    if (sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs) return;
+    this.#receiving = { from, index: message.lastIndex, progressMs: core.nowMs };
+    core.emit({ kind: 'receiveSnapshot', from, message });
+  }
+
+  snapshotProgress(from: Peer): void {
+    const core = this.#core;
+    if (this.#receiving?.from.id !== from.id) return;
+    this.#receiving.progressMs = core.nowMs;
+    // A C leader's heartbeats wait behind its snapshot on the same connection, so the snapshot's data counts as a
+    // heartbeat.
+    if (core.leader?.id === from.id) this.#election.restartTimer();
+  }
+
+  snapshotNotReceived(from: Peer, message: InstallSnapshot): void {
+    this.#receiving = undefined;
+    const core = this.#core;
+    if (core.leader?.id === from.id && core.term === message.term) {
+      this.#answer(from, message.lastIndex, core.log.lastIndex);
+    }
+  }
+
+  snapshotReceived(from: Peer, message: InstallSnapshot): void {
+    const core = this.#core;
+    this.#receiving = undefined;
+    const isWanted = core.role === 'follower' && this.#installing === undefined && !this.#isKnown(message);
+    // Do not replace the log while writing to it fails.
+    if (!isWanted || core.storeFailed) {
+      core.emit({ kind: 'discardSnapshot', from, message });
+      if (isWanted) this.snapshotNotReceived(from, message);
+      else if (core.leader?.id === from.id) this.#acknowledgeIfKnown(from, message);
+      return;
+    }
+    this.#installing = {
+      index: message.lastIndex,
+      term: message.lastTerm,
+      configuration: message.configuration,
+      configurationIndex: message.configurationIndex,
+    };
+    this.#election.isInstalling = true;
+    core.installSnapshot(this.#installing);
+  }
+
+  snapshotInstalled(): void {
+    const core = this.#core;
+    const snapshot = this.#installing;
+    if (snapshot === undefined) return;
+    this.#installing = undefined;
+    this.#election.isInstalling = false;
+    this.#election.restartTimer();
+    core.snapshotInstalled(snapshot);
+    // The snapshot holds committed entries only, and those are the same on every member.
+    this.#matchIndex = Math.max(this.#matchIndex, snapshot.index);
+    this.#unacknowledged = [];
+    if (core.leader !== undefined) this.#answer(core.leader, 0, snapshot.index);
+  }
+
+  /** Follows the sender if it can be the leader of `term`. Returns whether it can. */
+  #follow(from: Peer, term: Term): boolean {
+    const core = this.#core;
+    if (term === core.term && core.role === 'leader') {
+      this.#violation(from, `it claims to be the leader in term ${term}, but this node is the leader`);
+      return false;
+    }
+    if (term === core.term && core.leader !== undefined && core.leader.id !== from.id) {
+      this.#violation(from, `it claims to be the leader in term ${term}, but node ${core.leader.id} is the leader`);
+      return false;
+    }
+    if (term > core.term || core.role !== 'follower') this.#transitions.becomeFollower(term, from);
+    core.setLeader(from);
+    this.#election.heardFromLeader(from);
+    return true;
+  }
+
+  #matches(index: Index, term: Term): boolean {
+    const { log, commitIndex } = this.#core;
+    if (index > log.lastIndex) return false;
+    // Entries that are no longer in the log were committed, so they match.
+    if (index < log.firstIndex && index <= commitIndex) return true;
+    return log.termAt(index) === term;
+  }
+
+  /** Appends the new entries of a message. Returns whether there were any; undefined if the message was refused. */
+  #appendNew(from: Peer, { previousIndex, entries }: AppendEntries): boolean | undefined {
+    const core = this.#core;
+    const { log } = core;
+    let index = previousIndex + 1;
+    let position = 0;
+    // Skip the entries that this node has. Those that are no longer in the log were committed.
+    while (position < entries.length && index <= log.lastIndex) {
+      if (index >= log.firstIndex && log.termAt(index) !== entries[position]!.term) break;
+      position++;
+      index++;
+    }
+    if (position === entries.length) return false;
+    if (index <= core.commitIndex) {
+      this.#violation(from, `its entry ${index} differs from the committed entry${OLDER_COPY}`);
+      return undefined;
+    }
+    const fresh = position === 0 ? entries : entries.slice(position);
+    const configurations = this.#configurationsIn(from, index, fresh);
+    if (configurations === undefined || core.storeFailed) return undefined;
+    if (index <= log.lastIndex) core.truncate(index);
+    core.append(fresh);
+    for (const { at, configuration } of configurations) core.useConfiguration(at, configuration);
+    return true;
+  }
+
+  #configurationsIn(
+    from: Peer,
+    firstIndex: Index,
+    entries: readonly Entry[],
+  ): { readonly at: Index; readonly configuration: Configuration }[] | undefined {
+    const found: { at: Index; configuration: Configuration }[] = [];
+    for (const [position, { type, data }] of entries.entries()) {
+      if (type !== 'change') continue;
+      const at = firstIndex + position;
+      let configuration: Configuration;
+      try {
+        configuration = decodeConfiguration(data);
+      } catch (error) {
+        if (!(error instanceof DecodeError)) throw error;
+        this.#violation(from, `its entry ${at} is not a valid configuration: ${error.message}`);
+        return undefined;
+      }
+      if (voters(configuration).length === 0) {
+        this.#violation(from, `its entry ${at} leaves the cluster without a voter`);
+        return undefined;
+      }
+      found.push({ at, configuration });
+    }
+    return found;
+  }
+
+  #commit(): void {
+    const core = this.#core;
+    if (this.#installing !== undefined) return;
+    const index = Math.min(this.#leaderCommit, this.#matchIndex, core.storedIndex);
+    if (index > core.commitIndex) core.commit(index);
+    if (index > 0 && index === this.#leaderCommit) core.witness.caughtUp();
+  }
+
+  /** Returns whether this node has the last entry of the snapshot already. */
+  #isKnown({ lastIndex, lastTerm }: InstallSnapshot): boolean {
+    const { commitIndex, log } = this.#core;
+    return lastIndex <= commitIndex || log.termAt(lastIndex) === lastTerm;
+  }
+
+  /**
+   * If this node already has the last entry of a snapshot, acknowledges the snapshot, once that entry is durable.
+   * Returns whether it has the entry.
+   */
+  #acknowledgeIfKnown(from: Peer, message: InstallSnapshot): boolean {
+    const core = this.#core;
+    if (!this.#isKnown(message)) return false;
+    this.#matchIndex = Math.max(this.#matchIndex, message.lastIndex);
+    if (core.storedIndex >= message.lastIndex) this.#answer(from, 0, message.lastIndex);
+    else this.#unacknowledged.push(message.lastIndex);
+    return true;
+  }
+
+  #answer(to: Peer, rejected: Index, lastIndex: Index): void {
+    const { term, features } = this.#core;
+    this.#core.send(to, { kind: 'appendEntriesResult', term, rejected, lastIndex, features });
+  }
+
+  #violation(from: Peer, reason: string): void {
+    this.#core.emit({ kind: 'violation', peer: from.id, reason });
+  }
+}

@@ -1,0 +1,522 @@
+/**
+ * The consensus core: a pure, synchronous state machine. `types.ts` lists its inputs, its outputs and what it needs
+ * from the host. This file passes each input to `Election`, `Follower` or, while this node leads, `Leader`, and changes
+ * roles. All of them share the state in `Core`.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
+import { encodeConfiguration, type Configuration } from './configuration.ts';
+import { Core } from './core.ts';
+import { Election } from './election.ts';
+import { Follower } from './follower.ts';
+import { Leader } from './leader.ts';
+import type { InstallSnapshot, Message } from './messages.ts';
+import { oddityOf } from './oddities.ts';
+import type { LoadedState, RaftOptions } from './options.ts';
+import type { RaftLog } from './raft-log.ts';
+import type { Transitions } from './roles.ts';
+import type {
+  Decision,
+  Entry,
+  Index,
+  Input,
+  Output,
+  Peer,
+  RaftRole,
+  Sender,
+  ServerId,
+  SnapshotInfo,
+  Term,
+} from './types.ts';
+import type { Witness } from './witness.ts';
+
+/** Why this node neither follows nor elects a peer whose cluster has none of the members that this node knows. */
+const unknownCluster = (peer: Peer, self: ServerId): string =>
+  'its cluster has a member with the address of this node, but this node knows none of the other members. If they were all ' +
+  'replaced while this node was down, this node must rejoin: stop it, move its directory aside, and start it with ' +
+  `"dqlite-node serve --join ${peer.address}" and its usual options. If that is a different cluster, remove the member from it: ` +
+  `"dqlite-node cluster -s ${peer.address} remove ${self}"`;
+
+/**
+ * The messages from which a node learns of a new leader. TimeoutNow is not one: a node obeys only the leader that it
+ * follows.
+ */
+const SENT_BY_LEADERS = { appendEntries: true, readProbe: true, installSnapshot: true };
+
+/**
+ * Every member keeps this much entry data, so that a new leader can usually update the others without reading its disk.
+ * More would cost a page fault or a cache miss for each new entry.
+ */
+const RECENT_BYTES = 256 * 1024;
+
+export class Raft {
+  readonly #core: Core;
+  readonly #election: Election;
+  readonly #follower: Follower;
+  #leader: Leader | undefined = undefined;
+  #lastTickMs = 0;
+  readonly #transitions: Transitions = {
+    becomeFollower: (term, leader) => this.#becomeFollower(term, leader),
+    becomeLeader: () => this.#becomeLeader(),
+  };
+
+  constructor(options: RaftOptions, state: LoadedState) {
+    this.#core = new Core(options, state);
+    this.#election = new Election(this.#core, this.#transitions);
+    this.#follower = new Follower(this.#core, this.#election, this.#transitions);
+  }
+
+  get id(): ServerId {
+    return this.#core.settings.id;
+  }
+
+  get address(): string {
+    return this.#core.settings.address;
+  }
+
+  get log(): RaftLog {
+    return this.#core.log;
+  }
+
+  get role(): RaftRole {
+    return this.#core.role;
+  }
+
+  get term(): Term {
+    return this.#core.term;
+  }
+
+  get votedFor(): ServerId | undefined {
+    return this.#core.votedFor;
+  }
+
+  /** The last entry that this node knows to be committed, and that its own disk has. */
+  get commitIndex(): Index {
+    return this.#core.commitIndex;
+  }
+
+  get storedIndex(): Index {
+    return this.#core.storedIndex;
+  }
+
+  /** The newest configuration in the log, committed or not: that is the one in use (Raft dissertation, section 4.1). */
+  get configuration(): Configuration {
+    return this.#core.configurations.current;
+  }
+
+  get configurationIndex(): Index {
+    return this.#core.configurations.currentIndex;
+  }
+
+  get witness(): Readonly<
+    Pick<Witness, 'index' | 'peer' | 'decision' | 'isArmed' | 'isBound' | 'isInStep' | 'isHeld' | 'mayArm'>
+  > {
+    return this.#core.witness;
+  }
+
+  get committedConfiguration(): Configuration {
+    return this.#core.configurations.committed;
+  }
+
+  get committedConfigurationIndex(): Index {
+    return this.#core.configurations.committedIndex;
+  }
+
+  /** The leader that this node follows, or this node itself; undefined if none is known. */
+  get leader(): Peer | undefined {
+    return this.#core.leader;
+  }
+
+  /** Follower: the last entry that its leader had committed, as far as is known. 0 if nothing is known in this term. */
+  get leaderCommit(): Index {
+    return this.#follower.leaderCommit;
+  }
+
+  /** See `Follower.reportedCommit`. */
+  get reportedCommit(): Index | undefined {
+    return this.#follower.reportedCommit;
+  }
+
+  get usesLeases(): boolean {
+    return this.#core.settings.leases;
+  }
+
+  /** Whether this node votes for nobody until an election timeout after its start. */
+  get mayOweLease(): boolean {
+    return this.#core.settings.mayOweLease;
+  }
+
+  /** When this node last heard from its leader. */
+  get leaderHeardMs(): number {
+    return this.#election.leaderHeardMs;
+  }
+
+  /** Whether `propose` would append entries now. */
+  get canPropose(): boolean {
+    return this.#leader?.canPropose === true;
+  }
+
+  /** Whether this node is the only voter. It then needs no other node to become leader or to commit. */
+  get isOnlyVoter(): boolean {
+    return this.#core.configurations.isOnlyVoter;
+  }
+
+  /** The index of the barrier that began this leadership; undefined if this node does not lead. */
+  get barrierIndex(): Index | undefined {
+    return this.#leader?.firstIndex;
+  }
+
+  /** Whether this node sends entries to other members, or may have to after an election. */
+  get hasPeers(): boolean {
+    return this.#core.role !== 'leader' || this.#leader?.hasPeers === true;
+  }
+
+  /** The same object is returned until they may have changed. */
+  get capabilities(): Capabilities {
+    return this.#leader?.capabilities ?? NO_CAPABILITIES;
+  }
+
+  /** Set while this node's databases are damaged, so that the leader replaces them (design rules, "Repair"). */
+  set isDamaged(isDamaged: boolean) {
+    this.#core.isDamaged = isDamaged;
+  }
+
+  /** Leader: whether a member that wants to know of each commit does not know of the last one. See `announce`. */
+  get hasUnannounced(): boolean {
+    return this.#leader?.hasUnannounced === true;
+  }
+
+  /** Leader: the oldest entry that must stay on disk, because a member will need it after its current snapshot. */
+  get oldestNeeded(): Index | undefined {
+    return this.#leader?.oldestNeeded;
+  }
+
+  /** Leader: whether a lease confirms reads that were executed before the clock was read as `nowMs`. */
+  hasLease(nowMs: number): boolean {
+    return this.#leader?.confirmation.hasLease(nowMs) === true;
+  }
+
+  /** Leader: the replication state of each member that receives the log. */
+  get progress(): Leader['progress'] | undefined {
+    return this.#leader?.progress;
+  }
+
+  /**
+   * Drops the data of the oldest entry in memory and returns that entry; undefined if the data is still needed. It is
+   * needed until the entry is applied and durable, and afterwards for members that are behind, as far as `maxCacheBytes`
+   * allows. Call this after applying entries until it returns undefined.
+   */
+  releaseData(appliedIndex: Index): Entry | undefined {
+    const { log, storedIndex, settings } = this.#core;
+    const index = log.dataIndex;
+    if (index > appliedIndex || index > storedIndex) return undefined;
+    if (this.hasPeers && log.dataBytes <= settings.maxCacheBytes) {
+      if (log.dataBytes <= RECENT_BYTES || this.#leader?.isMissingOnMember(index) === true) return undefined;
+    }
+    return log.forgetOldestData();
+  }
+
+  /**
+   * Handles one input. Returns the outputs, which the host must carry out in their order. `nowMs`: the monotonic clock,
+   * freshly read for this call.
+   */
+  // oxlint-disable-next-line max-lines-per-function -- a list: one case for each input
+  step(input: Input, nowMs: number): Output[] {
+    const core = this.#core;
+    core.begin(nowMs);
+    switch (input.kind) {
+      case 'start':
+        this.#lastTickMs = nowMs;
+        core.witness.isHeld = input.isHeld === true;
+        this.#election.start();
+        break;
+      case 'release':
+        if (!core.witness.isHeld) break;
+        core.witness.isHeld = false;
+        if (core.leader === undefined) this.#election.leadIfOnlyVoter();
+        break;
+      case 'found':
+        this.#found(input.snapshot);
+        break;
+      case 'tick':
+        this.#tick(nowMs);
+        break;
+      case 'received':
+        if (this.#isAccepted(input.from, input.message)) this.#received(input.from, input.message);
+        break;
+      case 'membersRead':
+        this.#membersRead(input.from, input.servers);
+        break;
+      case 'leaderGone':
+        this.#election.leaderGone(input.leader);
+        break;
+      case 'campaign':
+        this.#election.campaign();
+        break;
+      case 'unreachable':
+        this.#leader?.unreachable(input.peer);
+        break;
+      case 'propose':
+        this.#leader?.propose(input.entries);
+        break;
+      case 'change':
+        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
+        else this.#leader.change(input.request, input.change);
+        break;
+      case 'transfer':
+        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
+        else this.#leader.transfer(input.request, input.target);
+        break;
+      case 'read':
+        if (this.#leader === undefined) {
+          core.emit({ kind: 'readFinished', request: input.request, confirmed: false });
+        } else {
+          this.#leader.confirmation.read(input.request);
+        }
+        break;
+      case 'hurry':
+        this.#leader?.confirmation.hurry();
+        break;
+      case 'bind':
+        core.witness.bind(input.index, input.term);
+        break;
+      case 'arm':
+        core.witness.arm(input.index);
+        break;
+      case 'peerLost':
+        core.witness.peerLost();
+        break;
+      case 'witnessAnswered':
+        this.#witnessAnswered(input.index, input.decision);
+        break;
+      case 'closeFailed':
+        this.#leader?.closeEnded(false);
+        break;
+      case 'notArmed':
+        this.#leader?.closeEnded(!core.witness.isBound);
+        break;
+      case 'witnessUsed':
+        core.witness.isUsed = true;
+        break;
+      case 'renew':
+        if (this.#leader === undefined) core.finish(input.request, 'notLeader');
+        else this.#leader.renew(input.request);
+        break;
+      case 'wantCommits':
+        core.wantCommits(input.isWanted);
+        break;
+      case 'announce':
+        this.#leader?.announce(input.index);
+        break;
+      case 'termStored':
+        if (core.termStored()) this.#election.termStored();
+        break;
+      case 'stored':
+        if (!core.stored(input.index)) break;
+        if (this.#leader === undefined) {
+          this.#follower.stored();
+          this.#election.stored();
+        } else {
+          this.#leader.stored();
+        }
+        break;
+      case 'storeFailed':
+        this.#storeFailed();
+        break;
+      case 'storeRecovered':
+        core.storeFailed = false;
+        // The barrier of this leadership may be among the entries that could not be written.
+        this.#leader?.appendBarrier();
+        break;
+      case 'truncated':
+        core.truncated();
+        this.#election.stored();
+        break;
+      case 'entriesRead':
+        this.#leader?.entriesRead(input.peer, input.firstIndex, input.entries);
+        break;
+      case 'demoted':
+        // This leader knows its own demotions already.
+        if (this.#leader === undefined || input.index < this.#leader.firstIndex) {
+          core.demotion = { server: input.server, index: input.index };
+        }
+        break;
+      case 'shrunk':
+        core.shrunkIndex = Math.max(core.shrunkIndex, input.index);
+        break;
+      case 'snapshotTaken':
+        core.snapshot = input.snapshot;
+        core.log.compact(input.firstIndex);
+        break;
+      case 'snapshotSent':
+        this.#leader?.snapshotSent(input.peer, true);
+        break;
+      case 'snapshotNotSent':
+        this.#leader?.snapshotSent(input.peer, false);
+        break;
+      case 'snapshotOffered':
+        if (this.#isAccepted(input.from, input.message)) {
+          this.#follower.snapshotOffered(input.from, input.message);
+        }
+        break;
+      case 'snapshotProgress':
+        this.#follower.snapshotProgress(input.from);
+        break;
+      case 'snapshotReceived':
+        this.#follower.snapshotReceived(input.from, input.message);
+        break;
+      case 'snapshotNotReceived':
+        this.#follower.snapshotNotReceived(input.from, input.message);
+        break;
+      case 'snapshotInstalled':
+        this.#follower.snapshotInstalled();
+        break;
+    }
+    if (core.witness.hasWon) this.#takeOver();
+    return core.end();
+  }
+
+  #witnessAnswered(index: Index, decision: Decision | undefined): void {
+    const core = this.#core;
+    if (!core.witness.answered(index, decision)) return;
+    if (core.witness.isBound) this.#leader?.closeEnded(decision === 'closed');
+    // The peer will take over, so clients need not wait for the quorum check.
+    if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWon)
+      this.#becomeFollower(core.term, undefined);
+  }
+
+  /** Called after every input until this node has made itself the only voter. A leader keeps its term. */
+  #takeOver(): void {
+    if (this.#leader === undefined) this.#election.takeOver();
+    else this.#leader.takeOver(this.#core.witness.peer!.id);
+  }
+
+  #found(snapshot: SnapshotInfo | undefined): void {
+    const core = this.#core;
+    assert(core.log.lastIndex === 0 && core.term <= 1, 'only a node without a log founds a cluster');
+    const configuration: Configuration = { servers: [{ ...core.self, role: 'voter' }] };
+    // An earlier attempt, interrupted by a crash, may have stored term 1 already.
+    if (core.term === 0) core.setTerm(1, undefined);
+    if (snapshot === undefined) {
+      core.append([{ term: 1, type: 'change', data: encodeConfiguration(configuration) }]);
+      core.useConfiguration(1, configuration);
+    } else core.snapshotInstalled(snapshot);
+    this.#becomeLeader();
+  }
+
+  #tick(nowMs: number): void {
+    const { heartbeatMs } = this.#core.settings;
+    const lateMs = nowMs - this.#lastTickMs - heartbeatMs;
+    this.#lastTickMs = nowMs;
+    if (lateMs > heartbeatMs) {
+      this.#election.forgiveLateTick(lateMs);
+      this.#leader?.forgiveLateTick(lateMs);
+    }
+    this.#core.tick();
+    if (this.#leader === undefined) this.#election.tick();
+    else this.#leader.tick();
+  }
+
+  /**
+   * Returns whether to handle a message. Anybody who can connect can claim to be a member. A sender that this node's
+   * configurations do not name may still be a new member, added by an entry that this node lacks. Its message is
+   * ignored if this node leads, is the only voter, or has heard from another leader within an election timeout.
+   * Otherwise the messages in `SENT_BY_LEADERS` are handled, and others only if the sender may be a member
+   * (`mayBeMember`).
+   */
+  #isAccepted(from: Sender, message: Message): boolean {
+    const core = this.#core;
+    // Every answer could extend the lease that the winner of the witness's decision is waiting out.
+    if (core.witness.hasWon) return false;
+    const oddity = oddityOf(from, message, core.term);
+    if (oddity !== undefined) {
+      core.emit({ kind: 'violation', peer: from.id, reason: oddity });
+      return false;
+    }
+    const { configurations } = core;
+    const isFromLeader = message.kind in SENT_BY_LEADERS;
+    if (configurations.names(from.id, isFromLeader ? from.address : undefined)) return true;
+    if (core.role === 'leader' || configurations.isOnlyVoter || this.#election.hasOtherLeader(from)) return false;
+    if (isFromLeader || core.mayBeMember(from)) return true;
+    // Never vote for a candidate of another cluster: it could win with this vote and overwrite committed entries there.
+    if (message.kind === 'requestVote') core.emit({ kind: 'readMembers', from });
+    return false;
+  }
+
+  /**
+   * Handles the peer's list of members. The peer belongs to this cluster if the list names it, and also names a known
+   * member other than this node.
+   */
+  #membersRead(from: Peer, servers: readonly Peer[]): void {
+    const core = this.#core;
+    const isMember = servers.some(({ id, address }) => id === from.id && address === from.address);
+    if (isMember && core.configurations.leadTo({ servers })) core.addProven(from);
+    else core.emit({ kind: 'violation', peer: from.id, reason: unknownCluster(from, core.id) });
+  }
+
+  #received(from: Sender, message: Exclude<Message, InstallSnapshot>): void {
+    const core = this.#core;
+    switch (message.kind) {
+      case 'requestVote':
+        this.#election.requestVote(from, message);
+        return;
+      case 'requestVoteResult':
+        this.#election.requestVoteResult(from, message);
+        return;
+      case 'appendEntries':
+        this.#follower.appendEntries(from, message);
+        return;
+      case 'readProbe':
+        this.#follower.readProbe(from, message);
+        return;
+      case 'timeoutNow':
+        this.#election.timeoutNow(from, message);
+        return;
+      case 'appendEntriesResult':
+      case 'readProbeResult':
+        // Only members were asked, so a higher term counts only from a member.
+        if (message.term > core.term && core.configurations.names(from.id)) {
+          this.#becomeFollower(message.term, undefined);
+        }
+        if (this.#leader === undefined || message.term !== core.term) return;
+        if (message.kind === 'appendEntriesResult') this.#leader.result(from, message);
+        else this.#leader.probeResult(from, message);
+        return;
+    }
+  }
+
+  #storeFailed(): void {
+    const core = this.#core;
+    // Followers may have stored the lost entries. Step down, so that this term never has two entries with one index.
+    const mustEnd = core.role === 'candidate' || this.#leader?.hasSentUnstored === true;
+    if (mustEnd) this.#becomeFollower(core.term, undefined);
+    core.dropUnstored();
+    if (this.#leader === undefined) this.#follower.storeFailed();
+    else this.#leader.unstoredDropped();
+    // A leader without peers goes on leading. But if the lost entries had removed the other members, it has peers
+    // again, and must step down too.
+    if (this.#leader?.hasPeers === true) this.#becomeFollower(core.term, undefined);
+  }
+
+  #becomeFollower(term: Term, leader: Peer | undefined): void {
+    const core = this.#core;
+    if (term > core.term) core.setTerm(term, undefined);
+    const ended = this.#leader;
+    this.#leader = undefined;
+    this.#follower.reset();
+    this.#election.resetTimer();
+    core.setRole('follower');
+    core.setLeader(leader);
+    ended?.end();
+  }
+
+  #becomeLeader(): void {
+    const core = this.#core;
+    assert(this.#leader === undefined && !core.storeFailed, 'a leader is elected once, and can write');
+    core.setRole('leader');
+    core.setLeader(core.self);
+    this.#leader = new Leader(core, this.#transitions);
+    this.#leader.appendBarrier();
+  }
+}

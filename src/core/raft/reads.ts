@@ -1,0 +1,148 @@
+/**
+ * Read barriers (Raft dissertation, section 6.4; design rules, "Read probes" and "Leases"): they prove that this node
+ * was the leader at some time after a read was executed. All waiting reads share one round, that is one probe to as many
+ * voters as a majority needs (`confirmation.ts`). The round confirms them when a majority of the voters has answered its
+ * probe or a later one.
+ *
+ * With the option `leases`, the answers also extend a lease. While it lasts, no majority can have voted for another
+ * candidate, so reads need no round. Suppose that a dqlite-node voter with the same election timeout answers a probe
+ * that was sent at time S. Then it heard from its leader at S or later. Until S plus one election timeout it refuses to
+ * vote, even after a restart, unless the leader itself asked for the election. The lease is a fifth shorter, to allow
+ * for clocks that run at different speeds. There are no leases while any voter may be a C node. If the leader's clock
+ * stood still while its machine was suspended, the leader trusts a lease that has ended.
+ */
+
+import { Queue } from '../../base/lib/queue.ts';
+import { majorityOf } from './quorum.ts';
+import type { RequestId, Term } from './types.ts';
+
+/** What `Reads` needs to know of a voter other than the leader. */
+export interface ReadVoter {
+  /** The number of the newest probe that the voter answered. */
+  readonly answeredProbe: number;
+  /** When that probe was sent; -Infinity if the voter does not count towards the lease. */
+  readonly leaseFromMs: number;
+}
+
+interface Round {
+  /** The number of its probes. */
+  readonly number: number;
+  readonly sentMs: number;
+  readonly requests: RequestId[];
+}
+
+/** New reads start no round while this many rounds wait for answers. */
+const MAX_ROUNDS = 4;
+/** Each heartbeat may start another round, because probes may be lost. This is the limit of all waiting rounds. */
+const MAX_REPEATED_ROUNDS = 16;
+/** The length of a lease, as a part of the election timeout. */
+const LEASE_PART = 0.8;
+/** A probe number consists of the term, modulo `TERMS`, and a counter. All numbers are safe integers. */
+const TERMS = 2 ** 20;
+const PROBES_PER_TERM = 2 ** 32;
+
+export class Reads {
+  readonly #rounds = new Queue<Round>();
+  #waiting: RequestId[] = [];
+  /** When the newest probes were sent. Their numbers are consecutive, up to `#lastNumber`. */
+  readonly #sent = new Queue<number>();
+  #lastNumber: number;
+  #lastReadMs = -Infinity;
+  /** Whether answers to probes extend a lease. */
+  isLeasing: boolean;
+
+  constructor(term: Term, isLeasing: boolean) {
+    // A voter may answer a probe of an earlier term late, even one from before a restart. So numbers never repeat.
+    this.#lastNumber = (term % TERMS) * PROBES_PER_TERM;
+    this.isLeasing = isLeasing;
+  }
+
+  /**
+   * Ends leases for this term. Must be called before TimeoutNow is sent, because voters then accept another candidate
+   * at once.
+   */
+  endLeases(): void {
+    this.isLeasing = false;
+  }
+
+  add(request: RequestId, nowMs: number): void {
+    this.#waiting.push(request);
+    this.#lastReadMs = nowMs;
+  }
+
+  /** Notes that a lease confirmed a read, so that the next heartbeats renew the lease. */
+  touch(nowMs: number): void {
+    this.#lastReadMs = nowMs;
+  }
+
+  /** The oldest round that waits for answers. */
+  get oldest(): Pick<Round, 'number' | 'sentMs'> | undefined {
+    return this.#rounds.peek();
+  }
+
+  /** Starts a round if reads wait and fewer than `MAX_ROUNDS` rounds run. Returns its probe number. */
+  nextRound(nowMs: number): number | undefined {
+    if (this.#waiting.length === 0 || this.#rounds.length >= MAX_ROUNDS) return undefined;
+    return this.startRound(nowMs);
+  }
+
+  /** At each heartbeat: starts a round if answers are overdue or the lease needs renewal. Returns its probe number. */
+  repeat(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
+    const oldest = this.#rounds.peek();
+    const isOverdue = oldest !== undefined && nowMs - oldest.sentMs >= heartbeatMs;
+    const isLeaseWanted = this.isLeasing && nowMs - this.#lastReadMs < electionTimeoutMs;
+    if (!isOverdue && !isLeaseWanted) return undefined;
+    return this.startRound(nowMs);
+  }
+
+  /** Starts a round, with or without reads that wait. Returns its probe number. */
+  startRound(nowMs: number): number {
+    const number = ++this.#lastNumber;
+    if (this.#rounds.length >= MAX_REPEATED_ROUNDS) {
+      // An answer to a later probe confirms earlier rounds too, so the next round can take over the reads of the
+      // oldest.
+      const oldest = this.#rounds.shift()!;
+      this.#rounds.peek()!.requests.push(...oldest.requests);
+    }
+    this.#rounds.push({ number, sentMs: nowMs, requests: this.#waiting });
+    this.#waiting = [];
+    this.#sent.push(nowMs);
+    if (this.#sent.length > 2 * MAX_REPEATED_ROUNDS) this.#sent.shift();
+    return number;
+  }
+
+  /** Returns when a probe was sent; undefined if it is not among the newest ones. */
+  sentAt(number: number): number | undefined {
+    const age = this.#lastNumber - number;
+    return age >= 0 && age < this.#sent.length ? this.#sent.at(this.#sent.length - 1 - age) : undefined;
+  }
+
+  /** Removes the confirmed reads and returns them. `others`: the voters without the leader. */
+  complete(others: readonly ReadVoter[], leaderIsVoter: boolean): RequestId[] {
+    const own = leaderIsVoter ? 1 : 0;
+    const majority = majorityOf(others.length + own);
+    const confirmed: RequestId[] = [];
+    for (let round = this.#rounds.peek(); round !== undefined; round = this.#rounds.peek()) {
+      let count = own;
+      for (const voter of others) if (voter.answeredProbe >= round.number) count++;
+      if (count < majority) break;
+      for (const request of round.requests) confirmed.push(request);
+      this.#rounds.shift();
+    }
+    return confirmed;
+  }
+
+  hasLease(others: readonly ReadVoter[], leaderIsVoter: boolean, nowMs: number, electionTimeoutMs: number): boolean {
+    const limitMs = nowMs - electionTimeoutMs * LEASE_PART;
+    let count = leaderIsVoter ? 1 : 0;
+    for (const voter of others) if (voter.leaseFromMs > limitMs) count++;
+    return count >= majorityOf(others.length + (leaderIsVoter ? 1 : 0));
+  }
+
+  /** Removes and returns all waiting reads. Called when the leadership ends. */
+  drain(): RequestId[] {
+    const requests = [...this.#rounds.drain().flatMap(round => round.requests), ...this.#waiting];
+    this.#waiting = [];
+    return requests;
+  }
+}

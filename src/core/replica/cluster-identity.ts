@@ -1,0 +1,152 @@
+/**
+ * The identity of this node's cluster: 16 random bytes, which the founder generates. Members send it when they connect,
+ * and refuse members of another cluster.
+ *
+ * A cluster that was founded by C dqlite has none, so its leader proposes one as a log entry. If
+ * several leaders propose one, the first that is committed counts.
+ */
+
+import type { Clock, Logger, Random } from '../../base/host/types.ts';
+import { decodeHex, encodeHex, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { Complaints, type Peers } from '../peers/index.ts';
+import type { Peer, Raft, Term } from '../raft/index.ts';
+
+/** The file of the directory that keeps the identity. */
+interface IdentityFile {
+  note(key: string): string | undefined;
+  write(self: Peer, changes: Readonly<Record<string, string>>): Promise<void>;
+}
+
+const SIZE = 16;
+/** The first bytes of the entry's data. C dqlite treats the entry as an ordinary barrier. */
+const ENTRY_MARK = encodeUtf8('cluster\0');
+const KEY = 'cluster';
+const PROVISIONAL_KEY = 'provisional-cluster';
+
+export function newClusterId(random: Random): string {
+  const bytes = new Uint8Array(SIZE);
+  random.fill(bytes);
+  return encodeHex(bytes);
+}
+
+/** Returns the data of the log entry that carries the cluster's identity. */
+function encodeClusterEntry(id: string): Uint8Array {
+  const data = new Uint8Array(ENTRY_MARK.length + SIZE);
+  data.set(ENTRY_MARK);
+  data.set(decodeHex(id), ENTRY_MARK.length);
+  return data;
+}
+
+/** Returns the identity in a barrier's data; undefined for an ordinary barrier. */
+function decodeClusterEntry(data: Uint8Array): string | undefined {
+  if (data.length !== ENTRY_MARK.length + SIZE || ENTRY_MARK.some((byte, i) => data[i] !== byte)) return undefined;
+  return encodeHex(data.subarray(ENTRY_MARK.length));
+}
+
+export class ClusterIdentity {
+  readonly #self: Peer;
+  readonly #file: IdentityFile;
+  readonly #logger: Logger;
+  readonly #complaints: Complaints;
+  #id: string | undefined;
+  /** The term in which this node proposed an identity. */
+  #proposedIn: Term = 0;
+  /** False while this leader is asking whether other members already archive under a provisional identity. */
+  mayCreate: () => boolean = () => true;
+  /** Called when this node learns the identity. */
+  changed: () => void = () => {};
+  /** Settles when the identity is on the disk. Never rejects. */
+  saved: Promise<void> = Promise.resolve();
+
+  constructor(self: Peer, file: IdentityFile, clock: Clock, logger: Logger) {
+    this.#self = self;
+    this.#file = file;
+    this.#logger = logger;
+    this.#complaints = new Complaints(clock, logger);
+    this.#id = file.note(KEY);
+  }
+
+  /** The identity as 32 hexadecimal digits; undefined if it is not known yet. */
+  get id(): string | undefined {
+    return this.#id;
+  }
+
+  /** The archive's id until the cluster has one. The leader proposes it as the cluster id to keep the same archive. */
+  get provisionalId(): string | undefined {
+    const id = this.#file.note(PROVISIONAL_KEY);
+    return id !== undefined && /^[\da-f]{32}$/.test(id) ? id : undefined;
+  }
+
+  /** Rejects with FileError. */
+  keepProvisionalId(id: string): Promise<void> {
+    return this.#file.write(this.#self, { [PROVISIONAL_KEY]: id });
+  }
+
+  /**
+   * Adopts the identity if this node has none yet. If it cannot be written, the node learns it again after a restart.
+   */
+  learn(id: string): void {
+    if (this.#id !== undefined) return;
+    this.#id = id;
+    this.#logger.info({ cluster: id }, 'cluster id assigned');
+    this.saved = this.#file.write(this.#self, { [KEY]: id }).catch((error: unknown) => {
+      this.#logger.warn({ error: messageOf(error) }, 'the cluster id could not be written');
+    });
+    this.changed();
+  }
+
+  /** Learns the identity if the committed barrier carries one. */
+  committed(data: Uint8Array): void {
+    if (this.#id !== undefined) return;
+    const cluster = decodeClusterEntry(data);
+    if (cluster !== undefined) this.learn(cluster);
+  }
+
+  /**
+   * Must be called at every tick while this node knows no identity. A follower takes the identity of its leader. A
+   * leader takes that of another voter. If all voters follow this leader and none has an identity, returns the data of
+   * a barrier that the leader must propose.
+   */
+  seek(raft: Raft, peers: Peers, isLeading: boolean, random: Random): Uint8Array | undefined {
+    const { leader, role, term, committedConfiguration } = raft;
+    const voters = committedConfiguration.servers.filter(server => server.role === 'voter');
+    if (role !== 'leader') {
+      const known = voters.find(({ id, address }) => id === leader?.id && address === leader.address);
+      const cluster = known && peers.inboundOf(known)?.cluster;
+      if (cluster !== undefined) this.learn(cluster);
+      return undefined;
+    }
+    // One proposal per term is enough: this node learns the identity when the entry is committed.
+    if (!isLeading || !raft.canPropose || this.#proposedIn === term) return undefined;
+    // Trust only voters that have acknowledged this term's barrier: a member of another cluster may answer at a voter's
+    // address.
+    const follows = ({ id }: Peer): boolean => (raft.progress?.get(id)?.match ?? 0) >= raft.barrierIndex!;
+    const others = voters
+      .filter(({ id }) => id !== raft.id)
+      .map(voter => (follows(voter) ? peers.inboundOf(voter) : undefined));
+    const cluster = others.find(inbound => inbound?.cluster !== undefined)?.cluster;
+    if (cluster !== undefined) this.learn(cluster);
+    if (cluster !== undefined || others.includes(undefined)) return undefined;
+    if (this.provisionalId === undefined && !this.mayCreate()) return undefined;
+    this.#proposedIn = term;
+    return encodeClusterEntry(this.provisionalId ?? newClusterId(random));
+  }
+
+  /** Returns whether a peer must not connect, and logs why. */
+  isRefused({ id, address }: Peer, cluster: string | undefined): boolean {
+    if (id === this.#self.id) {
+      const reason =
+        'it has the same id as this node: stop one of the two nodes, remove it from the cluster, and let it rejoin';
+      this.#complaints.warn(address, reason, 'a peer was refused');
+      return true;
+    }
+    if (cluster === undefined || this.#id === undefined || cluster === this.#id) return false;
+    const reason =
+      `it belongs to cluster ${cluster}, but this node belongs to ${this.#id}: if one cluster was bootstrapped ` +
+      'by mistake, stop its nodes, move their directories aside, and start them with --join; otherwise remove ' +
+      'the member whose address belongs to the other cluster';
+    this.#complaints.warn(address, reason, 'a peer was refused');
+    return true;
+  }
+}

@@ -1,0 +1,82 @@
+/** Checks at short intervals that a restart would find all its files (design rules, "Lost files"). */
+
+import { messageOf } from '../../base/lib/errors.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import type { CoreLoop } from './core-loop.ts';
+
+const INTERVAL_MS = 2000;
+/** A check that fails or hangs for this long is reported. */
+const OVERDUE_MS = 8000;
+const NAMED_FILES = 3;
+
+const DETACHED =
+  'the file "pages" was removed or replaced, so each snapshot copies all databases: restart this node to create it again';
+
+export class FileWatch {
+  readonly #loop: CoreLoop;
+  /** Never rejects. */
+  #running: Promise<void> | undefined = undefined;
+  #nextMs = -Infinity;
+  /** When the first check began that has not succeeded. */
+  #pendingSinceMs: number | undefined = undefined;
+  #error: string | undefined = undefined;
+
+  constructor(loop: CoreLoop) {
+    this.#loop = loop;
+  }
+
+  tick(): void {
+    if (this.#running !== undefined || this.#loop.clock.monotonicMs() < this.#nextMs) return;
+    this.#running = this.#check().finally(() => (this.#running = undefined));
+  }
+
+  /** Checks a last time, while the node can still repair the directory. Does not reject. */
+  async stop(): Promise<void> {
+    await this.#running;
+    await this.#check();
+  }
+
+  get findings(): Finding[] {
+    const { clock, log } = this.#loop;
+    const { misplacedFiles, filesSetAside } = log;
+    const findings: Finding[] = [];
+    if (misplacedFiles.length > 0) {
+      const cause = this.#error === undefined ? '' : ` (${this.#error})`;
+      const message =
+        `another program removed, replaced or added ${listed(misplacedFiles)} in the data directory: ` +
+        `do not stop this node until it has repaired that${cause}`;
+      findings.push({ kind: 'files-lost', severity: 'unsafe-restart', message });
+    } else if (clock.monotonicMs() - (this.#pendingSinceMs ?? Infinity) > OVERDUE_MS) {
+      const message = `the data directory cannot be checked (${this.#error ?? 'the disk does not respond'}): check the disk`;
+      findings.push({ kind: 'files-unchecked', severity: 'problem', message });
+    } else if (log.pages?.isDetached === true) {
+      findings.push({ kind: 'page-file-detached', severity: 'warning', message: DETACHED });
+    }
+    if (filesSetAside.length > 0) {
+      const message = `this node set aside ${listed(filesSetAside)}, which it does not need: find the cause, then delete them`;
+      findings.push({ kind: 'files-set-aside', severity: 'warning', message });
+    }
+    return findings;
+  }
+
+  async #check(): Promise<void> {
+    const { clock, log, logger } = this.#loop;
+    const startMs = clock.monotonicMs();
+    this.#nextMs = startMs + INTERVAL_MS;
+    this.#pendingSinceMs ??= startMs;
+    try {
+      await log.checkFiles();
+      this.#pendingSinceMs = this.#error = undefined;
+    } catch (error) {
+      if (this.#error === undefined) {
+        logger.warn({ error: messageOf(error) }, 'the data directory could not be checked or repaired');
+      }
+      this.#error = messageOf(error);
+    }
+  }
+}
+
+function listed(names: readonly string[]): string {
+  const more = names.length > NAMED_FILES ? ` and ${names.length - NAMED_FILES} more` : '';
+  return names.slice(0, NAMED_FILES).join(', ') + more;
+}

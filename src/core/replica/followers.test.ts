@@ -1,0 +1,87 @@
+/** What a leader logs of the members that follow it. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Logger } from '../../base/host/types.ts';
+import type { Raft } from '../raft/index.ts';
+import { Followers } from './followers.ts';
+
+const TICK_MS = 500;
+const LIMIT_MS = 3000;
+
+class World {
+  readonly lines: string[] = [];
+  nowMs = 0;
+  lastIndex = 10;
+  readonly member = { peer: { id: 2n, address: 'b:1' }, match: 10, heardMs: 0 };
+  progress = new Map([[2n, this.member]]) as object as Raft['progress'];
+  readonly followers: Followers;
+
+  constructor() {
+    const keep = (_fields: object, message: string): void => void this.lines.push(`${this.nowMs / 1000} s: ${message}`);
+    const logger: Logger = { debug() {}, info: keep, warn: keep, error: keep, fatal: keep };
+    this.followers = new Followers(logger, LIMIT_MS);
+  }
+
+  /** Lets time pass. `isHeard`: the member answers; `isFollowing`: it takes new entries, of which one comes at each tick. */
+  run(seconds: number, { isHeard = true, isFollowing = true } = {}): void {
+    for (let ms = 0; ms < seconds * 1000; ms += TICK_MS) {
+      this.nowMs += TICK_MS;
+      this.lastIndex++;
+      if (isHeard) this.member.heardMs = this.nowMs;
+      if (isHeard && isFollowing) this.member.match = this.lastIndex;
+      this.followers.look({ progress: this.progress, log: { lastIndex: this.lastIndex } }, this.nowMs);
+    }
+  }
+
+  lagMs(): number {
+    return this.followers.lagMs(this.progress!.get(2n)!, this.nowMs);
+  }
+}
+
+test('a member is gone, comes back and falls behind: one line for each change', () => {
+  const world = new World();
+  world.run(60);
+  world.run(60, { isHeard: false });
+  world.run(60, { isFollowing: false });
+  world.run(60);
+  world.run(60, { isFollowing: false });
+  assert.deepEqual(world.lines, [
+    '68 s: a member is gone',
+    '125.5 s: a member is back, and catches up',
+    '185.5 s: a member has caught up',
+    '248.5 s: a member is behind',
+  ]);
+});
+
+test('a member that comes and goes is not logged each time', () => {
+  const world = new World();
+  for (let round = 0; round < 20; round++) {
+    world.run(7, { isHeard: false });
+    world.run(4);
+  }
+  assert.deepEqual(world.lines, []);
+});
+
+test('the lag in time is the age of the oldest entry that a member lacks, also after days', () => {
+  const world = new World();
+  world.run(10);
+  assert.equal(world.lagMs(), 0);
+  world.run(20, { isHeard: false });
+  assert.equal(world.lagMs(), 19_500);
+  const days = 200_000;
+  world.run(days, { isHeard: false });
+  const expected = (days + 20) * 1000;
+  assert.ok(Math.abs(world.lagMs() - expected) < expected / 50, `${world.lagMs()} ms`);
+});
+
+test('another leadership begins anew', () => {
+  const world = new World();
+  world.run(60, { isHeard: false });
+  const { progress } = world;
+  world.progress = undefined;
+  world.run(1, { isHeard: false });
+  world.progress = progress;
+  world.run(10, { isHeard: false });
+  assert.deepEqual(world.lines, ['8 s: a member is gone', '66.5 s: a member is gone']);
+});

@@ -1,0 +1,109 @@
+/**
+ * Watches the other members while this node leads: which are gone, and how far the others lag. Logs a change only once
+ * it has lasted 5 s, so that a member that comes and goes does not fill the log.
+ */
+
+import type { Following } from '../../protocol/report.ts';
+import type { Logger } from '../../base/host/types.ts';
+import type { Raft, ServerId } from '../raft/index.ts';
+
+/** The part of the core that `look` reads. */
+export type Leading = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
+type Progress = NonNullable<Raft['progress']> extends ReadonlyMap<ServerId, infer Value> ? Value : never;
+type State = Following['state'];
+
+interface Sample {
+  readonly ms: number;
+  readonly lastIndex: number;
+}
+
+interface Seen {
+  state: State;
+  sinceMs: number;
+  logged: State;
+}
+
+/** A change is logged once it has lasted this long. */
+const LASTING_MS = 5000;
+/**
+ * When there are more samples, old ones are dropped. The age of an entry then has an error of at most 1 / `PRECISION`.
+ */
+const MAX_SAMPLES = 2000;
+const PRECISION = 50;
+
+export class Followers {
+  readonly #logger: Logger;
+  readonly #limitMs: number;
+  /** The last index of the log at different times since this node became leader, the oldest first. */
+  #samples: Sample[] = [];
+  readonly #seen = new Map<ServerId, Seen>();
+  /** The core makes a new map each time this node becomes leader. */
+  #progress: Raft['progress'] = undefined;
+
+  /** `limitMs`: a member is gone after this silence, and behind if it lacks an entry that is older than this. */
+  constructor(logger: Logger, limitMs: number) {
+    this.#logger = logger;
+    this.#limitMs = limitMs;
+  }
+
+  /** Must be called at every tick. */
+  look({ progress, log: { lastIndex } }: Leading, nowMs: number): void {
+    if (progress !== this.#progress) {
+      this.#progress = progress;
+      this.#samples = [];
+      this.#seen.clear();
+    }
+    if (progress === undefined) return;
+    if (this.#samples.at(-1)?.lastIndex !== lastIndex) this.#samples.push({ ms: nowMs, lastIndex });
+    if (this.#samples.length > MAX_SAMPLES) this.#samples = thinned(this.#samples, nowMs);
+    for (const id of this.#seen.keys()) if (!progress.has(id)) this.#seen.delete(id);
+    for (const [id, member] of progress) this.#note(id, member, lastIndex, nowMs);
+  }
+
+  stateOf(member: Progress, nowMs: number): State {
+    if (nowMs - member.heardMs >= this.#limitMs) return 'gone';
+    return this.lagMs(member, nowMs) >= this.#limitMs ? 'behind' : 'upToDate';
+  }
+
+  /** The age of the oldest entry that a member lacks. */
+  lagMs({ match }: Progress, nowMs: number): number {
+    const sample = this.#samples.find(({ lastIndex }) => lastIndex > match);
+    return sample === undefined ? 0 : nowMs - sample.ms;
+  }
+
+  #note(id: ServerId, member: Progress, lastIndex: number, nowMs: number): void {
+    const state = this.stateOf(member, nowMs);
+    const seen = this.#seen.get(id) ?? { state, sinceMs: nowMs, logged: 'upToDate' };
+    this.#seen.set(id, seen);
+    if (seen.state !== state) {
+      seen.state = state;
+      seen.sinceMs = nowMs;
+    }
+    if (seen.logged === state || nowMs - seen.sinceMs < LASTING_MS) return;
+    const peer = `${id} ${member.peer.address}`;
+    if (state === 'gone') {
+      const silentSeconds = Math.round((nowMs - member.heardMs) / 1000);
+      this.#logger.warn({ peer, silentSeconds }, 'a member is gone');
+    } else if (state === 'behind') {
+      const entries = lastIndex - member.match;
+      if (seen.logged === 'gone') this.#logger.info({ peer, entries }, 'a member is back, and catches up');
+      else this.#logger.warn({ peer, entries }, 'a member is behind');
+    } else {
+      this.#logger.info({ peer }, seen.logged === 'gone' ? 'a member is back' : 'a member has caught up');
+    }
+    seen.logged = state;
+  }
+}
+
+/** Drops samples whose neighbours are close together, compared with their age. */
+function thinned(samples: readonly Sample[], nowMs: number): Sample[] {
+  const kept: Sample[] = [];
+  for (const [position, sample] of samples.entries()) {
+    const next = samples[position + 1];
+    const previous = kept.at(-1);
+    const isNeeded =
+      next === undefined || previous === undefined || next.ms - previous.ms > (nowMs - next.ms) / PRECISION;
+    if (isNeeded) kept.push(sample);
+  }
+  return kept;
+}

@@ -1,0 +1,58 @@
+/** `dqlite-node-id` keeps what other versions wrote, and is read back after changes that come at the same time. */
+
+import assert from 'node:assert/strict';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { nodeHost } from '../../base/host/index.ts';
+import { IdFile } from './id-file.ts';
+
+const { files } = nodeHost();
+const CLUSTER = '0123456789abcdef'.repeat(2);
+
+function directoryWith(t: TestContext, text?: string | Uint8Array): { directory: string; read: () => string } {
+  const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-id-'));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const file = path.join(directory, 'dqlite-node-id');
+  if (text !== undefined) writeFileSync(file, text);
+  return { directory, read: () => readFileSync(file, 'utf8') };
+}
+
+test('the file of version 0.1.0, with lines added and removed', async t => {
+  const { directory, read } = directoryWith(t, '2 127.0.0.1:9002\n');
+  const file = await IdFile.open(files, directory);
+  assert.deepEqual(file.self, { id: 2n, address: '127.0.0.1:9002' });
+  await Promise.all([file.write(file.self, { state: 'joining' }), file.write(file.self, { cluster: CLUSTER })]);
+  assert.equal(read(), `2 127.0.0.1:9002\nstate joining\ncluster ${CLUSTER}\n`);
+  const again = await IdFile.open(files, directory);
+  assert.equal(again.note('state'), 'joining');
+  await again.write({ id: 3n, address: '[::1]:1' }, { state: undefined });
+  assert.equal(read(), `3 [::1]:1\ncluster ${CLUSTER}\n`);
+});
+
+test('lines that a later version has written are kept', async t => {
+  const { directory, read } = directoryWith(t, '2 a:1\nplace rack 7\n');
+  const file = await IdFile.open(files, directory);
+  await file.write({ id: 2n, address: 'a:1' }, { state: 'joining' });
+  assert.equal(read(), '2 a:1\nplace rack 7\nstate joining\n');
+});
+
+test('a file that was corrected on Windows', async t => {
+  const text = `\uFEFF2 a:1 \r\ncluster ${CLUSTER}\r\n\r\n`;
+  for (const saved of [text, Buffer.from(text, 'utf16le')]) {
+    const file = await IdFile.open(files, directoryWith(t, saved).directory);
+    assert.deepEqual(file.self, { id: 2n, address: 'a:1' });
+    assert.equal(file.note('cluster'), CLUSTER);
+  }
+});
+
+test('a directory without the file, and one with a damaged file', async t => {
+  const empty = await IdFile.open(files, directoryWith(t).directory);
+  assert.equal(empty.self, undefined);
+  const slips = [CLUSTER.slice(1), CLUSTER.slice(2), `${CLUSTER}0`, 'none', CLUSTER.toUpperCase()];
+  const damaged = ['', 'x a:1\n', '2 a:1\nstate\n', ...slips.map(slip => `2 a:1\ncluster ${slip}\n`)];
+  for (const text of damaged) {
+    await assert.rejects(IdFile.open(files, directoryWith(t, text).directory), { code: 'CONFIGURATION' }, text);
+  }
+});

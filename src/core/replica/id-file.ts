@@ -1,0 +1,139 @@
+/**
+ * `dqlite-node-id`: the id and address of the directory's node, and notes that C dqlite's files have no place for
+ * (raft and disk spec section 5.1). The first line is `<id> <address>`, further lines are `<key> <value>`. Lines with
+ * unknown keys are kept, because a later version may have written them.
+ */
+
+import { readSmallFile, type Files } from '../../base/host/index.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { decodeAscii } from '../../base/lib/user-text.ts';
+import type { ServerId } from '../raft/index.ts';
+
+/**
+ * The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished.
+ */
+export const RESTORING = 'restoring';
+
+/**
+ * A node with one of these ids and an empty directory bootstraps a cluster, unless `join` or `new` is set. C dqlite
+ * uses the same ids (raft and disk spec section 5.5).
+ */
+export const FOUNDER_IDS: readonly ServerId[] = [1n, 0x2dc171858c3155ben];
+
+export interface Identity {
+  readonly id: ServerId;
+  /** The address in the cluster's configuration. It is compared byte by byte. */
+  readonly address: string;
+}
+
+type Changes = Readonly<Record<string, string | undefined>>;
+
+export const ID_FILE = 'dqlite-node-id';
+const FIRST_LINE = /^(\d+) (.+)$/;
+const FURTHER_LINE = /^(\S+) (.+)$/;
+const CLUSTER = /^[0-9a-f]{32}$/;
+
+export class IdFile {
+  readonly #files: Files;
+  readonly #directory: string;
+  #self: Identity | undefined;
+  #notes: ReadonlyMap<string, string>;
+  #isChanged = false;
+  /** Settles when no write is in progress. Never rejects. */
+  #written: Promise<void> = Promise.resolve();
+
+  private constructor(files: Files, directory: string, self: Identity | undefined, notes: ReadonlyMap<string, string>) {
+    this.#files = files;
+    this.#directory = directory;
+    this.#self = self;
+    this.#notes = notes;
+  }
+
+  /** Reads the file, which may be missing. Rejects with DqliteError CONFIGURATION if it is damaged. */
+  static async open(files: Files, directory: string): Promise<IdFile> {
+    const path = files.join(directory, ID_FILE);
+    const bytes = await readSmallFile(files, path);
+    if (bytes === undefined) return new IdFile(files, directory, undefined, new Map());
+    const [first = '', ...further] = decodeAscii(bytes)
+      .split('\n')
+      .map(line => line.trimEnd());
+    const [, id, address] = FIRST_LINE.exec(first) ?? [];
+    const notes = further.filter(line => line !== '').map(line => FURTHER_LINE.exec(line));
+    if (id === undefined || address === undefined || notes.includes(null)) {
+      throw new DqliteError('CONFIGURATION', `${path} does not identify a node`, {
+        hint: 'correct the file: the first line must be "<id> <address>", and any other lines "<key> <value>"',
+      });
+    }
+    const values = new Map(notes.map(match => [match![1]!, match![2]!]));
+    const cluster = values.get('cluster');
+    if (cluster !== undefined && !CLUSTER.test(cluster)) {
+      throw new DqliteError('CONFIGURATION', `${path}: invalid cluster id: ${cluster}`, {
+        hint: 'the cluster id must have 32 hexadecimal digits: correct the "cluster" line, or remove it so that the node fetches the id again',
+      });
+    }
+    return new IdFile(files, directory, { id: BigInt(id), address }, values);
+  }
+
+  /** The node that the file names; undefined if there is no file. */
+  get self(): Identity | undefined {
+    return this.#self;
+  }
+
+  /** Returns the value of the line with this key. */
+  note(key: string): string | undefined {
+    return this.#notes.get(key);
+  }
+
+  /** Like `write`, but only in memory until the next `write` or `save`. */
+  change(self: Identity, changes: Changes = {}): void {
+    const notes = new Map(this.#notes);
+    for (const [key, value] of Object.entries(changes)) {
+      if (value === undefined) notes.delete(key);
+      else notes.set(key, value);
+    }
+    this.#self = self;
+    this.#notes = notes;
+    this.#isChanged = true;
+  }
+
+  /** Writes what `change` has changed. Rejects with FileError. */
+  async save(): Promise<void> {
+    if (this.#isChanged) await this.restore();
+  }
+
+  /**
+   * Replaces the file. `changes` sets further lines; the value undefined removes a line. Durable when it resolves.
+   * Rejects with FileError.
+   */
+  write(self: Identity, changes: Changes = {}): Promise<void> {
+    this.change(self, changes);
+    this.#isChanged = false;
+    const lines = [`${self.id} ${self.address}`, ...[...this.#notes].map(([key, value]) => `${key} ${value}`), ''];
+    const written = this.#written.then(() => this.#replace(lines.join('\n')));
+    this.#written = written.catch(() => {});
+    return written;
+  }
+
+  /** Writes the file again, after another program has removed or changed it. */
+  restore(): Promise<void> {
+    return this.#self === undefined ? Promise.resolve() : this.write(this.#self);
+  }
+
+  /** After a crash the file has the old or the new text. */
+  async #replace(text: string): Promise<void> {
+    const files = this.#files;
+    const path = files.join(this.#directory, ID_FILE);
+    const temporary = `${path}.new`;
+    if ((await files.list(this.#directory)).includes(`${ID_FILE}.new`)) await files.remove(temporary);
+    const file = await files.open(temporary, { mode: 'create' });
+    try {
+      await file.write([encodeUtf8(text)], 0);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+    await files.rename(temporary, path);
+    await files.syncDirectory(this.#directory);
+  }
+}

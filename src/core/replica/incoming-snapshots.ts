@@ -1,0 +1,127 @@
+/** Receives snapshots from other members, and keeps them in files until the core installs or discards them. */
+
+import { messageOf } from '../../base/lib/errors.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import { isSharedContent, type ReceivedSnapshot } from '../log/index.ts';
+import type { Complaints, SnapshotReceiver } from '../peers/index.ts';
+import { findServer, type Index, type InstallSnapshot, type Peer, type Sender, type Term } from '../raft/index.ts';
+import type { CoreLoop } from './core-loop.ts';
+
+/** The leader retries sooner than this, unless it has made this node a spare, which needs no snapshot. */
+const REPORTED_MS = 15 * 60_000;
+
+/** The size of a snapshot without databases. */
+const EMPTY_SNAPSHOT_BYTES = 16;
+
+interface SnapshotKey {
+  readonly index: Index;
+  readonly term: Term;
+}
+
+export class IncomingSnapshots {
+  readonly #loop: CoreLoop;
+  readonly #complaints: Complaints;
+  readonly #complete: ReceivedSnapshot[] = [];
+  /** Whether the core wants the snapshot that was just offered. */
+  #isWanted = false;
+  /** The last snapshot that this node could not store. */
+  #failure: { readonly index: Index; readonly reason: string; readonly ms: number } | undefined = undefined;
+
+  constructor(loop: CoreLoop, complaints: Complaints) {
+    this.#loop = loop;
+    this.#complaints = complaints;
+  }
+
+  /**
+   * Called when a peer begins to send a snapshot. Returns the receiver for its content, or undefined if this node
+   * refuses it.
+   */
+  offer(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
+    const { engine, raft } = this.#loop;
+    const isMember = findServer(raft.configuration, from.id) !== undefined;
+    if (size <= EMPTY_SNAPSHOT_BYTES && engine.hasContent && !isMember) {
+      const reason = "it is not a member, and its snapshot contains none of this node's databases";
+      this.#complaints.warn(String(from.id), reason);
+      return undefined;
+    }
+    this.#isWanted = false;
+    this.#loop.guardedStep({ kind: 'snapshotOffered', from, message });
+    if (!this.#isWanted) return undefined;
+    const fields = { from: from.address, index: message.lastIndex, bytes: size };
+    this.#loop.logger.info(fields, 'a snapshot is being received');
+    return this.#receive(from, message, size);
+  }
+
+  /** Explains why this node stays behind, until it has the entries of the failed snapshot. */
+  get findings(): Finding[] {
+    if (this.#failure === undefined || this.#loop.log.lastIndex >= this.#failure.index) return [];
+    if (this.#loop.clock.monotonicMs() - this.#failure.ms > REPORTED_MS) return [];
+    const message = `this node cannot catch up, because it could not store the leader's snapshot: ${this.#failure.reason}`;
+    return [{ kind: 'snapshot-not-stored', severity: 'problem', message }];
+  }
+
+  /** Called by the loop, during `offer`, if the core wants the snapshot. */
+  accept(): void {
+    this.#isWanted = true;
+  }
+
+  #receive(from: Peer, message: InstallSnapshot, size: number): SnapshotReceiver {
+    const { lastIndex, lastTerm, configuration, configurationIndex } = message;
+    const meta = { index: lastIndex, term: lastTerm, configuration, configurationIndex };
+    const { log, logger } = this.#loop;
+    let file: Promise<ReceivedSnapshot> | undefined;
+    // The first byte of the content decides where it is stored.
+    const fileFor = (start: Uint8Array): Promise<ReceivedSnapshot> =>
+      (file ??= log.receiveSnapshot(meta, size, { isShared: isSharedContent(start), checksSpace: true }));
+    let isOver = false;
+    const giveUp = (error: unknown): void => {
+      if (isOver) return;
+      isOver = true;
+      if (error !== undefined) {
+        const fields = { from: from.address, index: lastIndex, error: messageOf(error) };
+        logger.warn(fields, 'a snapshot could not be received');
+        this.#failure = { index: lastIndex, reason: fields.error, ms: this.#loop.clock.monotonicMs() };
+      }
+      void file?.then(received => received.discard()).catch(() => {});
+      this.#loop.guardedStep({ kind: 'snapshotNotReceived', from, message });
+    };
+    return {
+      push: async bytes => {
+        if (isOver || bytes.length === 0) return;
+        try {
+          await (await fileFor(bytes)).push(bytes);
+          if (!isOver) this.#loop.guardedStep({ kind: 'snapshotProgress', from });
+        } catch (error) {
+          giveUp(error);
+        }
+      },
+      finish: async () => {
+        if (isOver) return;
+        try {
+          const received = await fileFor(new Uint8Array(0));
+          await received.finish();
+          isOver = true;
+          this.#complete.push(received);
+          this.#loop.guardedStep({ kind: 'snapshotReceived', from, message });
+        } catch (error) {
+          giveUp(error);
+        }
+      },
+      abandon: () => giveUp(undefined),
+    };
+  }
+
+  /** Returns a complete snapshot, which the caller installs or removes. */
+  take({ index, term }: SnapshotKey): ReceivedSnapshot | undefined {
+    const position = this.#complete.findIndex(({ snapshot }) => snapshot.index === index && snapshot.term === term);
+    return position === -1 ? undefined : this.#complete.splice(position, 1)[0];
+  }
+
+  async discard(key: SnapshotKey): Promise<void> {
+    try {
+      await this.take(key)?.discard();
+    } catch (error) {
+      this.#loop.logger.warn({ error: messageOf(error) }, 'a discarded snapshot could not be removed');
+    }
+  }
+}

@@ -1,0 +1,172 @@
+/**
+ * Writes to the log in the order in which the core asks for them, one at a time (design rules, "One write at a time").
+ * Entries that arrive during a write are written together after it.
+ */
+
+import { isOutOfResources, type Clock } from '../../base/host/types.ts';
+import type { Observer } from '../../base/lib/observer.ts';
+import type { Log, ReceivedSnapshot } from '../log/index.ts';
+import type { Entry, Index } from '../raft/index.ts';
+
+export interface LogWriterEvents {
+  /** All entries up to `last` are durable. The next write has begun already. */
+  stored(entries: readonly Entry[], last: Index): void;
+  truncated(): void;
+  /** The log begins with the snapshot now. */
+  installed(received: ReceivedSnapshot): void;
+  /** Entries could not be written. None of them is in the log, and the queue is empty. */
+  appendFailed(error: unknown): void;
+  /** An error after which the content of the disk is unknown. */
+  failed(error: unknown): void;
+}
+
+interface Append {
+  readonly kind: 'append';
+  readonly entries: Entry[];
+  last: Index;
+}
+
+type Work =
+  | Append
+  | { readonly kind: 'truncate'; readonly firstIndex: Index }
+  | { readonly kind: 'install'; readonly received: ReceivedSnapshot };
+
+export class LogWriter {
+  readonly #log: Log;
+  readonly #events: LogWriterEvents;
+  #queue: Work[] = [];
+  #busy: Work['kind'] | undefined = undefined;
+  #idle: (() => void) | undefined = undefined;
+  /** Settles when the snapshot that is being taken is written. Until then the log only grows. */
+  snapshotTaken: Promise<void> | undefined = undefined;
+  /**
+   * Called before each write. Returns whether this thread may wait for the disk, because no client and no member needs
+   * it meanwhile.
+   */
+  readonly #mayBlock: () => boolean;
+
+  /** Waits before another attempt. Resolves with false if the node is being stopped. */
+  readonly #pause: () => Promise<boolean>;
+
+  readonly #observed: { readonly clock: Clock; readonly observer: Observer | undefined } | undefined;
+
+  constructor(
+    log: Log,
+    events: LogWriterEvents,
+    mayBlock: () => boolean,
+    pause: () => Promise<boolean>,
+    observed?: { readonly clock: Clock; readonly observer: Observer | undefined },
+  ) {
+    this.#observed = observed;
+    this.#log = log;
+    this.#events = events;
+    this.#mayBlock = mayBlock;
+    this.#pause = pause;
+  }
+
+  get isBusy(): boolean {
+    return this.#busy !== undefined;
+  }
+
+  /** Whether a snapshot may be taken now, because nothing but appends is being written or waits. */
+  get allowsSnapshot(): boolean {
+    return (this.#busy ?? 'append') === 'append' && this.#queue.every(({ kind }) => kind === 'append');
+  }
+
+  append(entries: readonly Entry[], last: Index): void {
+    const newest = this.#queue.at(-1);
+    if (newest?.kind === 'append') {
+      for (const entry of entries) newest.entries.push(entry);
+      newest.last = last;
+    } else {
+      this.#queue.push({ kind: 'append', entries: [...entries], last });
+    }
+    this.#next();
+  }
+
+  truncate(firstIndex: Index): void {
+    this.#queue.push({ kind: 'truncate', firstIndex });
+    this.#next();
+  }
+
+  install(received: ReceivedSnapshot): void {
+    this.#queue.push({ kind: 'install', received });
+    this.#next();
+  }
+
+  /** Resolves when nothing is being written. */
+  async idle(): Promise<void> {
+    if (this.isBusy) await new Promise<void>(resolve => (this.#idle = resolve));
+  }
+
+  #next(): void {
+    if (this.isBusy) return;
+    const work = this.#queue.shift();
+    if (work === undefined) {
+      this.#idle?.();
+      return;
+    }
+    this.#busy = work.kind;
+    const startMs = this.#observed?.clock.monotonicMs() ?? 0;
+    const written = work.kind === 'append' ? this.#append(work) : this.#replace(work);
+    written.then(
+      () => {
+        this.#busy = undefined;
+        if (work.kind === 'append') this.#observed?.observer?.logWritten(this.#observed.clock.monotonicMs() - startMs);
+        // Begin the next write before answering clients, so that the disk does not wait for that.
+        this.#next();
+        this.#done(work);
+      },
+      (error: unknown) => this.#failed(work, error),
+    );
+  }
+
+  #append({ entries }: Append): Promise<void> {
+    try {
+      return this.#log.append(entries, this.#mayBlock);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  async #replace(work: Exclude<Work, Append>): Promise<void> {
+    await this.snapshotTaken;
+    return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
+  }
+
+  /**
+   * Tries again while the disk is full or too many files are open. The removed entries were never committed, and no
+   * client waits for this.
+   */
+  async #truncate(firstIndex: Index): Promise<void> {
+    let attempt = (): Promise<void> => this.#log.truncate(firstIndex);
+    for (;;) {
+      try {
+        return await attempt();
+      } catch (error) {
+        if (!isOutOfResources(error) || !(await this.#pause())) throw error;
+        attempt = () => this.#log.recover();
+      }
+    }
+  }
+
+  #done(work: Work): void {
+    switch (work.kind) {
+      case 'append':
+        return this.#events.stored(work.entries, work.last);
+      case 'truncate':
+        return this.#events.truncated();
+      case 'install':
+        return this.#events.installed(work.received);
+    }
+  }
+
+  #failed(work: Work, error: unknown): void {
+    const waiting = this.#queue;
+    this.#queue = [];
+    this.#busy = undefined;
+    this.#idle?.();
+    if (work.kind === 'append' && waiting.every(({ kind }) => kind === 'append')) this.#events.appendFailed(error);
+    else this.#events.failed(error);
+  }
+}

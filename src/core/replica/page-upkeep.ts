@@ -1,0 +1,309 @@
+/**
+ * Maintains the page file in the background, one task at a time: syncs it, finds its free slots, shrinks it, and
+ * verifies its checksums (design rules, "The page file").
+ */
+
+import { FileError } from '../../base/host/index.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import type { PageStorage } from '../log/index.ts';
+import { DamagedSlot, PAGE_SIZE, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
+import type { CoreLoop } from './core-loop.ts';
+
+/** A sweep is due when this share of the data has been written since the last one. */
+const SWEEP_SHARE = 1 / 8;
+/** The pause after a sweep, as a multiple of its duration. */
+const SWEEP_PAUSE_RATIO = 10;
+/** The file is shrunk if it exceeds this multiple of the data, plus room for the changes of several snapshots. */
+const SPARSE_RATIO = 1.5;
+const SPARE_FLUSHES = 4;
+/** Shrinking moves pages into this multiple of the data's size, up to 256 MiB of them at a time. */
+const TARGET_RATIO = 1.125;
+const MOVED_PAGES = 65_536;
+/** All pages are verified once in this time. */
+const SCRUB_MS = 86_400_000;
+/** The most tables that one tick verifies, for example after the clock has jumped. */
+const SCRUB_TABLES = 8;
+const FAILURE_PAUSE_MS = 10_000;
+/** The least time between two checks whether damage has gone away. */
+const RECHECK_MS = 10_000;
+/** The minimum time between handovers because of damage, in case the other voters are damaged too. */
+const HANDOVER_PAUSE_MS = 60_000;
+
+const REPAIR =
+  'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite or ' +
+  'an earlier version, create an empty file "pages-suspect" in the data directory, and restart this node with --join';
+const DEMOTE =
+  'the cluster needs this node for its quorum. Use "dqlite-node cluster assign" to make another member a voter, and ' +
+  'then this node a standby. The leader then replaces its data';
+const RESTORE =
+  'restore the database from the archive with "dqlite-node restore", or from a backup. Statements that do not need ' +
+  'this page still work';
+
+const DETACHED = 'the node writes whole snapshots instead of root files. Restart it after the next "snapshot taken"';
+
+type Table = readonly [version: StoredVersion, number: number];
+
+export interface PageUpkeepEvents {
+  /** Both root files on disk should be replaced, so that their slots become free. */
+  snapshotsWanted(): void;
+  /** Another voter should lead. */
+  handoverWanted(): void;
+}
+
+export class PageUpkeep {
+  readonly #loop: CoreLoop;
+  readonly #pages: PageStorage;
+  readonly #events: PageUpkeepEvents;
+  /** The running task. Never rejects. */
+  #running: Promise<void> | undefined = undefined;
+  /** Why this node's pages cannot be trusted. */
+  damage: string | undefined = undefined;
+  /** How often a snapshot from another node has replaced the databases. */
+  #replacements = 0;
+  /** The slot that failed its last verification; undefined if a read error did not name one. */
+  #damagedSlot: number | undefined = undefined;
+  #nextRecheckMs = 0;
+  #isDetachmentLogged = false;
+  #pausedUntilMs = 0;
+  #nextSweepMs = 0;
+  #nextHandoverMs = 0;
+  /** `Slots.takenCount` at the last sync. */
+  #syncedCount: number;
+  /** Whether the last sweep may have found room for pages from the end of the file. */
+  #mayRelocate = false;
+  /** The sizes of the file and the data when snapshots were last requested. */
+  #requestedFor = '';
+  /** The table that the scrub verifies next, counted over all databases. */
+  #scrubbed: number | undefined = undefined;
+  #listed: { readonly databases?: readonly StoredDatabase[] | undefined; readonly tables: readonly Table[] } = {
+    tables: [],
+  };
+
+  constructor(loop: CoreLoop, pages: PageStorage, events: PageUpkeepEvents) {
+    this.#loop = loop;
+    this.#pages = pages;
+    this.#events = events;
+    this.#syncedCount = pages.file.slots.takenCount;
+  }
+
+  /** Must be called several times a second. */
+  tick(): void {
+    const { clock, raft } = this.#loop;
+    const { failure, file } = this.#pages;
+    if (failure !== undefined) return this.#loop.fail(failure);
+    if (file.slots.count === 1) return;
+    const nowMs = clock.monotonicMs();
+    if (this.damage !== undefined && raft.role === 'leader' && !raft.isOnlyVoter && nowMs >= this.#nextHandoverMs) {
+      this.#nextHandoverMs = nowMs + HANDOVER_PAUSE_MS;
+      this.#events.handoverWanted();
+    }
+    if (this.#running !== undefined || nowMs < this.#pausedUntilMs) return;
+    this.#running = this.#work()
+      .catch((error: unknown) => this.#failed(error))
+      .finally(() => (this.#running = undefined));
+  }
+
+  /**
+   * Resolves when no task runs. A damaged page can be the reason for the stop. It must be recorded now, or the node would
+   * stop at the same entry after each start. Does not reject.
+   */
+  async stop(hasFailed: boolean): Promise<void> {
+    await this.#running;
+    try {
+      await this.#checkPlace();
+      await this.#verifySuspect();
+      if (hasFailed && this.damage !== undefined && !this.#isIndispensable) await this.#loop.log.markPagesSuspect();
+    } catch (error) {
+      this.#failed(error);
+    }
+  }
+
+  /** Must be called when the databases have the content of a snapshot from another node. */
+  dataReplaced(): void {
+    this.#replacements++;
+    if (this.damage !== undefined) this.#recovered('the damaged data was replaced by a snapshot from another node');
+  }
+
+  #recovered(message: string): void {
+    const { logger, raft } = this.#loop;
+    this.damage = undefined;
+    raft.isDamaged = this.#pages.isDamaged = false;
+    logger.info({}, message);
+    // The older root file may still have the damaged pages.
+    this.#events.snapshotsWanted();
+  }
+
+  /** See `PageStorage.giveUpTable`. */
+  giveUpTable(slot: number): Promise<boolean> {
+    return this.#pages.giveUpTable(slot, this.#versions);
+  }
+
+  /** The versions that the node continues with. Damage in older ones disappears by itself. */
+  get #versions(): StoredVersion[] {
+    const { engine, log } = this.#loop;
+    return [
+      ...engine.catalog.bases().map(([, base]) => base),
+      ...(log.storedDatabases ?? []).map(({ stored }) => stored),
+    ];
+  }
+
+  async #verifySuspect(): Promise<void> {
+    const suspect = this.#pages.file.takeSuspect();
+    if (suspect === 0) return;
+    if (this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect, this.#versions));
+    if (this.damage !== undefined) await this.giveUpTable(suspect);
+  }
+
+  async #checkPlace(): Promise<void> {
+    if ((await this.#pages.checkPlace()) || this.#isDetachmentLogged) return;
+    this.#isDetachmentLogged = true;
+    this.#loop.logger.warn({ hint: DETACHED }, 'the page file was removed or replaced');
+  }
+
+  async #checkEnd(): Promise<void> {
+    const databases = this.#loop.log.storedDatabases;
+    if (!this.#pages.isEndCheckDue || databases === undefined || this.damage !== undefined) return;
+    this.#pages.isEndCheckDue = false;
+    await this.#verify(() => this.#pages.checkEnd(databases));
+  }
+
+  async #work(): Promise<void> {
+    const { slots } = this.#pages.file;
+    await this.#checkPlace();
+    // Large transactions write without syncing. Left to the next snapshot, that would be one long sync.
+    if (slots.takenCount !== this.#syncedCount) {
+      this.#syncedCount = slots.takenCount;
+      await this.#pages.sync();
+    }
+    await this.#checkEnd();
+    await this.#verifySuspect();
+    if (this.#loop.isStopped) return;
+    await this.#reclaim();
+    await (this.damage === undefined ? this.#scrub() : this.#recheck());
+  }
+
+  /** Ends the damage if its page is intact again or unused, and then all other pages are intact too. */
+  async #recheck(): Promise<void> {
+    const { clock } = this.#loop;
+    const startMs = clock.monotonicMs();
+    if (startMs < this.#nextRecheckMs) return;
+    const [replacements, versions] = [this.#replacements, this.#versions];
+    try {
+      if (this.#damagedSlot !== undefined) await this.#pages.verifySlot(this.#damagedSlot, versions);
+      for (const table of tablesOf(versions)) {
+        if (this.#loop.isStopped || replacements !== this.#replacements) return;
+        await this.#pages.verifyTable(...table);
+      }
+      if (replacements !== this.#replacements) return;
+      this.#pages.file.lostTables.clear();
+      this.#recovered('the damage has gone away: all pages are intact');
+    } catch (error) {
+      if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
+      if (error instanceof DamagedSlot) this.#damagedSlot = error.slot;
+      const endMs = clock.monotonicMs();
+      this.#nextRecheckMs = endMs + Math.max(RECHECK_MS, SWEEP_PAUSE_RATIO * (endMs - startMs));
+    }
+  }
+
+  async #reclaim(): Promise<void> {
+    const { clock, engine } = this.#loop;
+    const { slots } = this.#pages.file;
+    if (this.#pages.trim()) return;
+    const flushPages = this.#pages.flushBytes / PAGE_SIZE;
+    // Each database has at least one table.
+    const needed = engine.pool.databasePages + engine.catalog.count;
+    // Damaged pages cannot be moved.
+    const isSparse = this.damage === undefined && slots.count > SPARSE_RATIO * needed + SPARE_FLUSHES * flushPages;
+    if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(TARGET_RATIO * needed + flushPages));
+    const sizes = `${slots.count} ${needed}`;
+    if (isSparse && sizes !== this.#requestedFor) {
+      this.#requestedFor = sizes;
+      this.#events.snapshotsWanted();
+    }
+    // Forks share slots, so the databases can be much larger than the file.
+    const stored = Math.min(needed, slots.count);
+    const isDue = slots.takenCount > SWEEP_SHARE * Math.max(stored, flushPages) || (isSparse && slots.hasGarbage);
+    const startMs = clock.monotonicMs();
+    if (!(isDue || this.#pages.isSweepWanted) || startMs < this.#nextSweepMs) return;
+    await this.#pages.sweep(() => this.#loop.isStopped);
+    const endMs = clock.monotonicMs();
+    this.#nextSweepMs = endMs + SWEEP_PAUSE_RATIO * (endMs - startMs);
+    this.#mayRelocate = true;
+  }
+
+  async #relocate(limit: number): Promise<void> {
+    this.#mayRelocate = false;
+    const most = Math.min(MOVED_PAGES, this.#pages.file.slots.freeBelow(limit));
+    if (most === 0 || (await this.#loop.engine.flusher.relocate(limit, most)) === 0) return;
+    this.#mayRelocate = true;
+    this.#events.snapshotsWanted();
+  }
+
+  /** Verifies the tables of the newest snapshot in turn. The time of day gives the position, so restarts lose nothing. */
+  async #scrub(): Promise<void> {
+    const { clock, log } = this.#loop;
+    const tables = this.#tablesOf(log.storedDatabases);
+    const due = Math.floor(((clock.wallMs() % SCRUB_MS) / SCRUB_MS) * tables.length) + 1;
+    const first = Math.max(
+      due - SCRUB_TABLES,
+      this.#scrubbed === undefined || due < this.#scrubbed ? due - 1 : this.#scrubbed,
+    );
+    this.#scrubbed = due;
+    const replacements = this.#replacements;
+    for (const [stored, table] of tables.slice(Math.max(0, first), due)) {
+      await this.#verify(() => this.#pages.verifyTable(stored, table), replacements);
+    }
+  }
+
+  #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly Table[] {
+    if (databases === this.#listed.databases) return this.#listed.tables;
+    this.#listed = { databases, tables: tablesOf((databases ?? []).map(({ stored }) => stored)) };
+    return this.#listed.tables;
+  }
+
+  /** A read error counts as damage only if it repeats, and if the data has not been replaced since `replacements`. */
+  async #verify(check: () => Promise<void>, replacements: number = this.#replacements): Promise<void> {
+    try {
+      await check().catch(check);
+    } catch (error) {
+      if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
+      if (replacements === this.#replacements) this.#damaged(error);
+    }
+  }
+
+  #damaged(error: DamagedSlot | FileError): void {
+    const { clock, logger, raft } = this.#loop;
+    if (this.damage !== undefined) return;
+    const reason = error.message;
+    this.#damagedSlot = error instanceof DamagedSlot ? error.slot : undefined;
+    this.#nextRecheckMs = clock.monotonicMs() + RECHECK_MS;
+    const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
+    const hint = isAlone ? RESTORE : this.#isIndispensable ? DEMOTE : REPAIR;
+    this.damage = `${reason}: ${hint}`;
+    raft.isDamaged = this.#pages.isDamaged = true;
+    logger.error({ error: reason, hint }, 'the page file is damaged');
+  }
+
+  /** Whether the other voters have no majority. They could not remove this node, so it must be able to start. */
+  get #isIndispensable(): boolean {
+    const { raft } = this.#loop;
+    const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');
+    return voters.length <= 2 && voters.some(({ id }) => id === raft.id);
+  }
+
+  #failed(error: unknown): void {
+    const { clock, logger, isStopped } = this.#loop;
+    this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
+    if (error instanceof DamagedSlot) this.#pages.file.suspect(error.slot);
+    if (!isStopped) logger.warn({ error: messageOf(error) }, 'maintenance of the page file failed');
+  }
+}
+
+/** Lists each table once, although forks share tables. */
+function tablesOf(versions: readonly StoredVersion[]): Table[] {
+  const bySlot = new Map<number, Table>();
+  for (const stored of versions) {
+    for (let table = 0; 2 * table < stored.root.length; table++) bySlot.set(stored.root[2 * table]!, [stored, table]);
+  }
+  return [...bySlot.values()];
+}

@@ -1,0 +1,581 @@
+/**
+ * The loop around the consensus core: passes messages, results of writes and ticks to the core, and carries out the
+ * core's outputs. `core/raft/types.ts` lists what the core requires of the loop.
+ *
+ * The loop calls these parts: `applier.ts` applies committed entries, `log-writer.ts` writes the log,
+ * `write-recovery.ts` handles a disk that refuses writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
+ * receives them, `page-upkeep.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
+ * `core-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
+ */
+
+import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { leadershipLost, type Command, type Engine, type Replicator } from '../engine/index.ts';
+import type { Log, ReceivedSnapshot } from '../log/index.ts';
+import { Complaints, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
+import { findServer } from '../raft/index.ts';
+import type {
+  AppendEntries,
+  Change,
+  Configuration,
+  Entry,
+  Index,
+  Input,
+  InstallSnapshot,
+  Message,
+  Output,
+  Peer,
+  Raft,
+  RaftRole,
+  Sender,
+  ServerId,
+  Term,
+} from '../raft/index.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import { Queue } from '../../base/lib/queue.ts';
+import { Announcements } from './announcements.ts';
+import { Applier } from './applier.ts';
+import { CatchUp } from './catch-up.ts';
+import type { ClusterIdentity } from './cluster-identity.ts';
+import type { CoreLoop } from './core-loop.ts';
+import { CoreRequests, type Finished } from './core-requests.ts';
+import type { Followers } from './followers.ts';
+import { FileWatch } from './file-watch.ts';
+import { IncomingSnapshots } from './incoming-snapshots.ts';
+import { Inquiries, type ReadMembers } from './inquiries.ts';
+import { LeaderWatch } from './leader-watch.ts';
+import { LogWriter } from './log-writer.ts';
+import { PageUpkeep } from './page-upkeep.ts';
+import { Snapshots, type SnapshotOptions } from './snapshots.ts';
+import { Starvation } from './starvation.ts';
+import type { WitnessOptions } from './witness/context.ts';
+import { WitnessDriver } from './witness/driver.ts';
+import { WriteRecovery } from './write-recovery.ts';
+
+export interface ReplicaOptions extends SnapshotOptions {
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly heartbeatMs: number;
+  readonly electionTimeoutMs: number;
+  /** Makes the connections to the other members. They call `received` and the methods after it. */
+  readonly peers: (replica: Replica) => Peers;
+  readonly identity: ClusterIdentity;
+  readonly witness: WitnessOptions;
+  /** Watches the other members while this node leads. */
+  readonly followers: Followers;
+  /** For the identity of a cluster that has none. */
+  readonly random: Random;
+  /** See `Host.accepts`. */
+  readonly accepts: Host['accepts'];
+  /** Resolves with the members of a server's cluster, as that server knows them. Never rejects. */
+  readonly readMembers: ReadMembers;
+  /** Whether nothing else runs on this thread. */
+  readonly dedicatedThread: boolean;
+  /**
+   * Whether this node belongs to no cluster yet. It answers no member until `admitted`: its address, and perhaps its
+   * id, may still be those of a voter that has lost its data. A leader that counted its answers could commit entries,
+   * and confirm reads, without a majority.
+   */
+  readonly isNew: boolean;
+  /** Hands all messages to the network at once, because other members wait for them. */
+  readonly flush: () => void;
+  readonly onEvent: (event: ReplicaEvent) => void;
+  /** Called with an error after which the node must stop. */
+  readonly failed: (error: unknown) => void;
+}
+
+export type ReplicaEvent =
+  | { readonly kind: 'role'; readonly role: RaftRole; readonly term: Term }
+  | { readonly kind: 'leader'; readonly leader: Peer | undefined }
+  | { readonly kind: 'configuration'; readonly configuration: Configuration };
+
+export class Replica implements Replicator, CoreLoop {
+  readonly raft: Raft;
+  readonly log: Log;
+  readonly engine: Engine;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly witness: WitnessDriver;
+  readonly #options: ReplicaOptions;
+  readonly #peers: Peers;
+  readonly #writer: LogWriter;
+  readonly #incoming: IncomingSnapshots;
+  readonly #catchUp: CatchUp;
+  readonly #inquiries: Inquiries;
+  readonly #applier: Applier;
+  readonly #snapshots: Snapshots;
+  readonly #recovery: WriteRecovery;
+  readonly #pageUpkeep: PageUpkeep | undefined;
+  readonly #fileWatch: FileWatch;
+  /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
+  readonly #outputs = new Queue<Output>();
+  #isCarrying = false;
+  /** What the engine was last configured with. */
+  #capabilities: Raft['capabilities'] | undefined = undefined;
+  readonly #requests: CoreRequests;
+  readonly #announcements: Announcements = new Announcements(this);
+  #ticker: Timer | undefined = undefined;
+  readonly #starvation: Starvation;
+  readonly #complaints: Complaints;
+  readonly #leaderWatch: LeaderWatch;
+  #isStopped = false;
+  /** Whether an error has occurred after which the databases may be wrong. Then no snapshot is taken of them. */
+  #hasFailed = false;
+  #isNew: boolean;
+  /** Returns the first entry that the log must keep for the archive of the cluster. */
+  archiveNeeds: () => Index | undefined = () => undefined;
+  readonly #listeners = new Set<(index: Index) => void>();
+
+  constructor(raft: Raft, log: Log, engine: Engine, options: ReplicaOptions) {
+    this.raft = raft;
+    this.log = log;
+    this.engine = engine;
+    this.clock = options.clock;
+    this.logger = options.logger;
+    this.#options = options;
+    this.#starvation = new Starvation(options.electionTimeoutMs, options.clock.monotonicMs());
+    this.#requests = new CoreRequests(this, options.electionTimeoutMs);
+    this.#complaints = new Complaints(options.clock, options.logger);
+    this.#isNew = options.isNew;
+    this.#leaderWatch = new LeaderWatch(this, options);
+    this.witness = new WitnessDriver(this, { ...options, ...options.witness });
+    this.#peers = options.peers(this);
+    options.identity.changed = () => this.#peers.clusterChanged();
+    this.#applier = new Applier(this, options.identity, log.snapshot?.index ?? 0, {
+      obstacleApplied: (index, obstacle) => {
+        this.#snapshots.obstacleApplied(index);
+        if (obstacle === 'shrink') this.step({ kind: 'shrunk', index });
+      },
+      unreadable: async slot => (await this.#pageUpkeep?.giveUpTable(slot)) === true,
+      transactionsComplete: () => this.#snapshots.consider(),
+      caughtUp: () => {
+        this.#snapshots.consider();
+        for (const listener of this.#listeners) listener(this.#applier.lastIndex);
+      },
+    });
+    this.#recovery = new WriteRecovery(this, this.#applier);
+    this.#writer = new LogWriter(
+      log,
+      {
+        stored: (entries, last) => this.guard(() => this.#stored(entries, last)),
+        truncated: () => this.guardedStep({ kind: 'truncated' }),
+        installed: received =>
+          this.guard(() => this.#snapshots.restore(received, () => this.#snapshotLoaded(received))),
+        appendFailed: error => this.guard(() => this.#recovery.appendFailed(error)),
+        failed: error => this.fail(error),
+      },
+      () => this.#mayBlock(),
+      () => this.#recovery.pause(),
+      engine,
+    );
+    this.#snapshots = new Snapshots(this, this.#applier, this.#writer, options);
+    this.#pageUpkeep =
+      log.pages &&
+      new PageUpkeep(this, log.pages, {
+        snapshotsWanted: () => this.#snapshots.replaceAll(),
+        handoverWanted: () => this.transfer(0n, () => {}),
+      });
+    this.#fileWatch = new FileWatch(this);
+    this.#incoming = new IncomingSnapshots(this, this.#complaints);
+    this.#catchUp = new CatchUp(this, this.#peers);
+    this.#inquiries = new Inquiries(this, options.readMembers);
+  }
+
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
+  start(): void {
+    const isHeld = this.witness.mustHold;
+    this.step({ kind: 'start', isHeld });
+    if (this.witness.hasSetting) this.step({ kind: 'witnessUsed' });
+    // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
+    // Requests wait for that, and so does the start of the node.
+    if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
+    this.#leaderWatch.started();
+    this.witness.tick();
+    this.#tick();
+  }
+
+  /** The last entry that was applied to the databases. */
+  get appliedIndex(): Index {
+    return this.#applier.lastIndex;
+  }
+
+  /** Calls `listener` whenever all committed entries have been applied, until the returned function is called. */
+  whenApplied(listener: (index: Index) => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  /** Takes a snapshot of this entry or a later one soon. */
+  wantSnapshot(index: Index): void {
+    this.#snapshots.want(index);
+  }
+
+  /** What is wrong with this node's page file, and what to do about it. */
+  get pageDamage(): string | undefined {
+    return this.#pageUpkeep?.damage;
+  }
+
+  /** What is wrong with the data directory. */
+  get storageFindings(): Finding[] {
+    return [...this.#fileWatch.findings, ...this.#incoming.findings];
+  }
+
+  get deltaMetrics(): Peers['deltaMetrics'] {
+    return this.#peers.deltaMetrics;
+  }
+
+  /** Whether this node belongs to no cluster yet. */
+  get isNew(): boolean {
+    return this.#isNew;
+  }
+
+  get identity(): ClusterIdentity {
+    return this.#options.identity;
+  }
+
+  /** Must be called when this node has become a member, or founds a cluster. */
+  admitted(): void {
+    this.#isNew = false;
+  }
+
+  /** Makes this node the only member of a new cluster. */
+  found(): void {
+    this.admitted();
+    this.step({ kind: 'found' });
+  }
+
+  /** Like `found`, but starts from a snapshot with term 1 and this node as sole member. A failure stops the node. */
+  foundWith(staged: ReceivedSnapshot): void {
+    this.#applier.pause();
+    this.#writer.install(staged);
+  }
+
+  #snapshotLoaded({ snapshot }: ReceivedSnapshot): void {
+    // A new node accepts no snapshot from others, so this one came from `foundWith`.
+    if (this.#isNew) {
+      this.admitted();
+      return this.step({ kind: 'found', snapshot });
+    }
+    this.logger.info({ index: snapshot.index }, 'installed a snapshot from another node');
+    this.#pageUpkeep?.dataReplaced();
+    this.step({ kind: 'snapshotInstalled' });
+  }
+
+  // --- For the engine -------------------------------------------------------------------------------------------
+
+  get canPropose(): boolean {
+    return this.raft.canPropose && !this.#isStopped;
+  }
+
+  propose(commands: readonly Command[]): Index {
+    const first = this.raft.log.lastIndex + 1;
+    this.step({ kind: 'propose', entries: commands.map(command => ({ type: 'command', ...command })) });
+    assert(this.raft.log.lastIndex === first + commands.length - 1, 'a proposal was refused');
+    return first;
+  }
+
+  hasLease(): boolean {
+    return this.raft.hasLease(this.clock.monotonicMs());
+  }
+
+  confirmLeadership(confirmed: (leads: boolean) => void): void {
+    this.#requests.confirmLeadership(confirmed);
+  }
+
+  confirmBeside(read: () => void): void {
+    this.#requests.confirmBeside(read);
+  }
+
+  // --- For clients ----------------------------------------------------------------------------------------------
+
+  change(change: Change, finished: Finished): void {
+    this.#requests.change(change, finished);
+  }
+
+  /** Appends the latest configuration again, which gives it a new key in the witness. */
+  renew(finished: Finished): void {
+    this.#requests.renew(finished);
+  }
+
+  /** Makes another voter the leader: `target`, or with 0 one that the core chooses. */
+  transfer(target: ServerId, finished: Finished): void {
+    this.#requests.transfer(target, finished);
+  }
+
+  /** See `GatewayNode.readerCame`. */
+  readerCame(): () => void {
+    return this.#announcements.readerCame();
+  }
+
+  // --- From other members ---------------------------------------------------------------------------------------
+
+  /** Takes over a connection whose first request was CONNECT. Returns the handler for the bytes that follow. */
+  accept(connection: Connection, from: Peer, cluster: string | undefined): PeerInbound {
+    return this.#peers.accept(connection, from, cluster);
+  }
+
+  received(from: Sender, message: Exclude<Message, InstallSnapshot>): void {
+    if (this.#isNew) return;
+    const applicable = message.kind === 'appendEntries' ? this.#withoutUnknown(from, message) : message;
+    this.guardedStep({ kind: 'received', from, message: applicable });
+  }
+
+  /**
+   * Drops the first entry that this node could not apply, and all entries after it. The node never acknowledges them.
+   */
+  #withoutUnknown(from: Peer, message: AppendEntries): AppendEntries {
+    const refusal = this.#applier.refusalOf(message, this.#snapshots.logBytes);
+    if (refusal === undefined) return message;
+    const { position, reason } = refusal;
+    const index = message.previousIndex + 1 + position;
+    this.#complaints.warn(String(from.id), `its entry ${index} cannot be applied: ${reason}`);
+    return { ...message, entries: message.entries.slice(0, position) };
+  }
+
+  snapshotOffered(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
+    if (this.#isNew) return undefined;
+    return this.#incoming.offer(from, message, size);
+  }
+
+  isMember(id: ServerId): boolean {
+    return findServer(this.raft.configuration, id) !== undefined;
+  }
+
+  unreachable(peer: ServerId): void {
+    this.guardedStep({ kind: 'unreachable', peer });
+    this.#leaderWatch.unreachable(peer);
+    this.witness.unreachable(peer);
+  }
+
+  /** Whether this thread can block on the disk without delaying a client or member. */
+  #mayBlock(): boolean {
+    if (!this.#options.dedicatedThread) return false;
+    return (this.raft.role !== 'leader' || this.engine.allWait) && this.#peers.isIdle;
+  }
+
+  // --- Ending ---------------------------------------------------------------------------------------------------
+
+  /**
+   * Ends the loop. Resolves when all proposals are written. First takes a snapshot if other versions of dqlite could not
+   * use the log as it is.
+   */
+  async stop(): Promise<void> {
+    if (!this.#hasFailed) await this.#snapshots.transactionsComplete();
+    this.#ticker?.cancel();
+    this.#leaderWatch.stop();
+    this.#recovery.cancelRetry();
+    this.#isStopped = true;
+    this.#peers.close();
+    await this.witness.stop();
+    await this.#writer.idle();
+    await this.#recovery.idle();
+    await this.#writer.snapshotTaken;
+    await this.#fileWatch.stop();
+    await this.#pageUpkeep?.stop(this.#hasFailed);
+    if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
+    await this.#options.identity.saved;
+  }
+
+  fail(error: unknown): void {
+    this.#hasFailed = true;
+    if (!this.#isStopped) this.#options.failed(error);
+  }
+
+  guard(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  guardedStep(input: Input): void {
+    try {
+      this.step(input);
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  // --- The core -------------------------------------------------------------------------------------------------
+
+  #tick(): void {
+    const { clock, heartbeatMs } = this.#options;
+    const dueMs = clock.monotonicMs() + heartbeatMs;
+    const tick = (): void => {
+      if (this.#isStopped) return;
+      this.guardedStep({ kind: 'tick' });
+      const nowMs = clock.monotonicMs();
+      this.#options.followers.look(this.raft, nowMs);
+      // Exclude time spent in long statements, which would delay any other leader just as much.
+      const lateMs = nowMs - dueMs - this.engine.pause.takeLongMs();
+      if (this.#starvation.ticked(nowMs, lateMs)) this.#yieldLeadership();
+      if (this.#options.identity.id === undefined) this.guard(() => this.#seekIdentity());
+      this.log.checkDirectory().catch((error: unknown) => this.fail(error));
+      if (this.#snapshots.hasChore) this.#snapshots.consider();
+      this.#pageUpkeep?.tick();
+      this.#fileWatch.tick();
+      this.guard(() => this.witness.tick());
+      this.#tick();
+    };
+    // Node.js runs timers before it reads sockets. Let it read them first, so that messages that have arrived count
+    // before the tick (design rules, "Late ticks"). The timer keeps the process alive: the only voter of a cluster does
+    // not listen before it leads.
+    this.#ticker = clock.setTimer(heartbeatMs, () => clock.defer(() => clock.defer(tick)), true);
+  }
+
+  /** Hands over the leadership, because the machine of another voter may be less busy. */
+  #yieldLeadership(): void {
+    if (this.raft.role !== 'leader' || this.raft.isOnlyVoter) return;
+    this.logger.warn({}, 'this node gets too little processor time to lead: it hands over');
+    this.transfer(0n, () => {});
+  }
+
+  /** Looks for the identity of a cluster that was founded without one. */
+  #seekIdentity(): void {
+    const { identity, random } = this.#options;
+    const data = identity.seek(this.raft, this.#peers, this.engine.isLeading, random);
+    if (data !== undefined) this.step({ kind: 'propose', entries: [{ type: 'barrier', data }] });
+  }
+
+  step(input: Input): void {
+    // While the node stops, clients still get the answers of proposals that are being written.
+    if (this.#isStopped && input.kind !== 'stored') return;
+    for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
+    if (this.raft.capabilities !== this.#capabilities) this.#useCapabilities();
+    if (this.#isCarrying) return;
+    this.#isCarrying = true;
+    try {
+      for (let output = this.#outputs.shift(); output !== undefined; output = this.#outputs.shift()) {
+        this.#carryOut(output);
+      }
+    } finally {
+      this.#isCarrying = false;
+    }
+    this.#options.flush();
+    this.#announcements.stepped();
+    this.#recycle();
+  }
+
+  #useCapabilities(): void {
+    const { engine } = this;
+    const { capabilities } = this.raft;
+    this.#capabilities = capabilities;
+    engine.mayShrink = !capabilities.hasOldMembers;
+    engine.acceptsParts = capabilities.acceptsParts;
+    engine.forks.areAccepted = capabilities.acceptsForks;
+    engine.hasPagedMembers = capabilities.hasPagedMembers;
+  }
+
+  /** Returns entry buffers to the pool, unless a message that refers to them still waits for the socket. */
+  #recycle(): void {
+    const { unusedData } = this.#applier;
+    if (unusedData.length === 0) return;
+    if (this.#peers.isIdle) for (const data of unusedData) this.engine.entryBuffers.give(data);
+    unusedData.length = 0;
+  }
+
+  // oxlint-disable-next-line max-lines-per-function -- a list: one case for each output
+  #carryOut(output: Output): void {
+    const { logger, onEvent } = this.#options;
+    switch (output.kind) {
+      case 'storeTerm':
+        this.#recovery.storeTerm(output.term, output.votedFor);
+        return;
+      case 'append':
+        this.#writer.append(output.entries, output.firstIndex + output.entries.length - 1);
+        return;
+      case 'truncate':
+        logger.info({ from: output.firstIndex }, 'entries that were never committed are removed');
+        this.#writer.truncate(output.firstIndex);
+        return;
+      case 'commit':
+        this.#applier.apply();
+        return;
+      case 'send':
+        this.#peers.send(output.to, output.message);
+        return;
+      case 'readMembers':
+        void this.#inquiries.ask(output.from);
+        return;
+      case 'readEntries':
+        void this.#catchUp.readEntries(output.peer, output.firstIndex, output.lastIndex, output.maxBytes);
+        return;
+      case 'takeSnapshot':
+        this.#snapshots.want(output.index);
+        return;
+      case 'sendSnapshot':
+        void this.#catchUp.sendSnapshot(output.to, output.message);
+        return;
+      case 'receiveSnapshot':
+        this.#incoming.accept();
+        return;
+      case 'discardSnapshot':
+        void this.#incoming.discard({ index: output.message.lastIndex, term: output.message.lastTerm });
+        return;
+      case 'installSnapshot': {
+        const received = this.#incoming.take(output.snapshot);
+        assert(received !== undefined, 'the snapshot has arrived');
+        this.#applier.pause();
+        this.#writer.install(received);
+        return;
+      }
+      case 'roleChanged':
+        logger.info({ role: output.role, term: output.term }, 'role changed');
+        // The only voter wins as soon as its vote is durable: requests can wait for that.
+        if (output.role === 'leader' || (output.role === 'candidate' && this.raft.isOnlyVoter)) {
+          this.engine.electionWon();
+        } else {
+          this.#stopLeading();
+        }
+        onEvent({ kind: 'role', role: output.role, term: output.term });
+        return;
+      case 'leaderChanged':
+        if (output.leader !== undefined && output.leader.id !== this.raft.id) this.#stopLeading();
+        this.#leaderWatch.leaderChanged();
+        onEvent({ kind: 'leader', leader: output.leader });
+        return;
+      case 'configurationChanged': {
+        const { servers } = output.configuration;
+        const members = servers.map(({ id, address, role }) => `${id} ${address} ${role}`);
+        // While a new member reads the log, it meets the configurations from before it joined. They are history.
+        const isHistory = !servers.some(({ id }) => id === this.raft.id);
+        logger[isHistory ? 'debug' : 'info']({ servers: members }, 'configuration changed');
+        this.#peers.keepOnly(servers);
+        this.witness.configurationChanged();
+        onEvent({ kind: 'configuration', configuration: output.configuration });
+        return;
+      }
+      case 'finished':
+        this.#requests.finish(output.request, output.error);
+        this.witness.advance();
+        return;
+      case 'readFinished':
+        this.#requests.finish(output.request, output.confirmed ? undefined : 'notLeader');
+        return;
+      case 'witnessRequest':
+        this.witness.request(output.action);
+        return;
+      case 'lostEntries':
+        logger.error({ peer: String(output.peer) }, 'a voter lacks entries that it acknowledged: it becomes a new one');
+        return;
+      case 'violation':
+        this.#complaints.warn(String(output.peer), output.reason);
+    }
+  }
+
+  #stopLeading(): void {
+    this.engine.stopLeading(leadershipLost);
+    this.engine.handoverEnded();
+  }
+
+  #stored(entries: readonly Entry[], last: Index): void {
+    this.#snapshots.entriesStored(entries);
+    // While another write runs, that may be the engine's append, and what is stored now only a barrier of the core.
+    if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();
+    this.step({ kind: 'stored', index: last });
+  }
+}

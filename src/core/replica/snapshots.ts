@@ -1,0 +1,345 @@
+/** Takes snapshots of this node's databases, and replaces the databases by a received snapshot. */
+
+import { sleep } from '../../base/host/index.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { findObstacle, KEPT_SNAPSHOTS, type ReceivedSnapshot, type Retention } from '../log/index.ts';
+import type { Entry, Index } from '../raft/index.ts';
+import type { Applier } from './applier.ts';
+import type { CoreLoop } from './core-loop.ts';
+import type { LogWriter } from './log-writer.ts';
+
+/** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
+const LOG_BYTES = 64 * 1024 * 1024;
+/**
+ * The bytes of log that stay before a snapshot, as a multiple of `LOG_BYTES`. With them the log usually reaches back to
+ * the previous snapshot. For a member that is behind, the same multiple of the databases' size may stay.
+ */
+const RETAINED_RATIO = 1.25;
+/** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
+const STOP_LOG_BYTES = 4 * 1024 * 1024;
+/**
+ * The pause after a snapshot before another one is taken only because of an obstacle or to free disk space:
+ * `OBSTACLE_PAUSE_MS`, or `OBSTACLE_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
+ */
+const OBSTACLE_PAUSE_MS = 10_000;
+/** Time before the next attempt after a failed one. */
+const FAILURE_PAUSE_MS = 10_000;
+const OBSTACLE_PAUSE_RATIO = 20;
+
+/** The pause between removals of entries that waited for the archive. */
+const RELEASE_PAUSE_MS = 1000;
+
+/** How long a node that is being stopped waits for the rest of a large transaction. */
+const PARTS_MS = 2000;
+const POLL_MS = 10;
+const UNARCHIVED =
+  'the log keeps entries for the archive that other dqlite versions may be unable to apply: before using the ' +
+  'directory with another version, start and stop the node once more while the archive works';
+const UNFINISHED =
+  'the node is stopping in the middle of a large transaction: start and stop it once more before using the ' +
+  'directory with another dqlite version';
+
+const CONVERTED =
+  'the databases are now in the page file: run "dqlite-node convert" before using this directory with C dqlite or a ' +
+  'version before 0.5.0';
+
+export interface SnapshotOptions {
+  /** Take a snapshot after this many entries. With 0, only the size of the log matters. */
+  readonly snapshotThreshold: number;
+  /** Entries that stay on disk before a snapshot. */
+  readonly snapshotTrailing: number;
+}
+
+export class Snapshots {
+  readonly #loop: CoreLoop;
+  readonly #applier: Applier;
+  readonly #writer: LogWriter;
+  readonly #options: SnapshotOptions;
+  /** The index of the last snapshot, and of the one that this process began with. */
+  #lastIndex: Index;
+  readonly #startIndex: Index;
+  /** A member needs a snapshot of at least this index. */
+  #wantedIndex: Index = 0;
+  #logBytes: number;
+  /**
+   * The last applied entry that some versions of dqlite cannot apply. They must not find it in the log (design rules,
+   * "Shrinking databases" and "Large transactions").
+   */
+  #obstacleIndex: Index = 0;
+  /** No snapshot is taken because of that entry before this time. */
+  #obstaclePausedUntilMs = 0;
+  #pausedUntilMs = 0;
+  /** The number of snapshots to take even if nothing is written. */
+  #replacements = 0;
+  /** The first entry that the archive needed when entries were last removed. */
+  #archiveNeeded: Index = 0;
+  #releasePausedUntilMs = 0;
+
+  constructor(loop: CoreLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
+    this.#loop = loop;
+    this.#applier = applier;
+    this.#writer = writer;
+    this.#options = options;
+    this.#lastIndex = applier.lastIndex;
+    this.#startIndex = applier.lastIndex;
+    this.#logBytes = loop.log.bytesAfter(applier.lastIndex);
+    // Until a large whole snapshot is replaced by a root file, each start has to convert it again.
+    if (this.#isPaged && loop.log.storedDatabases === undefined) this.replaceAll();
+  }
+
+  /** Bytes of entries since the last snapshot. */
+  get logBytes(): number {
+    return this.#logBytes;
+  }
+
+  entriesStored(entries: readonly Entry[]): void {
+    for (const entry of entries) this.#logBytes += entry.data.length;
+  }
+
+  // --- Taking ---------------------------------------------------------------------------------------------------
+
+  /** Called when a member needs a snapshot of at least this index. */
+  want(index: Index): void {
+    this.#wantedIndex = index;
+    this.consider();
+  }
+
+  /** Replaces the snapshots on disk soon, so that the space of their pages becomes free. */
+  replaceAll(): void {
+    this.#replacements = KEPT_SNAPSHOTS;
+  }
+
+  /** Whether a snapshot may become due without any new entry. */
+  get hasChore(): boolean {
+    return this.hasObstacle || this.#replacements > 0 || this.#isRepairDue || this.#isReleaseDue;
+  }
+
+  /**
+   * Whether the log has excess entries that the archive has stopped needing. Their removal cannot wait for the next
+   * snapshot: that takes new writes, which fail if these entries have filled the disk.
+   */
+  get #isReleaseDue(): boolean {
+    const { clock, log } = this.#loop;
+    const index = log.snapshot?.index ?? -1;
+    if (this.#archiveNeeded > index || clock.monotonicMs() < this.#releasePausedUntilMs) return false;
+    if ((this.#loop.archiveNeeds() ?? 0) <= this.#archiveNeeded) return false;
+    return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * LOG_BYTES;
+  }
+
+  /** Whether a snapshot taken now would replace a file that another program has removed or changed. */
+  get #isRepairDue(): boolean {
+    const { isSnapshotLost, lostIndex } = this.#loop.log;
+    return isSnapshotLost || (lostIndex > 0 && lostIndex <= this.#applier.lastIndex);
+  }
+
+  /** Whether the databases are so large that a new snapshot would be a root file. */
+  get #isPaged(): boolean {
+    const { engine, log } = this.#loop;
+    return engine.databaseBytes > (log.pages?.flushBytes ?? Infinity);
+  }
+
+  /** Takes a snapshot if one is due. */
+  consider(): void {
+    const { clock, engine, log, raft, isStopped } = this.#loop;
+    const { lastIndex } = this.#applier;
+    if (isStopped || this.#writer.snapshotTaken !== undefined || !this.#writer.allowsSnapshot) return;
+    if ((this.#isObstacleDue && log.isRemovable(this.#obstacleIndex)) || this.#isReleaseDue) {
+      this.#writer.snapshotTaken = this.#removeEntries();
+      return;
+    }
+    const isReplacing =
+      this.#isRepairDue ||
+      (this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
+    if ((lastIndex === this.#lastIndex && !isReplacing) || engine.unfinished.size > 0 || this.#applier.isPaused) return;
+    const { snapshotThreshold } = this.#options;
+    const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
+    const isWanted = this.#lastIndex < this.#wantedIndex && lastIndex >= this.#wantedIndex;
+    // Without the page file, each snapshot copies all databases.
+    const dueBytes = log.pages?.isDetached === true ? Math.max(LOG_BYTES, engine.databaseBytes) : LOG_BYTES;
+    if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isObstacleDue && !isReplacing) return;
+    if (this.#isPaused) return;
+    // The newest committed configuration must be part of the snapshot.
+    if (raft.committedConfigurationIndex > lastIndex) return;
+    this.#writer.snapshotTaken = this.#take();
+  }
+
+  /** The first entry that a member or the archive still needs. */
+  get #oldestNeeded(): Index | undefined {
+    const { engine, log, raft } = this.#loop;
+    const needed = [raft.oldestNeeded, this.#loop.archiveNeeds()].filter(index => index !== undefined);
+    // For large databases, even a long log is cheaper to send than a snapshot.
+    for (const { resumeIndex: first } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
+      const isReachable = first >= log.firstIndex;
+      if (isReachable && log.bytesAfter(first - 1) <= RETAINED_RATIO * engine.databaseBytes) needed.push(first);
+    }
+    return needed.length === 0 ? undefined : Math.min(...needed);
+  }
+
+  /**
+   * Whether the last attempt failed a short time ago. Without this pause, each write would begin and log another
+   * attempt.
+   */
+  get #isPaused(): boolean {
+    return this.#pausedUntilMs > 0 && this.#loop.clock.monotonicMs() < this.#pausedUntilMs;
+  }
+
+  /** Writes the state of all databases at the last applied index. Other writes go on meanwhile. */
+  async #take(): Promise<void> {
+    const { clock, engine, log, logger, raft } = this.#loop;
+    const index = this.#applier.lastIndex;
+    const term = raft.log.termAt(index);
+    assert(term !== undefined, 'the applied entry is in the log');
+    const content = engine.snapshot();
+    const configuration = raft.committedConfiguration;
+    const configurationIndex = raft.committedConfigurationIndex;
+    const startMs = clock.monotonicMs();
+    const logBytesBefore = this.#logBytes;
+    const wasWhole = log.storedDatabases === undefined;
+    this.#replacements = Math.max(0, this.#replacements - 1);
+    try {
+      const snapshot = { index, term, configuration, configurationIndex };
+      const needed = this.#loop.archiveNeeds() ?? 0;
+      await log.writeSnapshot(snapshot, content, this.#retention);
+      this.#archiveNeeded = needed;
+      this.#lastIndex = index;
+      this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
+      this.#logBytes -= logBytesBefore;
+      logger.info({ index, bytes: content.size, ms: Math.round(clock.monotonicMs() - startMs) }, 'snapshot taken');
+      if (wasWhole && log.storedDatabases !== undefined) logger.info({ bytes: content.size }, CONVERTED);
+    } catch (error) {
+      // The log is intact. Try again when it has grown enough for the next snapshot.
+      this.#logBytes = 0;
+      this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
+      logger.error({ index, error: messageOf(error) }, 'a snapshot could not be written');
+    } finally {
+      content.release();
+      this.#writer.snapshotTaken = undefined;
+      this.#pauseForObstacle(startMs);
+    }
+  }
+
+  get #retention(): Retention {
+    return {
+      entries: this.#options.snapshotTrailing,
+      bytes: RETAINED_RATIO * LOG_BYTES,
+      after: this.#isObstacleNeeded ? 0 : this.#obstacleIndex,
+      from: this.#loop.isStopped ? this.#loop.archiveNeeds() : this.#oldestNeeded,
+    };
+  }
+
+  // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------
+
+  /** Notes that the entry at this index, which is applied, is an obstacle for some versions of dqlite. */
+  obstacleApplied(index: Index): void {
+    this.#obstacleIndex = index;
+  }
+
+  /** Whether the log on disk has such an entry. */
+  get hasObstacle(): boolean {
+    return this.#loop.log.firstIndex <= this.#obstacleIndex;
+  }
+
+  /** Whether it is time for a snapshot because of that entry. */
+  get #isObstacleDue(): boolean {
+    if (!this.hasObstacle || this.#loop.clock.monotonicMs() < this.#obstaclePausedUntilMs) return false;
+    return this.#lastIndex < this.#obstacleIndex || !this.#isObstacleNeeded;
+  }
+
+  #pauseForObstacle(startMs: number): void {
+    const nowMs = this.#loop.clock.monotonicMs();
+    this.#obstaclePausedUntilMs = nowMs + Math.max(OBSTACLE_PAUSE_MS, OBSTACLE_PAUSE_RATIO * (nowMs - startMs));
+  }
+
+  /** Removes the entries before the last snapshot that are not needed, such as that entry. Does not reject. */
+  async #removeEntries(): Promise<void> {
+    const { clock, log, logger } = this.#loop;
+    const startMs = clock.monotonicMs();
+    try {
+      const needed = this.#loop.archiveNeeds() ?? 0;
+      await log.removeEntries(this.#retention);
+      this.#archiveNeeded = needed;
+      this.#loop.step({ kind: 'snapshotTaken', snapshot: log.snapshot!, firstIndex: log.firstIndex });
+    } catch (error) {
+      logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
+    } finally {
+      this.#writer.snapshotTaken = undefined;
+      this.#releasePausedUntilMs = clock.monotonicMs() + RELEASE_PAUSE_MS;
+      this.#pauseForObstacle(startMs);
+    }
+  }
+
+  /**
+   * Whether a member or the archive may still need that entry, as far as this node knows. When the node stops, only
+   * the archive counts, because a member can catch up from a snapshot.
+   */
+  get #isObstacleNeeded(): boolean {
+    if ((this.#loop.archiveNeeds() ?? Infinity) <= this.#obstacleIndex) return true;
+    const members = [...(this.#loop.raft.progress?.values() ?? [])];
+    return !this.#loop.isStopped && members.some(({ match }) => match < this.#obstacleIndex);
+  }
+
+  /**
+   * Waits until the rest of a large transaction is applied, but no longer than `PARTS_MS`. Without it no snapshot can be
+   * taken.
+   */
+  async transactionsComplete(): Promise<void> {
+    const { clock, engine } = this.#loop;
+    const endMs = clock.monotonicMs() + PARTS_MS;
+    while (engine.unfinished.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
+  }
+
+  /** Takes a snapshot if other versions of dqlite could not use the log as it is, or if it speeds up the next start. */
+  async prepareForStop(): Promise<void> {
+    const { engine, raft } = this.#loop;
+    const { lastIndex } = this.#applier;
+    const isPossible = engine.unfinished.size === 0 && raft.committedConfigurationIndex <= lastIndex;
+    const isWorthIt = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
+    if (isPossible && (isWorthIt || this.#isRepairDue)) await this.#take();
+    await this.#removeObstacles();
+  }
+
+  async #removeObstacles(): Promise<void> {
+    const { engine, log, logger, raft } = this.#loop;
+    try {
+      // A killed process or an older version may have left such an entry, which this process has not applied.
+      if (!this.hasObstacle) this.#obstacleIndex = await findObstacle(log, log.firstIndex, this.#startIndex);
+    } catch (error) {
+      logger.warn(
+        { error: messageOf(error) },
+        'could not read the log to check its compatibility with other dqlite versions',
+      );
+    }
+    if (!this.hasObstacle) return;
+    if (this.#isObstacleNeeded) return logger.warn({}, UNARCHIVED);
+    if (log.isRemovable(this.#obstacleIndex)) return this.#removeEntries();
+    if (raft.committedConfigurationIndex > this.#applier.lastIndex) return;
+    if (engine.unfinished.size > 0) {
+      logger.warn({}, UNFINISHED);
+      return;
+    }
+    await this.#take();
+  }
+
+  // --- From another member --------------------------------------------------------------------------------------
+
+  /** Replaces the databases by the content of a received snapshot, with which the log now begins. */
+  restore({ snapshot: { index } }: ReceivedSnapshot, loaded: () => void): void {
+    const { engine, log } = this.#loop;
+    this.#applier.whenPaused(() => {
+      const receiver = engine.installer();
+      log.readSnapshot(receiver).then(
+        () =>
+          this.#loop.guard(() => {
+            engine.snapshotInstalled(receiver);
+            this.#lastIndex = index;
+            this.#logBytes = 0;
+            this.#applier.resume(index);
+            loaded();
+            this.#applier.apply();
+          }),
+        (error: unknown) => this.#loop.fail(error),
+      );
+    });
+  }
+}

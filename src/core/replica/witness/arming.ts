@@ -1,0 +1,161 @@
+/** The leader's work that keeps a two-voter configuration armed: proving the store, binding both voters, and renewing. */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index, Peer, Term } from '../../raft/index.ts';
+import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import type { Exchange } from './exchange.ts';
+import { Key } from './key.ts';
+import { BINDING, bindingOf, encodeBinding, voterIds, type Binding } from './notes.ts';
+
+export class Arming {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  readonly #task: Task;
+  /** Settles when the current attempt has ended. */
+  #running: Promise<unknown> = Promise.resolve();
+  /** The index of the latest configuration, if this process has appended it. */
+  #appendedIndex: Index | undefined = undefined;
+  /** The key of the configuration that this node was last bound to. */
+  lastKey: Key | undefined;
+
+  constructor(context: Context, exchange: Exchange) {
+    this.#context = context;
+    this.#exchange = exchange;
+    this.#task = new Task(context.node, STORE_BACKOFF);
+    const binding = bindingOf(context.options.file, context.node.raft.log.lastIndex);
+    this.lastKey = binding && new Key(context, binding, false);
+  }
+
+  /** The key of the latest configuration, if this node is bound to it. */
+  get key(): Key | undefined {
+    return this.#context.node.raft.witness.isBound ? this.lastKey : undefined;
+  }
+
+  /** Why the leader's last attempt to arm has failed. */
+  get problem(): string | undefined {
+    return this.#isNeeded ? this.#task.problem : undefined;
+  }
+
+  tick(): void {
+    if (this.#isNeeded) this.#task.run(() => this.update());
+  }
+
+  /** Must be called when the latest configuration has changed. */
+  configurationChanged(): void {
+    const { role, configurationIndex } = this.#context.node.raft;
+    this.#appendedIndex = role === 'leader' ? configurationIndex : undefined;
+  }
+
+  /**
+   * Answers the core's request to close a configuration that this node is not bound to. The binding may have been lost
+   * with an old copy of the directory, so the peer must confirm that it has none either.
+   */
+  async closeUnbound(): Promise<void> {
+    const { node } = this.#context;
+    const { term, configurationIndex: index, witness } = node.raft;
+    const peer = witness.peer!;
+    const isOwn = this.#appendedIndex === index;
+    if (!isOwn && this.#exchange.answerOf(peer.id) === undefined) {
+      await this.#exchange.send(peer, { kind: 'greet' }).catch(problemOf);
+    }
+    if (node.raft.term !== term || node.raft.configurationIndex !== index) return;
+    const answer = this.#exchange.answerOf(peer.id);
+    const isPeerUnbound = answer === 'unsupported' || (answer !== undefined && answer.bound !== index);
+    node.step({ kind: isOwn || isPeerUnbound ? 'notArmed' : 'closeFailed' });
+  }
+
+  /** Arms the configuration, or gives up its key if the witness must not be used. Rejects with DqliteError or FileError. */
+  update(): Promise<void> {
+    const running = this.#running.then(() => (this.#isNeeded ? this.#update() : undefined));
+    this.#running = running.catch(() => {});
+    return running;
+  }
+
+  /** Proves that the store works for this node and these members, and that all see the same one. Resolves with its id. */
+  async prove(location: string, members: readonly Peer[]): Promise<string> {
+    const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
+    const storeId = await store.establishId(random);
+    await store.prove(random);
+    await Promise.all(members.map(member => this.#exchange.send(member, { kind: 'check', location, storeId })));
+    return storeId;
+  }
+
+  /** Binds this node for the leader of `term`. Resolves when that is durable. Each configuration is bound only once. */
+  async bind(binding: Binding, term: Term): Promise<Key> {
+    const { node } = this.#context;
+    const { witness, configuration } = node.raft;
+    const isNew = witness.index !== binding.index && binding.voters === voterIds(configuration);
+    if (isNew) node.step({ kind: 'bind', index: binding.index, term });
+    if (!isNew || witness.index !== binding.index) throw changed();
+    const key = (this.lastKey = new Key(this.#context, binding, true));
+    const written = this.#context.write({ [BINDING]: encodeBinding(binding) });
+    key.arming = written.catch(() => {});
+    await written;
+    return key;
+  }
+
+  /** Whether the leader must arm a new key, or give up the current one. */
+  get #isNeeded(): boolean {
+    const { node, setting } = this.#context;
+    const { witness } = node.raft;
+    if (!witness.mayArm) return false;
+    if (this.#isHalfBound) return true;
+    const { key } = this;
+    const answer = this.#exchange.answerOf(witness.peer!.id);
+    if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
+    if (key === undefined) return answer !== undefined;
+    return key.binding.version !== setting.version || key.reading === 'missing' || witness.decision === 'closed';
+  }
+
+  /** Whether exactly one of the two voters is bound. That is repaired at once, whether or not the store works. */
+  get #isHalfBound(): boolean {
+    const { witness, configurationIndex } = this.#context.node.raft;
+    const answer = this.#exchange.answerOf(witness.peer!.id);
+    return typeof answer === 'object' && (answer.bound === configurationIndex) !== witness.isBound;
+  }
+
+  async #update(): Promise<void> {
+    const { node, setting } = this.#context;
+    const { raft } = node;
+    const peer = raft.witness.peer!;
+    const answer = this.#exchange.answerOf(peer.id);
+    if (setting?.location === undefined || answer === 'unsupported') return this.#renew();
+    if (this.#isHalfBound) await this.#renew();
+    const { location, version } = setting;
+    // The old key stays until a new one is known to work: the peer may still be able to use it.
+    const storeId = await this.prove(location, [peer]);
+    if (this.key !== undefined && !this.#isNeeded) return;
+    if (this.key !== undefined) await this.#renew();
+    if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw changed();
+    const { term, configurationIndex: index, configuration } = raft;
+    const binding = { index, version, storeId, voters: voterIds(configuration), location };
+    // The follower comes first. If it is lost meanwhile, this node is not bound, and can demote it without the store.
+    await this.#exchange.send(peer, { kind: 'bind', term, binding: encodeBinding(binding) });
+    const key = await this.bind(binding, term);
+    node.step({ kind: 'arm', index });
+    await key.arming;
+    if (key.reading !== 'armed') throw key.problem === undefined ? changed() : new DqliteError('IO', key.problem);
+    await this.#exchange.send(peer, { kind: 'read' });
+    node.logger.info({ location, peer: peer.address }, 'the witness is armed');
+  }
+
+  /** Replaces the configuration by an identical one. That works even if the old key cannot be closed. */
+  async #renew(): Promise<void> {
+    const { node } = this.#context;
+    const { key } = this;
+    // The new entry cannot commit without the peer. If that is down, a takeover or demotion must come first.
+    const confirm = async (): Promise<void> => {
+      if (!(await this.#context.leads()) || !node.raft.witness.mayArm || this.key !== key) throw changed();
+    };
+    await confirm();
+    if (key !== undefined && key.problem === undefined && node.raft.witness.decision === undefined) {
+      await key.decide('closed').catch(problemOf);
+      await confirm();
+    }
+    const error = await new Promise(resolve => node.renew(resolve));
+    if (error !== undefined) throw changed();
+  }
+}
+
+const changed = (): DqliteError =>
+  new DqliteError('CONFIGURATION', 'the leader or the membership changed while the witness was being updated');

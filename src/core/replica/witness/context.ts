@@ -1,0 +1,186 @@
+/** What the parts of the witness's driver share: the node, its setting, its stores, and a way to run background work. */
+
+import { FileError, sleep, type Clock, type Random } from '../../../base/host/index.ts';
+import { delayOf, type Backoff } from '../../../base/lib/backoff.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Change, Peer, RaftErrorCode, Role, Server } from '../../raft/index.ts';
+import type { CoreLoop } from '../core-loop.ts';
+import type { Finished } from '../core-requests.ts';
+import { decodeSetting, encodeSetting, isNewer, SETTING, type NoteFile, type Setting } from './notes.ts';
+import { WitnessStore, type OpenStore } from './store.ts';
+
+export interface WitnessOptions {
+  readonly file: NoteFile;
+  readonly open: OpenStore;
+  /** Sends WITNESSSYNC. Resolves with the response, 'unsupported', or undefined if there is none. Never rejects. */
+  readonly ask: (address: string, json: string) => Promise<string | undefined>;
+  /** The location in the node's options. */
+  readonly option: string | undefined;
+  /** Whether this node, as the leader, makes a second member a voter. */
+  readonly promotes: boolean;
+  /** Returns the id of the cluster whose archive this node was restored from. */
+  readonly restoredFrom: () => string | undefined;
+}
+
+export interface WitnessedNode extends CoreLoop {
+  readonly identity: { readonly id: string | undefined };
+  change(change: Change, finished: Finished): void;
+  renew(finished: Finished): void;
+  confirmLeadership(confirmed: (leads: boolean) => void): void;
+}
+
+export interface NodeTraits {
+  readonly heartbeatMs: number;
+  readonly electionTimeoutMs: number;
+  readonly random: Random;
+  /** See `Host.accepts`. */
+  readonly accepts: (address: string, timeoutMs: number) => Promise<boolean>;
+}
+
+/** The interval of routine checks. It is above a minute, so that no minute has two of them. */
+export const CHECK_MS = 61_000;
+/** For work that needs the store. */
+export const STORE_BACKOFF: Backoff = { firstMs: 500, maxMs: 30_000 };
+/** The stores of the setting, of the binding, and of a location that is being tried. */
+const OPEN_STORES = 3;
+const IDENTITY_TICKS = 6;
+
+export class Context {
+  readonly node: WitnessedNode;
+  readonly options: WitnessOptions & NodeTraits;
+  setting: Setting | undefined;
+  /** By location, the least recently used first. */
+  readonly #stores = new Map<string, WitnessStore>();
+
+  constructor(node: WitnessedNode, options: WitnessOptions & NodeTraits) {
+    this.node = node;
+    this.options = options;
+    this.setting = decodeSetting(options.file.note(SETTING));
+  }
+
+  get nowMs(): number {
+    return this.node.clock.monotonicMs();
+  }
+
+  /** The members of the latest configuration, without this node. */
+  get others(): readonly Server[] {
+    const { configuration, id } = this.node.raft;
+    return configuration.servers.filter(server => server.id !== id);
+  }
+
+  /** A node that its own configuration does not name is still receiving the log, and accepts every sender. */
+  mayBeMember(sender: string): boolean {
+    const { configuration, leader, id } = this.node.raft;
+    const ids = configuration.servers.map(server => server.id);
+    return !ids.includes(id) || [...ids, leader?.id].some(known => String(known) === sender);
+  }
+
+  /** Waits a little for the cluster id, which the members of a new cluster learn within a few ticks. */
+  async identified(): Promise<void> {
+    const { node, options } = this;
+    for (let tick = 0; tick < IDENTITY_TICKS && node.identity.id === undefined; tick++) {
+      await sleep(node.clock, options.heartbeatMs);
+    }
+  }
+
+  /** Throws DqliteError if the cluster has no id yet. */
+  storeAt(location: string): WitnessStore {
+    const { identity, clock, isStopped } = this.node;
+    if (isStopped) throw new DqliteError('CLOSED', 'the node is stopping');
+    if (identity.id === undefined)
+      throw new DqliteError('CONFIGURATION', 'the cluster has no id yet', { hint: 'retry' });
+    const store = this.#stores.get(location) ?? new WitnessStore(location, identity.id, this.options.open, clock);
+    this.#stores.delete(location);
+    this.#stores.set(location, store);
+    for (const unused of [...this.#stores.values()].slice(0, -OPEN_STORES)) {
+      this.#stores.delete(unused.location);
+      void unused.close();
+    }
+    return store;
+  }
+
+  /** Gives a member another role. Rejects with DqliteError. */
+  async assign({ id, address }: Peer, role: Role): Promise<void> {
+    const error = await new Promise<RaftErrorCode | undefined>(resolve =>
+      this.node.change({ kind: 'assign', id, role }, resolve),
+    );
+    if (error !== undefined) throw new DqliteError('CONFIGURATION', `${address} could not become a ${role} (${error})`);
+    this.node.logger.info({ member: address, role, reason: 'the cluster has a witness' }, 'a member has another role');
+  }
+
+  /** Resolves with whether a majority still follows this node. With two voters, that shows that the peer is up. */
+  leads(): Promise<boolean> {
+    return new Promise(resolve => this.node.confirmLeadership(resolve));
+  }
+
+  /** Adopts a setting if it is newer than this node's. Rejects with FileError. */
+  async adopt(setting: Setting | undefined): Promise<void> {
+    const previous = this.setting;
+    if (setting === undefined || !isNewer(setting, previous)) return;
+    this.setting = setting;
+    this.node.guardedStep({ kind: 'witnessUsed' });
+    await this.write({ [SETTING]: encodeSetting(setting) });
+    const { location } = setting;
+    if (location !== previous?.location) this.node.logger.info({ location: location ?? 'none' }, 'the witness changed');
+  }
+
+  /** Makes the lines durable. Rejects with FileError, or DqliteError if the node has stopped. */
+  async write(lines: Readonly<Record<string, string | undefined>>): Promise<void> {
+    const { raft, isStopped } = this.node;
+    if (isStopped) throw new DqliteError('CLOSED', 'the node is stopping');
+    await this.options.file.write({ id: raft.id, address: raft.address }, lines);
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([...this.#stores.values()].map(store => store.close()));
+  }
+}
+
+/** Returns the text of a failure of the store, the disk or a member. Throws any other error, which is a bug. */
+export function problemOf(error: unknown): string {
+  if (error instanceof FileError) return error.message;
+  if (!(error instanceof DqliteError)) throw error;
+  return error.hint === undefined ? error.message : `${error.message}: ${error.hint}`;
+}
+
+/** Background work that runs once at a time, and pauses for longer after each failure. */
+export class Task {
+  readonly #node: Pick<CoreLoop, 'fail'> & { readonly clock: Clock };
+  readonly #backoff: Backoff;
+  #failures = 0;
+  #isRunning = false;
+  dueMs = 0;
+  /** Why the last run failed. */
+  problem: string | undefined = undefined;
+
+  constructor(node: CoreLoop, backoff: Backoff) {
+    this.#node = node;
+    this.#backoff = backoff;
+  }
+
+  /** Starts `work` if it is due and not running. After a success it is due again in `intervalMs`. */
+  run(work: () => Promise<void>, intervalMs = 0): void {
+    const { clock } = this.#node;
+    if (this.#isRunning || clock.monotonicMs() < this.dueMs) return;
+    this.#isRunning = true;
+    this.dueMs = Infinity;
+    const end = (problem: string | undefined, pauseMs: number): void => {
+      this.#isRunning = false;
+      this.problem = problem;
+      this.#failures = problem === undefined ? 0 : this.#failures + 1;
+      this.dueMs = Math.min(this.dueMs, clock.monotonicMs() + pauseMs);
+    };
+    work()
+      .then(
+        () => end(undefined, intervalMs),
+        (error: unknown) => end(problemOf(error), delayOf(this.#backoff, this.#failures)),
+      )
+      .catch((error: unknown) => this.#node.fail(error));
+  }
+
+  /** Makes the work due now, or as soon as the current run ends. */
+  reset(): void {
+    this.dueMs = 0;
+    this.#failures = 0;
+  }
+}

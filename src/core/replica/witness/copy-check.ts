@@ -1,0 +1,94 @@
+/**
+ * Keeps the only voter from leading after its start until there is evidence that its directory is not an old copy
+ * (design rules, "Witness"). The evidence comes from the store or from another member.
+ */
+
+import { sleep } from '../../../base/host/index.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { problemOf, Task, type Context } from './context.ts';
+import type { Exchange } from './exchange.ts';
+import type { Milestones } from './milestones.ts';
+import { RECOVERED } from './notes.ts';
+
+const BACKOFF = { firstMs: 500, maxMs: 5000 };
+
+/** Undefined if there is no evidence. */
+type Verdict = 'current' | 'old' | undefined;
+
+export class CopyCheck {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  readonly #milestones: Milestones;
+  readonly #task: Task;
+  #ended: () => void = () => {};
+  /** Resolves when the first attempt has ended. */
+  readonly attempted: Promise<void> = new Promise(resolve => (this.#ended = resolve));
+  #isBehindMember = false;
+  /** The version of the setting under which the store has shown a later configuration. */
+  #supersededVersion: number | undefined = undefined;
+
+  constructor(context: Context, exchange: Exchange, milestones: Milestones) {
+    this.#context = context;
+    this.#exchange = exchange;
+    this.#milestones = milestones;
+    this.#task = new Task(context.node, BACKOFF);
+  }
+
+  /** Whether the directory is known to be an old copy. A newer setting has other records, so the store is asked again. */
+  get isOld(): boolean {
+    return this.#isBehindMember || this.#supersededVersion === this.#version;
+  }
+
+  /** Why this node still waits. */
+  get problem(): string | undefined {
+    return this.#task.problem;
+  }
+
+  /** Must be called at every tick while the core is held. */
+  tick(): void {
+    this.#task.run(() => this.#check().finally(this.#ended));
+  }
+
+  get #version(): number {
+    return this.#context.setting?.version ?? 0;
+  }
+
+  async #check(): Promise<void> {
+    const { node, others, options } = this.#context;
+    const { raft } = node;
+    const version = this.#version;
+    let storeProblem: string | undefined;
+    const fromStore = this.#milestones.newest().then(
+      (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
+      (error: unknown) => void (storeProblem = problemOf(error)),
+    );
+    const fromMembers = others.map(member =>
+      this.#exchange.send(member, { kind: 'greet' }).then(
+        ({ committed }): Verdict => (committed > raft.log.lastIndex ? 'old' : 'current'),
+        (error: unknown) => void problemOf(error),
+      ),
+    );
+    // Once the store has answered, a machine that is switched off must not delay the start for long.
+    const patience = fromStore.then(verdict =>
+      verdict === undefined
+        ? new Promise<never>(() => {})
+        : sleep(node.clock, 2 * options.heartbeatMs).then(() => undefined),
+    );
+    const verdicts = await Promise.all([fromStore, ...fromMembers.map(verdict => Promise.race([verdict, patience]))]);
+    if (verdicts[0] === 'old') this.#supersededVersion = version;
+    this.#isBehindMember ||= verdicts.includes('old', 1);
+    if (this.isOld)
+      throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
+    if (version !== this.#version) return this.#check();
+    // `recover` overrides the wait, and a node without other members has nobody to wait for. Without a setting, this is
+    // probably the first start with the option.
+    const mustWait =
+      version > 0 && others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
+    if (mustWait && !verdicts.includes('current')) {
+      throw new DqliteError('IO', `it cannot tell whether its directory is an old copy, because ${storeProblem}`);
+    }
+    node.step({ kind: 'release' });
+    // Requests wait for the election, as after any start of an only voter.
+    if (raft.isOnlyVoter && raft.leader === undefined) node.engine.electionWon();
+  }
+}

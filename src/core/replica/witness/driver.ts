@@ -1,0 +1,346 @@
+/**
+ * Connects the core's witness rules (`core/raft/witness.ts`) with the store and the other members (design rules, "Witness").
+ * Without a setting or an option, it does nothing.
+ *
+ * `setup.ts` changes the setting, `arming.ts` keeps a two-voter configuration armed, and `key.ts` claims and closes it.
+ * `peer-watch.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `milestones.ts` and
+ * `copy-check.ts` keep an old copy of a directory from leading alone.
+ */
+
+import { within } from '../../../base/host/index.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { voters, type Peer, type ServerId } from '../../raft/index.ts';
+import { Arming } from './arming.ts';
+import {
+  Context,
+  problemOf,
+  STORE_BACKOFF,
+  Task,
+  type NodeTraits,
+  type WitnessedNode,
+  type WitnessOptions,
+} from './context.ts';
+import { CopyCheck } from './copy-check.ts';
+import { Exchange, readMessage, unsupported, type Answer, type Message } from './exchange.ts';
+import { Milestones } from './milestones.ts';
+import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
+import { PeerWatch } from './peer-watch.ts';
+import { SecondVoter } from './second-voter.ts';
+import { Setup } from './setup.ts';
+import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
+
+/** A problem or a wait is logged once it has lasted this many election timeouts. */
+const LASTING = 2;
+/** Below the sender's timeout, so that it learns the reason. */
+const CHECK_LIMIT_MS = 4000;
+
+export class WitnessDriver {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  readonly #arming: Arming;
+  readonly #secondVoter: SecondVoter;
+  readonly #copyCheck: CopyCheck;
+  readonly #setup: Setup;
+  readonly #milestones: Milestones;
+  readonly #demotion: Task;
+  readonly #startMs: number;
+  #watch: PeerWatch | undefined = undefined;
+  #isLeaving = false;
+  #takeovers = 0;
+  /** What is wrong, since when, and whether that was logged. */
+  #trouble: { readonly text: string | undefined; readonly sinceMs: number; isLogged: boolean } | undefined = undefined;
+
+  /** Throws DqliteError CONFIGURATION if the node's file is invalid. */
+  constructor(node: WitnessedNode, options: WitnessOptions & NodeTraits) {
+    const context = (this.#context = new Context(node, options));
+    const exchange = (this.#exchange = new Exchange(context));
+    const arming = (this.#arming = new Arming(context, exchange));
+    this.#secondVoter = new SecondVoter(context, exchange, (location, member) => arming.prove(location, [member]));
+    this.#milestones = new Milestones(context, arming);
+    this.#copyCheck = new CopyCheck(context, exchange, this.#milestones);
+    this.#setup = new Setup(context, exchange, arming, this.#milestones);
+    this.#demotion = new Task(node, STORE_BACKOFF);
+    this.#startMs = context.nowMs;
+  }
+
+  get hasSetting(): boolean {
+    return this.#context.setting !== undefined;
+  }
+
+  /** Whether the core must start held. */
+  get mustHold(): boolean {
+    const { setting, options, others, node } = this.#context;
+    // A copy from before the witness was set has no setting.
+    const hasWitness =
+      setting === undefined ? options.option !== undefined && others.length > 0 : setting.location !== undefined;
+    return hasWitness && node.raft.isOnlyVoter;
+  }
+
+  /** Resolves when a held node has been released, or has found that it must wait. */
+  get checked(): Promise<void> {
+    return this.#context.node.raft.witness.isHeld ? this.#copyCheck.attempted : Promise.resolve();
+  }
+
+  /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
+  get setupProblem(): string | undefined {
+    return this.#setup.problem;
+  }
+
+  /** Whether the witness was turned off by a command, which overrides the option. */
+  get isTurnedOff(): boolean {
+    const { setting } = this.#context;
+    return setting !== undefined && setting.location === undefined;
+  }
+
+  /** Undefined if the cluster has no witness. */
+  get state(): WitnessState | undefined {
+    const { node, setting, options } = this.#context;
+    const location = setting === undefined && node.raft.witness.isHeld ? options.option : setting?.location;
+    if (location === undefined) return undefined;
+    const common = { location, takeovers: this.#takeovers };
+    const count = voters(node.raft.configuration).length;
+    if (count > 2) return { ...common, protection: 'majority' };
+    const waiting = this.#waiting;
+    if (waiting !== undefined) return { ...common, protection: 'waiting', waiting };
+    if (count < 2) {
+      const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#milestones.problem) : undefined;
+      return { ...common, protection: 'one-copy', problem };
+    }
+    // A third member that does not vote cannot know. The voters report it.
+    if (node.raft.witness.peer === undefined) return { ...common, protection: 'majority' };
+    const problem = this.#arming.problem ?? this.#obstacle ?? this.#peerObstacle;
+    return { ...common, protection: problem === undefined ? 'protected' : 'no-failover', problem };
+  }
+
+  /** Must be called once after the core's start, and at every tick. */
+  tick(): void {
+    const { node, setting, options } = this.#context;
+    if (setting === undefined && options.option === undefined && this.#arming.lastKey === undefined) return;
+    if (node.raft.witness.isHeld) this.#copyCheck.tick();
+    this.#updateWatch();
+    this.#watch?.tick();
+    this.#arming.key?.tick();
+    this.#secondVoter.tick();
+    this.advance();
+    this.#logTrouble();
+  }
+
+  /** Starts the work that is due. Called at every tick, and when a membership change has ended. */
+  advance(): void {
+    const { node, setting, options, others } = this.#context;
+    const { raft } = node;
+    if ((setting === undefined && options.option === undefined) || node.identity.id === undefined || node.isStopped)
+      return;
+    if (raft.role !== 'leader') return this.#follow();
+    if (!node.engine.isLeading) return;
+    this.#exchange.greet(others);
+    this.#setup.tick();
+    this.#milestones.tick();
+    this.#arming.tick();
+    const { peer } = raft.witness;
+    // A voter cannot be repaired while every commit needs it (design rules, "Repair").
+    const isDamaged = peer !== undefined && raft.progress?.get(peer.id)?.isDamaged === true;
+    if (isDamaged && options.promotes && setting?.location !== undefined)
+      this.#demotion.run(() => this.#context.assign(peer, 'standby'));
+  }
+
+  /** Carries out a `witnessRequest` of the core. */
+  request(action: 'arm' | 'claim' | 'close'): void {
+    const { key } = this.#arming;
+    if (key !== undefined) key.request(action);
+    else if (action === 'close') this.#arming.closeUnbound().catch((error: unknown) => this.#context.node.fail(error));
+  }
+
+  /** Must be called when the latest configuration has changed. */
+  configurationChanged(): void {
+    const { node } = this.#context;
+    const { raft } = node;
+    this.#arming.configurationChanged();
+    const peer = this.#watch?.peer;
+    const isAlone = peer !== undefined && raft.isOnlyVoter && raft.role === 'leader';
+    if (isAlone && (this.#watch!.isLost || raft.witness.decision === raft.id)) {
+      this.#takeovers++;
+      this.#secondVoter.tookOver();
+      node.logger.warn({ peer: peer.address }, 'this node continues without the other voter');
+    }
+    this.#updateWatch();
+  }
+
+  unreachable(id: ServerId): void {
+    if (this.#watch?.peer.id === id) this.#watch.unreachable();
+    this.#exchange.unreachable(id);
+    this.#secondVoter.unreachable(id);
+  }
+
+  /** Sets, moves or turns off the witness. This node must lead. Rejects with DqliteError or FileError. */
+  set(location: string | undefined): Promise<void> {
+    return this.#setup.set(location, 'command');
+  }
+
+  /** Answers WITNESSSYNC. Never rejects. */
+  async answer(json: string): Promise<string> {
+    const { node } = this.#context;
+    try {
+      return JSON.stringify(await this.#answer(readMessage(json)));
+    } catch (error) {
+      let text = 'internal error';
+      node.guard(() => (text = problemOf(error)));
+      return JSON.stringify({ error: text });
+    }
+  }
+
+  /** Asks the leader to demote this node before a planned stop, so that the other voter needs no takeover. Never rejects. */
+  async leave(): Promise<void> {
+    const { node, setting } = this.#context;
+    const { witness, leader } = node.raft;
+    this.#isLeaving = true;
+    if (setting?.location === undefined || leader === undefined || leader.id !== witness.peer?.id) return;
+    await this.#exchange.send(leader, { kind: 'leave' }).catch((error: unknown) => {
+      node.guard(() => node.logger.warn({ error: problemOf(error) }, 'this node stops, and keeps its vote'));
+    });
+  }
+
+  /** Never rejects. */
+  stop(): Promise<void> {
+    this.#watch?.stop();
+    return this.#context.close();
+  }
+
+  // --- The other voter ------------------------------------------------------------------------------------------
+
+  #follow(): void {
+    const { raft } = this.#context.node;
+    const { leader, witness } = raft;
+    if (leader === undefined || this.#context.setting === undefined) return;
+    this.#exchange.greet([leader]);
+    const { key } = this.#arming;
+    // An older version would change the membership without closing, so this node must not be able to claim.
+    const isDowngraded = this.#exchange.answerOf(leader.id) === 'unsupported';
+    if (isDowngraded && key !== undefined && witness.decision === undefined)
+      this.#demotion.run(() => key.decide('closed'));
+  }
+
+  #updateWatch(): void {
+    const { node, setting } = this.#context;
+    const { witness } = node.raft;
+    const peer = setting?.location !== undefined || witness.isBound ? witness.peer : undefined;
+    if (peer?.id === this.#watch?.peer.id) return;
+    this.#watch?.stop();
+    this.#watch = peer && new PeerWatch(this.#context, peer, () => this.#peerLost(peer));
+  }
+
+  #peerLost(peer: Peer): void {
+    const { raft } = this.#context.node;
+    const { key } = this.#arming;
+    if (key !== undefined && raft.witness.decision !== 'closed') {
+      // A downgraded leader may have changed the membership without closing.
+      if (this.#exchange.answerOf(peer.id) !== 'unsupported') key.peerLost();
+    } else if (raft.witness.mayArm && this.#context.options.promotes) {
+      // If the configuration is closed or not armed, the leader can still leave it.
+      this.#demotion.run(() => this.#context.assign(peer, 'standby'));
+    }
+  }
+
+  async #answer(message: Message | undefined): Promise<Answer> {
+    const context = this.#context;
+    const { raft, identity } = context.node;
+    if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
+    await context.identified();
+    if (message.cluster !== identity.id) throw new DqliteError('CONFIGURATION', 'it is not a member of this cluster');
+    // A member that `recover` has left behind must not learn the new setting: the store marks only the old one as superseded.
+    if (!context.mayBeMember(message.from))
+      throw new DqliteError('CONFIGURATION', 'it does not know the sender as a member');
+    if (this.#isLeaving && message.kind !== 'greet') throw new DqliteError('CLOSED', 'it is stopping');
+    await context.adopt(decodeSetting(message.setting));
+    await this.#act(message);
+    const { index, peer } = raft.witness;
+    return {
+      setting: context.setting && encodeSetting(context.setting),
+      committed: Math.max(raft.commitIndex, raft.committedConfigurationIndex, index),
+      bound: index,
+      obstacle: peer === undefined || context.setting?.location === undefined ? undefined : this.#obstacle,
+      uptimeMs: context.nowMs - this.#startMs,
+    };
+  }
+
+  async #act(message: Message): Promise<void> {
+    const { peer } = this.#context.node.raft.witness;
+    if (message.kind === 'greet') return;
+    if (message.kind === 'check') {
+      const checked = this.#check(message.location, message.storeId).then(() => true);
+      if (await within(this.#context.node.clock, CHECK_LIMIT_MS, checked)) return;
+      throw new DqliteError('TIMEOUT', `the witness ${message.location} did not respond within ${CHECK_LIMIT_MS} ms`);
+    }
+    if (String(peer?.id) !== message.from)
+      throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
+    if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
+    else if (message.kind === 'read') await this.#arming.key?.decide().catch(problemOf);
+    else await this.#context.assign(peer!, 'standby');
+  }
+
+  /** Reads the id first, so that nothing is written into the directory of an unmounted share. */
+  async #check(location: string, storeId: string): Promise<void> {
+    const store = this.#context.storeAt(location);
+    if ((await store.id()) === storeId) return store.prove(this.#context.options.random);
+    throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
+      hint: 'use a bucket, or a share that is mounted on both machines',
+    });
+  }
+
+  // --- Reporting ------------------------------------------------------------------------------------------------
+
+  /** Why this node could not take over now. */
+  get #obstacle(): string | undefined {
+    const { raft } = this.#context.node;
+    const { isArmed, isInStep, decision } = raft.witness;
+    const { key } = this.#arming;
+    if (key?.problem !== undefined) return key.problem;
+    if (key === undefined || !isArmed || decision !== undefined)
+      return 'the witness is not armed for the current voters';
+    if (!key.isProven) return 'the witness has not been tested since the start';
+    if (raft.leader === undefined) return 'there is no leader';
+    return isInStep ? undefined : `${raft.address} has not caught up since its start`;
+  }
+
+  /** The leader also reports why its follower could not take over. */
+  get #peerObstacle(): string | undefined {
+    const { role, witness } = this.#context.node.raft;
+    const peer = witness.peer!;
+    const answer = this.#exchange.answerOf(peer.id);
+    if (answer === 'unsupported') return problemOf(unsupported(peer));
+    if (role !== 'leader') return undefined;
+    if (answer === undefined) return `${peer.address} has not confirmed that it can take over`;
+    return answer.obstacle && `${peer.address} cannot take over: ${answer.obstacle}`;
+  }
+
+  get #waiting(): WitnessWait | undefined {
+    const { node, others } = this.#context;
+    const { raft } = node;
+    if (raft.leader !== undefined) return undefined;
+    const address = (others.find(({ role }) => role === 'voter') ?? others[0])?.address;
+    if (!raft.isOnlyVoter) return address === undefined ? undefined : waitOf(address, raft, this.#arming.key);
+    const reason = raft.witness.isHeld ? this.#copyCheck.problem : undefined;
+    if (reason === undefined) return undefined;
+    const loses = this.#copyCheck.isOld
+      ? 'every write since the copy was made'
+      : 'nothing, unless this directory is an old copy';
+    return { address: address ?? 'the current leader', reason, loses };
+  }
+
+  #logTrouble(): void {
+    const { node, options, nowMs } = this.#context;
+    const { waiting, problem = this.setupProblem } = this.state ?? {};
+    const text = waiting?.reason ?? problem;
+    if (this.#trouble === undefined || this.#trouble.text !== text)
+      this.#trouble = { text, sinceMs: nowMs, isLogged: false };
+    const trouble = this.#trouble;
+    if (text === undefined || trouble.isLogged || nowMs - trouble.sinceMs < LASTING * options.electionTimeoutMs) return;
+    trouble.isLogged = true;
+    if (waiting === undefined) node.logger.warn({ problem }, 'the witness does not protect the cluster');
+    else
+      node.logger.warn(
+        { peer: waiting.address, reason: text, recoverLoses: waiting.loses },
+        'this node waits for another machine',
+      );
+  }
+}

@@ -1,0 +1,171 @@
+/**
+ * The messages of WITNESSSYNC (raft and disk spec section 5.13), and this node's side of sending them. Every message and every
+ * answer carries the sender's setting, which spreads it through the cluster.
+ */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index, Peer, ServerId, Term } from '../../raft/index.ts';
+import { CHECK_MS, Task, type Context } from './context.ts';
+import { decodeSetting, encodeSetting } from './notes.ts';
+
+export type Action =
+  /** Only exchange the settings. */
+  | { readonly kind: 'greet' }
+  /** Confirm that the store at this location has this id. */
+  | { readonly kind: 'check'; readonly location: string; readonly storeId: string }
+  /** Bind yourself durably. `binding` is the line of `dqlite-node-id`. */
+  | { readonly kind: 'bind'; readonly term: Term; readonly binding: string }
+  /** Read the key, which was just armed. */
+  | { readonly kind: 'read' }
+  /** Make the sender a standby, because it is stopping. */
+  | { readonly kind: 'leave' };
+
+export type Message = Action & {
+  readonly cluster: string;
+  readonly from: string;
+  readonly setting?: string | undefined;
+};
+
+export interface Answer {
+  /** Why the action failed. The other fields may then be missing. */
+  readonly error?: string | undefined;
+  readonly setting?: string | undefined;
+  /** The last entry that the member knows to be committed. */
+  readonly committed: Index;
+  /** The index of the configuration that it is bound to. */
+  readonly bound: Index;
+  /** Why it could not take over now. */
+  readonly obstacle?: string | undefined;
+  readonly uptimeMs: number;
+}
+
+/** An answer, and when the member started by this node's clock. */
+export type Heard = Answer & { readonly startedMs: number };
+
+interface Contact {
+  readonly task: Task;
+  /** The situation in which the last answer was requested. */
+  situation: string;
+  answer: Heard | 'unsupported' | undefined;
+  /** The number of the request that `answer` belongs to. */
+  number: number;
+}
+
+const GREETING_BACKOFF = { firstMs: 200, maxMs: 10_000 };
+
+export const unsupported = ({ address }: Peer): DqliteError =>
+  new DqliteError('UNSUPPORTED', `${address} does not support a witness`, {
+    hint: 'upgrade it to dqlite-node 0.8.0 or later',
+  });
+
+export class Exchange {
+  readonly #context: Context;
+  readonly #contacts = new Map<ServerId, Contact>();
+  #sent = 0;
+
+  constructor(context: Context) {
+    this.#context = context;
+  }
+
+  /** Greets these members when the situation changes, every minute, and more often while they report an obstacle. */
+  greet(members: readonly Peer[]): void {
+    const situation = this.#situation;
+    for (const id of this.#contacts.keys()) if (!members.some(member => member.id === id)) this.#contacts.delete(id);
+    for (const member of members) {
+      const contact = this.#contactOf(member.id);
+      if (contact.situation !== situation) {
+        Object.assign(contact, { situation, answer: undefined, number: this.#sent });
+        contact.task.reset();
+      }
+      contact.task.run(async () => {
+        const { obstacle } = await this.send(member, { kind: 'greet' }).catch((error: unknown): Partial<Answer> => {
+          // An upgrade breaks the connection, so there is no need to ask more often.
+          if (contact.answer === 'unsupported' && (error as DqliteError).code === 'UNSUPPORTED') return {};
+          throw error;
+        });
+        if (obstacle !== undefined) throw new DqliteError('IO', obstacle);
+      }, CHECK_MS);
+    }
+  }
+
+  /** Greets a member again soon, because it may have restarted with another version or directory. */
+  unreachable(id: ServerId): void {
+    const task = this.#contacts.get(id)?.task;
+    if (task?.problem === undefined) task?.reset();
+  }
+
+  /** The member's latest answer in the current situation. */
+  answerOf(id: ServerId): Contact['answer'] {
+    const contact = this.#contacts.get(id);
+    return contact?.situation === this.#situation ? contact.answer : undefined;
+  }
+
+  /** Rejects with DqliteError that names the member, or with FileError. */
+  async send(member: Peer, action: Action): Promise<Answer> {
+    const { node, options, setting } = this.#context;
+    const [number, situation] = [++this.#sent, this.#situation];
+    const sender = {
+      cluster: node.identity.id,
+      from: String(node.raft.id),
+      setting: setting && encodeSetting(setting),
+    };
+    const json = await options.ask(member.address, JSON.stringify({ ...action, ...sender }));
+    if (json === undefined) throw new DqliteError('CONNECTION', `${member.address} is not responding`);
+    const answer = json === 'unsupported' ? json : readAnswer(member, json, this.#context.nowMs);
+    const contact = this.#contactOf(member.id);
+    if (number > contact.number && (answer === 'unsupported' || answer.error === undefined)) {
+      Object.assign(contact, { situation, answer, number });
+      if (answer !== 'unsupported' && answer.obstacle !== undefined) this.unreachable(member.id);
+    }
+    if (answer === 'unsupported') throw unsupported(member);
+    if (answer.error !== undefined) throw new DqliteError('CONFIGURATION', `${member.address}: ${answer.error}`);
+    await this.#context.adopt(decodeSetting(answer.setting));
+    return answer;
+  }
+
+  get #situation(): string {
+    const { node, setting } = this.#context;
+    return `${node.raft.term} ${node.raft.configurationIndex} ${setting?.version}`;
+  }
+
+  #contactOf(id: ServerId): Contact {
+    const known = this.#contacts.get(id);
+    const contact = known ?? {
+      task: new Task(this.#context.node, GREETING_BACKOFF),
+      situation: '',
+      answer: undefined,
+      number: 0,
+    };
+    this.#contacts.set(id, contact);
+    return contact;
+  }
+}
+
+/** Returns undefined unless the text is a message with fields of the right types. */
+export function readMessage(json: string): Message | undefined {
+  const { kind, cluster, from, setting = '', location, storeId, term, binding } = fieldsOf(json);
+  const areTexts = (...values: unknown[]): boolean => values.every(value => typeof value === 'string');
+  const isAction =
+    (kind === 'check' && areTexts(location, storeId)) ||
+    (kind === 'bind' && areTexts(binding) && typeof term === 'number') ||
+    ['greet', 'read', 'leave'].includes(kind as string);
+  return isAction && areTexts(cluster, from, setting) ? (JSON.parse(json) as Message) : undefined;
+}
+
+function readAnswer({ address }: Peer, json: string, nowMs: number): Heard {
+  const answer = fieldsOf(json);
+  const isComplete = [answer['committed'], answer['bound'], answer['uptimeMs']].every(
+    value => typeof value === 'number',
+  );
+  if (isComplete || typeof answer['error'] === 'string')
+    return { ...(answer as unknown as Answer), startedMs: nowMs - Number(answer['uptimeMs']) };
+  throw new DqliteError('PROTOCOL', `${address} sent an invalid response to WITNESSSYNC`);
+}
+
+function fieldsOf(json: string): Record<string, unknown> {
+  try {
+    return { ...(JSON.parse(json) as object) };
+  } catch {
+    return {};
+  }
+}

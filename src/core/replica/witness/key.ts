@@ -1,0 +1,186 @@
+/** Carries out the core's requests for the configuration that this node is bound to, and watches its key in the store. */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Decision } from '../../raft/index.ts';
+import { CHECK_MS, problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import type { Binding } from './notes.ts';
+import type { Reading } from './store.ts';
+
+/** The cluster is down while a claim fails, so it is retried more often than other requests. */
+const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
+/** The time that a leader has to arm a new binding before a follower reads the key unasked. */
+const ARMING_MS = 10_000;
+
+export class Key {
+  readonly binding: Binding;
+  readonly #context: Context;
+  readonly #check: Task;
+  readonly #claim: Task;
+  #rounds = 0;
+  #hasWarned = false;
+  /** The last answer of the store; undefined before the first one. */
+  reading: Reading['kind'] | undefined = undefined;
+  #readProblem: string | undefined = undefined;
+  /** Only a create that succeeds ends it. */
+  #createProblem: string | undefined = undefined;
+  /** Whether the store has rejected a second create of this process. Credentials and mounts change at restarts. */
+  #isProven: boolean;
+  /** The probe that the next routine check removes. */
+  #probe: string | undefined = undefined;
+  /** Settles when the leader's attempt to arm has ended. */
+  arming: Promise<void> = Promise.resolve();
+
+  /** `isNew`: the configuration is about to be armed. */
+  constructor(context: Context, binding: Binding, isNew: boolean) {
+    this.binding = binding;
+    this.#context = context;
+    this.#check = new Task(context.node, STORE_BACKOFF);
+    this.#claim = new Task(context.node, CLAIM_BACKOFF);
+    this.#isProven = isNew;
+    if (isNew) this.#check.dueMs = context.nowMs + ARMING_MS;
+  }
+
+  get isProven(): boolean {
+    return this.#isProven;
+  }
+
+  /** Why the store fails, or why its answer is useless. */
+  get problem(): string | undefined {
+    return this.#readProblem ?? this.#createProblem;
+  }
+
+  /** Reads the key at the start and then every minute, to find a late claim, a lost record or a failing store. */
+  tick(): void {
+    this.#check.run(async () => {
+      if (this.reading === 'armed' && this.problem === undefined && this.#isProven) {
+        if (this.#context.node.raft.witness.decision !== undefined || (await this.#isUnchanged().catch(() => false)))
+          return;
+        this.#isProven = false;
+      }
+      await this.decide();
+      if (!this.#isProven || this.#createProblem !== undefined) await this.#prove();
+    }, CHECK_MS);
+  }
+
+  /** The routine check has two requests: a listing, and in turn a create, a removal and the store id. */
+  async #isUnchanged(): Promise<boolean> {
+    const store = this.#context.storeAt(this.binding.location);
+    if (!(await store.isUndecided(this.binding))) return false;
+    const probe = this.#probe;
+    this.#probe = undefined;
+    if (probe !== undefined) await store.removeProbe(probe).catch((error: unknown) => this.#notRemoved(error));
+    else if (this.#rounds++ % 2 === 1) return (await store.id()) === this.binding.storeId;
+    else this.#probe = await store.createProbe(this.#context.options.random);
+    return true;
+  }
+
+  /** Failover still works, so this is no `problem`. */
+  #notRemoved(error: unknown): void {
+    const fields = { error: problemOf(error) };
+    if (!this.#hasWarned)
+      this.#context.node.logger.warn(fields, 'test objects accumulate in the witness: allow this node to delete them');
+    this.#hasWarned = true;
+  }
+
+  async #prove(): Promise<void> {
+    try {
+      await this.#context.storeAt(this.binding.location).prove(this.#context.options.random);
+      [this.#isProven, this.#createProblem] = [true, undefined];
+    } catch (error) {
+      this.#createProblem = problemOf(error);
+      this.#checkSoon();
+      throw error;
+    }
+  }
+
+  /** The check finds out when the store works again, and the outcome of a request that has failed. */
+  #checkSoon(): void {
+    if (this.#check.problem === undefined)
+      this.#check.dueMs = Math.min(this.#check.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
+  }
+
+  /** Must be called at every tick while the peer is lost. */
+  peerLost(): void {
+    const { node } = this.#context;
+    if (node.raft.witness.isArmed) node.guardedStep({ kind: 'peerLost' });
+    else if (this.reading === undefined) this.#claim.run(() => this.decide());
+  }
+
+  /** Carries out a `witnessRequest` of the core. */
+  request(action: 'arm' | 'claim' | 'close'): void {
+    const { node } = this.#context;
+    if (action === 'claim') this.#claim.run(() => this.decide(node.raft.id));
+    else if (action === 'close') this.#close().catch((error: unknown) => node.fail(error));
+    else this.arming = this.#arm();
+  }
+
+  /**
+   * Proposes a decision, if given, and passes the store's decision to the core. Rejects with DqliteError if the store
+   * fails, or if its answer cannot be trusted.
+   */
+  async decide(proposal?: Decision): Promise<void> {
+    const { node } = this.#context;
+    const { index, location } = this.binding;
+    if (proposal !== undefined && !this.#isProven) await this.#prove();
+    try {
+      const reading = await this.#context.storeAt(location).decide(this.binding, proposal, node.raft.commitIndex);
+      // If this node is missing entries that it had when it claimed, its directory is an old copy.
+      const isOldCopy =
+        reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
+      this.reading = isOldCopy ? 'superseded' : reading.kind;
+      if (reading.kind !== 'armed' || isOldCopy) throw unusable(this.reading, location);
+      this.#readProblem = undefined;
+      if (proposal !== undefined) this.#createProblem = undefined;
+      if (this.#isProven && this.#createProblem === undefined) this.#check.dueMs = this.#context.nowMs + CHECK_MS;
+      node.guardedStep({ kind: 'witnessAnswered', index, decision: reading.decision });
+    } catch (error) {
+      this.#readProblem = problemOf(error);
+      if (proposal !== undefined) this.#createProblem = this.#readProblem;
+      this.#checkSoon();
+      throw error;
+    }
+  }
+
+  /** There is only one attempt. A later one could put the record back into a store that was emptied after a decision. */
+  async #arm(): Promise<void> {
+    try {
+      await this.#context.storeAt(this.binding.location).arm(this.binding).catch(problemOf);
+      await this.decide();
+    } catch (error) {
+      this.#context.node.guard(() => problemOf(error));
+    }
+  }
+
+  async #close(): Promise<void> {
+    const { node } = this.#context;
+    const { term } = node.raft;
+    await this.arming;
+    // Closing ends the protection. If the peer is down already, this waits until a claim has settled the matter.
+    const leads = await this.#context.leads();
+    const isWaiting = (): boolean =>
+      node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;
+    if (leads && isWaiting()) await this.decide('closed').catch(problemOf);
+    if (isWaiting()) node.guardedStep({ kind: 'closeFailed' });
+  }
+}
+
+function unusable(kind: Reading['kind'], location: string): DqliteError {
+  if (kind === 'missing') {
+    return new DqliteError('IO', `the witness ${location} has no arming record for the current voters`, {
+      hint: 'check that the share is mounted, and that no lifecycle rule deletes its objects',
+    });
+  }
+  if (kind === 'retired') {
+    return new DqliteError(
+      'CONFIGURATION',
+      `the witness ${location} shows that "recover" has run on a directory of this cluster`,
+    );
+  }
+  return new DqliteError(
+    'CONFIGURATION',
+    `the witness ${location} shows that this node is missing entries of the cluster`,
+    {
+      hint: 'if both voters were restored from old copies, run "dqlite-node cluster witness" with this location again',
+    },
+  );
+}

@@ -1,0 +1,83 @@
+/** Records each committed configuration in the store, so that an old copy of a directory can be recognized. */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index } from '../../raft/index.ts';
+import type { Arming } from './arming.ts';
+import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import { ORIGIN_CLOSED, voterIds } from './notes.ts';
+import { closeOrigin } from './retire.ts';
+import { WitnessStore } from './store.ts';
+
+const unknownStore = (location: string): DqliteError =>
+  new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
+    hint: 'check that the share is mounted. If the store was emptied, run "dqlite-node cluster witness" with this location again',
+  });
+
+export class Milestones {
+  readonly #context: Context;
+  readonly #arming: Arming;
+  readonly #task: Task;
+  /** The version of the setting and the index of the configuration that this node has last recorded. */
+  #recorded = '';
+
+  constructor(context: Context, arming: Arming) {
+    this.#context = context;
+    this.#arming = arming;
+    this.#task = new Task(context.node, STORE_BACKOFF);
+  }
+
+  /** Why the last attempt has failed. */
+  get problem(): string | undefined {
+    return this.#task.problem;
+  }
+
+  /** Must be called at every tick while this node leads. */
+  tick(): void {
+    const { setting, node } = this.#context;
+    const index = node.raft.committedConfigurationIndex;
+    if (setting?.location === undefined || this.#recorded === `${setting.version} ${index}`) return;
+    const { version, location } = setting;
+    const voters = voterIds(node.raft.committedConfiguration);
+    this.#task.run(async () => {
+      const store = await this.#knownStore(version, location);
+      await store.record(version, index, voters);
+      await this.#closeOrigin(location);
+      this.#recorded = `${version} ${index}`;
+      // Old records do no harm, and the credentials may not allow deleting.
+      await Promise.all([store.prune(version), store.pruneProbes()]).catch(problemOf);
+    });
+  }
+
+  /** Resolves with the newest recorded configuration. Rejects with DqliteError if the store has none. */
+  async newest(): Promise<Index> {
+    const { setting, options } = this.#context;
+    // The cluster had a witness after this node's directory was last written.
+    if (setting === undefined)
+      return (await this.#context.storeAt(options.option!).newestVersion()) === undefined ? 0 : Infinity;
+    const { version, location } = setting;
+    // Another member has reported that the witness is turned off.
+    if (location === undefined) return 0;
+    const newest = await (await this.#knownStore(version, location)).newest(version);
+    if (newest === 0) throw unknownStore(location);
+    return newest;
+  }
+
+  /** Resolves with the store if it is the one that this node was last bound to, and not an unmounted share. */
+  async #knownStore(version: number, location: string): Promise<WitnessStore> {
+    const store = this.#context.storeAt(location);
+    const binding = this.#arming.lastKey?.binding;
+    if (binding?.version === version && (await store.id()) !== binding.storeId) throw unknownStore(location);
+    return store;
+  }
+
+  /** The first record of a restored cluster also ends the failover of the cluster that it was restored from. */
+  async #closeOrigin(location: string): Promise<void> {
+    const { node, options } = this.#context;
+    const cluster = options.restoredFrom();
+    if (cluster === undefined || options.file.note(ORIGIN_CLOSED) === cluster) return;
+    const warning = await closeOrigin(new WitnessStore(location, cluster, options.open, node.clock));
+    const message = 'the cluster that this one was restored from may still be running';
+    if (warning !== undefined) node.logger.warn({ cluster, warning }, message);
+    await this.#context.write({ [ORIGIN_CLOSED]: cluster });
+  }
+}

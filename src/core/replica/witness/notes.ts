@@ -1,0 +1,112 @@
+/** The lines of `dqlite-node-id` that concern the witness (raft and disk spec section 5.13). */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { voters, type Configuration, type Index, type Peer } from '../../raft/index.ts';
+
+/** Where a cluster's witness is. Members exchange their settings, and the newest one wins. */
+export interface Setting {
+  /** The time of the change in milliseconds, but always above the previous version. */
+  readonly version: number;
+  /** A node's option can replace only a setting that came from an option. */
+  readonly origin: 'option' | 'command';
+  /** Undefined if the witness was turned off. */
+  readonly location?: string | undefined;
+}
+
+/** Ties one two-voter configuration to one store. It never changes. */
+export interface Binding {
+  readonly index: Index;
+  /** The version of the setting. */
+  readonly version: number;
+  readonly storeId: string;
+  /** The ids of both voters, in the order of the configuration and separated by a comma. */
+  readonly voters: string;
+  readonly location: string;
+}
+
+export interface NoteFile {
+  note(key: string): string | undefined;
+  write(self: Peer, changes: Readonly<Record<string, string | undefined>>): Promise<void>;
+}
+
+export const SETTING = 'witness';
+export const BINDING = 'witness-binding';
+/** The index of the configuration that `recover` has written. */
+export const RECOVERED = 'witness-recovered';
+/** Present once a restored node has tried to close the key of the cluster that it was restored from. */
+export const ORIGIN_CLOSED = 'witness-origin-closed';
+
+const SETTING_LINE = /^(\d{1,15}) (option|command)(?: (\S+))?$/;
+const BINDING_LINE = /^(\d{1,15}) (\d{1,15}) ([\da-f]{32}) (\d+,\d+) (\S+)$/;
+
+export function encodeSetting({ version, origin, location }: Setting): string {
+  return location === undefined ? `${version} ${origin}` : `${version} ${origin} ${encodeURI(location)}`;
+}
+
+/** Throws DqliteError CONFIGURATION, like the other decoder. */
+export function decodeSetting(line: string | undefined): Setting | undefined {
+  return decode(SETTING, SETTING_LINE, line, ([version, origin, location]) => ({
+    version: Number(version),
+    origin: origin as Setting['origin'],
+    location: location && decodeURI(location),
+  }));
+}
+
+export function encodeBinding({ index, version, storeId, voters, location }: Binding): string {
+  return `${index} ${version} ${storeId} ${voters} ${encodeURI(location)}`;
+}
+
+export function decodeBinding(line: string | undefined): Binding | undefined {
+  return decode(BINDING, BINDING_LINE, line, ([index, version, storeId, voters, location]) => ({
+    index: Number(index),
+    version: Number(version),
+    storeId: storeId!,
+    voters: voters!,
+    location: decodeURI(location!),
+  }));
+}
+
+/**
+ * Returns the binding in a node's file, unless its log ends before the configuration. The node has then lost its log,
+ * and must not use an old decision when it receives that configuration again.
+ */
+export function bindingOf(file: NoteFile, lastIndex: Index): Binding | undefined {
+  const binding = decodeBinding(file.note(BINDING));
+  return binding !== undefined && binding.index <= lastIndex ? binding : undefined;
+}
+
+/** Returns the voters as bindings and records name them. */
+export function voterIds(configuration: Configuration): string {
+  return voters(configuration)
+    .map(({ id }) => id)
+    .join();
+}
+
+export function isNewer(setting: Setting, than: Setting | undefined): boolean {
+  if (than === undefined) return true;
+  return setting.version === than.version
+    ? encodeSetting(setting) > encodeSetting(than)
+    : setting.version > than.version;
+}
+
+export function nextVersion(previous: Setting | undefined, wallMs: number): number {
+  return Math.max((previous?.version ?? 0) + 1, Math.floor(wallMs));
+}
+
+function decode<T>(
+  key: string,
+  pattern: RegExp,
+  line: string | undefined,
+  build: (fields: string[]) => T,
+): T | undefined {
+  if (line === undefined) return undefined;
+  try {
+    const fields = pattern.exec(line);
+    if (fields !== null) return build(fields.slice(1));
+  } catch (error) {
+    if (!(error instanceof URIError)) throw error;
+  }
+  throw new DqliteError('CONFIGURATION', `invalid line in dqlite-node-id: ${key} ${line}`, {
+    hint: 'copy the line from the other voter',
+  });
+}

@@ -1,0 +1,127 @@
+/**
+ * Decides when the other of two voters counts as lost (design rules, "Witness"). A mistake costs a takeover, but no
+ * data. The leader reacts sooner than the follower, so that a broken link does not move the leadership.
+ */
+
+import type { Timer } from '../../../base/host/types.ts';
+import type { Index, Peer } from '../../raft/index.ts';
+import { ANSWER_MS, BREAK_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
+import type { Context } from './context.ts';
+
+/**
+ * A peer that accepts connections is lost after this many election timeouts of silence. The leader must claim before its
+ * quorum check fails. The follower must lead before a supervisor gives up, after two election timeouts.
+ */
+const LEADER_PATIENCE = 2 / 3;
+const FOLLOWER_PATIENCE = 1.5;
+/** A follower that answers, but stores no entries for this many election timeouts, is lost too. Its disk may be full. */
+const STALL_PATIENCE = 2;
+
+export class PeerWatch {
+  readonly peer: Peer;
+  readonly #context: Context;
+  readonly #lost: () => void;
+  readonly #startMs: number;
+  /** When the peer last did its part as a follower or leader. */
+  #heardMs: number;
+  /** The value of `#heardMs` when the peer was found to be lost. */
+  #lostAtMs: number | undefined = undefined;
+  #lastTickMs: number;
+  /** The time that this process did not run since the peer was last heard. Only one pause counts. */
+  #pausedMs = 0;
+  /** The follower's match index, and since when it has been behind the log at that index. */
+  #stall: { readonly match: Index; readonly sinceMs: number } | undefined = undefined;
+  /** Behind some proxies and firewalls, the address of a running peer never accepts a connection. */
+  #hasAccepted = false;
+  #isChecking = false;
+  #timer: Timer | undefined = undefined;
+  #isStopped = false;
+
+  /** `lost` is called when the peer is found to be lost, and then at every tick until it is back. */
+  constructor(context: Context, peer: Peer, lost: () => void) {
+    this.peer = peer;
+    this.#context = context;
+    this.#lost = lost;
+    this.#startMs = this.#heardMs = this.#lastTickMs = context.nowMs;
+    void this.#accepts();
+  }
+
+  get isLost(): boolean {
+    return this.#lostAtMs === this.#heardMs;
+  }
+
+  tick(): void {
+    const { nowMs, options } = this.#context;
+    const lateMs = nowMs - this.#lastTickMs - options.heartbeatMs;
+    this.#lastTickMs = nowMs;
+    this.#listen();
+    if (lateMs > options.heartbeatMs && this.#pausedMs === 0) this.#pausedMs = lateMs;
+    const silentMs = nowMs - this.#heardMs - this.#pausedMs;
+    const patience = this.#leads ? LEADER_PATIENCE : FOLLOWER_PATIENCE;
+    if (this.isLost || silentMs >= patience * options.electionTimeoutMs) this.#declareLost();
+    else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#check(0, 2 * options.heartbeatMs);
+  }
+
+  /** The connection to the peer broke. Both sides notice that at once, so a shorter head start is enough. */
+  unreachable(): void {
+    if (!this.isLost) this.#check(BREAK_MS, this.#context.options.heartbeatMs);
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+  }
+
+  get #leads(): boolean {
+    return this.#context.node.raft.role === 'leader';
+  }
+
+  /** Updates `#heardMs` from the core. */
+  #listen(): void {
+    const { node, options, nowMs } = this.#context;
+    const progress = node.raft.progress?.get(this.peer.id);
+    let heardMs = node.raft.leaderHeardMs;
+    if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
+    else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
+    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_PATIENCE * options.electionTimeoutMs;
+    if (progress?.isTrusted === true && !isStalled) heardMs = progress.heardMs;
+    if (heardMs <= this.#heardMs) return;
+    // The peer may have been down when this watch began.
+    if (!this.#hasAccepted && (this.isLost || this.#heardMs === this.#startMs)) void this.#accepts();
+    this.#heardMs = heardMs;
+    this.#pausedMs = 0;
+  }
+
+  /** Finds out whether the peer's process or machine is gone. A follower then leaves the leader `headStartMs`. */
+  #check(delayMs: number, headStartMs: number): void {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    this.#after(delayMs, () => {
+      this.#listen();
+      const heardMs = this.#heardMs;
+      void this.#accepts().then(isAccepted =>
+        this.#after(isAccepted || this.#leads ? 0 : headStartMs, () => {
+          this.#isChecking = false;
+          this.#listen();
+          if (!isAccepted && this.#hasAccepted && this.#heardMs === heardMs) this.#declareLost();
+        }),
+      );
+    });
+  }
+
+  async #accepts(): Promise<boolean> {
+    const isAccepted = await this.#context.options.accepts(this.peer.address, ANSWER_MS);
+    this.#hasAccepted ||= isAccepted;
+    return isAccepted;
+  }
+
+  #declareLost(): void {
+    this.#lostAtMs = this.#heardMs;
+    this.#lost();
+  }
+
+  #after(delayMs: number, work: () => void): void {
+    const { node } = this.#context;
+    if (!this.#isStopped) this.#timer = node.clock.setTimer(delayMs, () => node.guard(work));
+  }
+}

@@ -1,0 +1,55 @@
+/** What `recover` must tell the operator about the witness before it changes anything. */
+
+import type { Clock } from '../../../base/host/types.ts';
+import type { Index, Peer } from '../../raft/index.ts';
+import { problemOf } from './context.ts';
+import { BINDING, decodeBinding, decodeSetting, encodeSetting, nextVersion, SETTING, type NoteFile } from './notes.ts';
+import { WitnessStore, type OpenStore } from './store.ts';
+
+/** Returns the witness of a directory's cluster. Throws DqliteError CONFIGURATION. */
+export const witnessLocationOf = (file: NoteFile): string | undefined => decodeSetting(file.note(SETTING))?.location;
+
+/**
+ * Resolves with a sentence that says whether the cluster has continued without this directory, whose log ends at
+ * `lastIndex`. It only reads the store. Resolves with undefined if there is no witness.
+ */
+export async function describeWitness(
+  file: NoteFile,
+  self: Peer,
+  lastIndex: Index,
+  open: OpenStore,
+  clock: Clock,
+): Promise<string | undefined> {
+  const [setting, binding] = [decodeSetting(file.note(SETTING)), decodeBinding(file.note(BINDING))];
+  const cluster = file.note('cluster');
+  if (setting?.location === undefined || cluster === undefined) return undefined;
+  const { location, version } = setting;
+  const store = new WitnessStore(location, cluster, open, clock);
+  const unknown = 'WARNING: it is not known whether another node has continued alone';
+  try {
+    const newest = await store.newestCommitted(version);
+    if (newest === undefined) return `${unknown}: the witness ${location} has no record of this cluster.`;
+    // A winner records its configuration only after it has begun to commit.
+    const reading = binding?.index === newest.index ? await store.decide(binding, undefined, 0) : undefined;
+    const decision = reading?.kind === 'armed' ? reading.decision : 'closed';
+    const hasLost = typeof decision === 'bigint' && decision !== self.id;
+    if (hasLost || newest.index > lastIndex || !newest.voters.includes(String(self.id))) {
+      return `WARNING: the witness ${location} shows that another node has continued without this one. Its later writes will be lost. Start that node instead, if it still has its data.`;
+    }
+    // The leader of a configuration that is not armed continues alone without the store.
+    if (decision === 'closed' && newest.voters.length > 1) return `${unknown}: the witness ${location} was not armed.`;
+    return `The witness ${location} shows no node that has continued without this one.`;
+  } catch (error) {
+    return `${unknown}: ${problemOf(error)}.`;
+  } finally {
+    await store.close();
+  }
+}
+
+/** Turns the witness off in a copy of a directory, so that the copy never writes to the store of the original. */
+export async function detachWitness(file: NoteFile, self: Peer, clock: Clock): Promise<void> {
+  const setting = decodeSetting(file.note(SETTING));
+  if (setting === undefined) return;
+  const off = encodeSetting({ version: nextVersion(setting, clock.wallMs()), origin: 'command' });
+  await file.write(self, { [SETTING]: off, [BINDING]: undefined });
+}

@@ -1,0 +1,82 @@
+/** Ends the use of a witness by the members that `recover` or a restore leaves behind. */
+
+import type { Clock } from '../../../base/host/types.ts';
+import type { Index, Peer } from '../../raft/index.ts';
+import { problemOf } from './context.ts';
+import {
+  BINDING,
+  decodeBinding,
+  decodeSetting,
+  encodeSetting,
+  nextVersion,
+  RECOVERED,
+  SETTING,
+  type NoteFile,
+} from './notes.ts';
+import { WitnessStore, type OpenStore } from './store.ts';
+
+const ADVICE = 'make sure that the former members stay stopped';
+
+/**
+ * For `recover`, which has written the configuration at `index`: closes the key, and marks the old membership as
+ * superseded, so that no former member leads alone after a restart. The recovered cluster gets new keys in any case.
+ * Resolves with warnings. Rejects with FileError, or DqliteError if the file is invalid.
+ */
+export async function retireWitness(
+  file: NoteFile,
+  self: Peer,
+  index: Index,
+  open: OpenStore,
+  clock: Clock,
+): Promise<string[]> {
+  const [setting, binding] = [decodeSetting(file.note(SETTING)), decodeBinding(file.note(BINDING))];
+  const cluster = file.note('cluster');
+  if (setting === undefined || cluster === undefined) return [];
+  const warnings: string[] = [];
+  const { location } = setting;
+  if (location !== undefined) {
+    const store = new WitnessStore(location, cluster, open, clock);
+    try {
+      const id = await store.id();
+      if (id === undefined || (binding?.version === setting.version && id !== binding.storeId)) {
+        warnings.push(`the witness ${location} has no record of this cluster, so it was not closed: ${ADVICE}`);
+      } else {
+        const decision = await store.closeNewest();
+        const newest = await store.newestCommitted(setting.version);
+        await store.retire(setting.version);
+        if (![undefined, 'closed', String(self.id)].includes(decision)) warnings.push(tookOver(decision!));
+        else if (newest !== undefined && (newest.index >= index || !newest.voters.includes(String(self.id)))) {
+          warnings.push(
+            `the cluster has continued without this node, and may have later writes or still be running: ${ADVICE}`,
+          );
+        }
+      }
+    } catch (error) {
+      warnings.push(notClosed(error));
+    }
+    await store.close();
+  }
+  const next = { ...setting, version: nextVersion(setting, clock.wallMs()) };
+  await file.write(self, { [SETTING]: encodeSetting(next), [BINDING]: undefined, [RECOVERED]: String(index) });
+  return warnings;
+}
+
+/**
+ * For a restored cluster: closes the key of the cluster that it was restored from, and then the store. If that cluster
+ * still runs, it only arms a new key. Resolves with a warning, if there is one.
+ */
+export async function closeOrigin(store: WitnessStore): Promise<string | undefined> {
+  try {
+    const decision = await store.closeNewest();
+    return decision === undefined || decision === 'closed' ? undefined : tookOver(decision);
+  } catch (error) {
+    return notClosed(error);
+  } finally {
+    await store.close();
+  }
+}
+
+const tookOver = (id: string): string =>
+  `node ${id} has taken over, and may have later writes or still be running: ${ADVICE}`;
+const notClosed = (error: unknown): string =>
+  `the witness was not closed, so a former member can still take over: ${ADVICE} (${problemOf(error)})`;

@@ -1,0 +1,102 @@
+/** Changes the cluster's setting, for a command or for the leader's option. */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Peer } from '../../raft/index.ts';
+import type { Arming } from './arming.ts';
+import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import type { Exchange } from './exchange.ts';
+import type { Milestones } from './milestones.ts';
+import { nextVersion, type Setting } from './notes.ts';
+
+const retry = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): DqliteError =>
+  new DqliteError(code, message, { hint: 'retry when all members are running' });
+
+export class Setup {
+  readonly #context: Context;
+  readonly #exchange: Exchange;
+  readonly #arming: Arming;
+  readonly #milestones: Milestones;
+  readonly #task: Task;
+  #isSetting = false;
+
+  constructor(context: Context, exchange: Exchange, arming: Arming, milestones: Milestones) {
+    this.#context = context;
+    this.#exchange = exchange;
+    this.#arming = arming;
+    this.#milestones = milestones;
+    this.#task = new Task(context.node, STORE_BACKOFF);
+  }
+
+  /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
+  get problem(): string | undefined {
+    return this.#isOptionPending ? this.#task.problem : undefined;
+  }
+
+  tick(): void {
+    const { options, setting } = this.#context;
+    if (this.#isSetting) return;
+    if (this.#isOptionPending) this.#task.run(() => this.set(options.option, 'option', true));
+    else if (this.#isRetired) this.#task.run(() => this.set(setting!.location, setting!.origin, true));
+  }
+
+  /** Rejects with DqliteError or FileError. */
+  async set(location: string | undefined, origin: Setting['origin'], isAutomatic = false): Promise<void> {
+    if (this.#isSetting) throw retry('CONFIGURATION', 'the witness is already being changed');
+    this.#isSetting = true;
+    try {
+      await this.#context.identified();
+      if (this.#context.node.identity.id === undefined) throw retry('CONFIGURATION', 'the cluster has no id yet');
+      await this.#change(location, origin, isAutomatic);
+    } finally {
+      this.#isSetting = false;
+    }
+  }
+
+  get #isOptionPending(): boolean {
+    const { setting, options, node } = this.#context;
+    const isReplaceable = setting === undefined || (setting.origin === 'option' && setting.location !== options.option);
+    return options.option !== undefined && isReplaceable && node.engine.isLeading;
+  }
+
+  /** Whether `recover` has retired this node's key. If both voters still commit, it has run on a copy of a directory. */
+  get #isRetired(): boolean {
+    const { key } = this.#arming;
+    return key?.reading === 'retired' && key.binding.version === this.#context.setting?.version;
+  }
+
+  async #change(location: string | undefined, origin: Setting['origin'], isAutomatic: boolean): Promise<void> {
+    const context = this.#context;
+    const members = context.others.filter(({ role }) => role !== 'spare');
+    const greet = (member: Peer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
+    const tryToGreet = (member: Peer): Promise<unknown> => greet(member).catch(problemOf);
+    // A member may know a newer setting, which the new version must exceed.
+    await Promise.all(members.map(location === undefined ? tryToGreet : greet));
+    if (isAutomatic && !this.#isOptionPending && !this.#isRetired) return;
+    if (location !== undefined) await this.#arming.prove(location, members);
+    if (!(await context.leads())) throw retry('NOT_LEADER', 'the leader changed before the witness was set');
+    const { setting } = context;
+    // A new version has new keys, so repeating the command also repairs a store whose records do not fit.
+    const isUnusable =
+      this.#milestones.problem !== undefined || this.#isRetired || this.#arming.key?.reading === 'superseded';
+    if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
+      await context.adopt({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
+    }
+    const answers = await Promise.all(members.map(tryToGreet));
+    await this.#arming.update();
+    // The previous key may still be needed: the peer can have claimed it meanwhile.
+    if (setting !== undefined && this.#arming.key?.binding.version === setting.version && setting !== context.setting) {
+      throw retry('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
+    }
+    const { peer } = context.node.raft.witness;
+    // Two voters without a witness stop when either fails.
+    if (location === undefined && setting?.location !== undefined && peer !== undefined && context.options.promotes) {
+      await context.assign(peer, 'standby');
+    }
+    const isKnownToAll = answers.every(answer => typeof answer === 'object');
+    if (setting?.location === undefined || setting === context.setting || !isKnownToAll || !(await context.leads()))
+      return;
+    // An old copy of a directory still has the previous setting. That store may be lost, so nothing waits for it.
+    const previous = context.storeAt(setting.location);
+    previous.retire(setting.version).catch(() => {});
+  }
+}

@@ -1,0 +1,241 @@
+/**
+ * The records of one cluster in the witness's store (raft and disk spec section 5.13). Every record is created once and
+ * never changed. Names sort from the newest configuration to the oldest, so one short listing finds the newest.
+ */
+
+import type { Clock, Objects, Random } from '../../../base/host/types.ts';
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { Decision, Index } from '../../raft/index.ts';
+import { newClusterId as randomId } from '../cluster-identity.ts';
+import type { Binding } from './notes.ts';
+
+/** Rejects with DqliteError if the location or its credentials are invalid. */
+export type OpenStore = (location: string) => Promise<Objects>;
+
+/** What the store shows for a configuration. */
+export type Reading =
+  /** `committed`: the commit index that the winner had when it claimed; 0 without a claim. */
+  | { readonly kind: 'armed'; readonly decision: Decision | undefined; readonly committed: Index }
+  /** The arming record or the store id is missing, so a decision may have been deleted too. */
+  | { readonly kind: 'missing' }
+  /** The cluster has committed a later configuration. */
+  | { readonly kind: 'superseded' }
+  /** `recover` or a change of the setting has ended the use of these keys. */
+  | { readonly kind: 'retired' };
+
+/** An index that no configuration reaches. A record with it supersedes all others. */
+const LAST_INDEX: Index = Number.MAX_SAFE_INTEGER;
+const REQUEST_MS = 5000;
+/** The number of configurations whose records are kept. */
+const KEPT = 8;
+const LIST_LIMIT = 200;
+/** An older probe is not in use, even if the machines' clocks differ. */
+const PROBE_MS = 3_600_000;
+const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
+
+const inverted = (number: number): string => String(LAST_INDEX - number).padStart(16, '0');
+const armingOf = ({ storeId, voters }: Binding): string => `${storeId} ${voters}`;
+
+/** All methods reject with DqliteError IO if the store fails or does not answer in time. */
+export class WitnessStore {
+  readonly location: string;
+  readonly #open: OpenStore;
+  readonly #root: string;
+  readonly #clock: Clock;
+  #objects: Promise<Objects> | undefined = undefined;
+  #isClosed = false;
+
+  constructor(location: string, cluster: string, open: OpenStore, clock: Clock) {
+    this.location = location;
+    this.#open = open;
+    this.#root = `witness-${cluster}/`;
+    this.#clock = clock;
+  }
+
+  /** Resolves with the store's id. A store without an id gets a new one. */
+  async establishId(random: Random): Promise<string> {
+    const name = `${this.#root}id`;
+    if ((await this.id()) === undefined) await this.#create(name, randomId(random));
+    const id = await this.id();
+    if (id === undefined || !/^[\da-f]{32}$/.test(id)) throw this.#error(`${name} is missing or invalid`);
+    return id;
+  }
+
+  /** Proves that this node can create an object, and that its second create fails. Each node has its own way to the store. */
+  async prove(random: Random): Promise<void> {
+    const name = await this.createProbe(random);
+    const isCreatedTwice = await this.#create(name, 'second');
+    const text = await this.#read(name);
+    this.removeProbe(name).catch(() => {});
+    if (!isCreatedTwice && text === 'first') return;
+    throw new DqliteError('CONFIGURATION', `${this.location} overwrites an object that must be created only once`, {
+      hint: 'use a directory, or an S3 server that supports If-None-Match',
+    });
+  }
+
+  /** Creates an object with a new name, because a server can reject a taken name before it checks permissions or space. */
+  async createProbe(random: Random): Promise<string> {
+    const name = `${this.#root}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
+    await this.#create(name, 'first');
+    return name;
+  }
+
+  async removeProbe(name: string): Promise<void> {
+    await this.#request(objects => objects.remove([name]));
+  }
+
+  id(): Promise<string | undefined> {
+    return this.#read(`${this.#root}id`);
+  }
+
+  async arm(binding: Binding): Promise<void> {
+    await this.#create(this.#name(binding, 'armed'), armingOf(binding));
+  }
+
+  /**
+   * Creates the decision `proposal`, if given and if there is none, and reads the decision. The store id is read before
+   * and after, because a share can be unmounted at any time. The arming record is read last: if it still exists then,
+   * no earlier decision has been removed.
+   */
+  async decide(binding: Binding, proposal: Decision | undefined, committed: Index): Promise<Reading> {
+    const name = this.#name(binding, 'decision');
+    if ((await this.id()) !== binding.storeId) return { kind: 'missing' };
+    let failure: unknown;
+    const proposed = proposal === 'closed' ? proposal : `${proposal} ${committed}`;
+    // A create that fails may have taken effect, and some servers report a lost race as an error.
+    if (proposal !== undefined) await this.#create(name, proposed).catch(error => (failure = error));
+    const text = await this.#read(name);
+    const [isArmed, id, newest] = await Promise.all([this.#isArmed(binding), this.id(), this.newest(binding.version)]);
+    if (id !== binding.storeId) return { kind: 'missing' };
+    if (newest > binding.index) return { kind: newest === LAST_INDEX ? 'retired' : 'superseded' };
+    if (!isArmed) return { kind: 'missing' };
+    if (text === undefined) {
+      if (proposal !== undefined) throw failure ?? this.#error(`${name} is missing after it was created`);
+      return { kind: 'armed', decision: undefined, committed: 0 };
+    }
+    if (text === 'closed') return { kind: 'armed', decision: text, committed: 0 };
+    const [, winner = '', index] = /^(\d+) (\d+)$/.exec(text) ?? [];
+    if (!binding.voters.split(',').includes(winner)) throw this.#error(`${name} names no voter`);
+    return { kind: 'armed', decision: BigInt(winner), committed: Number(index) };
+  }
+
+  /** A routine check in one request: the configuration is the newest, is armed, and has no decision. */
+  async isUndecided({ version, index }: Binding): Promise<boolean> {
+    const records = (await this.#records(version, KEPT)).filter(record => record.index >= index);
+    const isArmed = records.some(({ kind }) => kind === 'armed');
+    return isArmed && records.every(record => record.index === index && record.kind !== 'decision');
+  }
+
+  /** Records that a configuration with these voters is committed, so that an old copy of a directory can be recognized. */
+  async record(version: number, index: Index, voters: string): Promise<void> {
+    await this.#create(this.#name({ version, index }, 'committed'), voters);
+  }
+
+  /** Marks all configurations under this version of the setting as superseded. */
+  retire(version: number): Promise<void> {
+    return this.record(version, LAST_INDEX, 'retired');
+  }
+
+  /** Resolves with the newest configuration that `record` has recorded, and the ids of its voters. */
+  async newestCommitted(version: number): Promise<{ index: Index; voters: string[] } | undefined> {
+    const records = await this.#records(version, KEPT);
+    const newest = records.find(({ index, kind }) => kind === 'committed' && index !== LAST_INDEX);
+    return newest && { index: newest.index, voters: (await this.#read(newest.name))?.split(',') ?? [] };
+  }
+
+  /** Resolves with the index of the newest recorded configuration; 0 if there is none. */
+  async newest(version: number): Promise<Index> {
+    return (await this.#records(version, KEPT))[0]?.index ?? 0;
+  }
+
+  /** Removes the records of old configurations. Arming records go first, so that nobody can decide a key again. */
+  async prune(version: number): Promise<void> {
+    const records = await this.#records(version, LIST_LIMIT);
+    const oldest = [...new Set(records.map(({ index }) => index))][KEPT - 1] ?? 0;
+    const old = records.filter(({ index }) => index < oldest);
+    for (const group of [old.filter(({ kind }) => kind === 'armed'), old.filter(({ kind }) => kind !== 'armed')]) {
+      if (group.length > 0) await this.#request(objects => objects.remove(group.map(({ name }) => name)));
+    }
+  }
+
+  /** Removes the probes that a restart or a failed request has left. */
+  async pruneProbes(): Promise<void> {
+    // Probes lie beside the id. A directory of their own would be removed when empty, under another node's create.
+    const folder = this.#root;
+    const listed = await this.#request(objects => objects.list(folder, { after: 'probe-', limit: LIST_LIMIT }));
+    const old = listed.filter(({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_MS);
+    if (old.length > 0) await this.#request(objects => objects.remove(old.map(({ name }) => folder + name)));
+  }
+
+  /** Resolves with the newest version of the setting that has records. */
+  async newestVersion(): Promise<number | undefined> {
+    const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT }));
+    const folder = listed.find(({ name }) => /^\d{16}\/$/.test(name));
+    return folder && LAST_INDEX - Number(folder.name.slice(0, -1));
+  }
+
+  /** Closes the newest armed configuration. Resolves with its decision; undefined if none is armed. */
+  async closeNewest(): Promise<string | undefined> {
+    const version = await this.newestVersion();
+    if (version === undefined) return undefined;
+    const armed = (await this.#records(version, LIST_LIMIT)).find(({ kind }) => kind === 'armed');
+    if (armed === undefined) return undefined;
+    const name = this.#name({ version, index: armed.index }, 'decision');
+    await this.#create(name, 'closed');
+    return (await this.#read(name))?.split(' ')[0];
+  }
+
+  /** Rejects all pending and later requests. Never rejects itself. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    const objects = await this.#objects?.catch(() => undefined);
+    await objects?.close?.();
+  }
+
+  #name({ version, index }: Pick<Binding, 'version' | 'index'>, kind: string): string {
+    return `${this.#root}${inverted(version)}/${inverted(index)}.${kind}`;
+  }
+
+  async #isArmed(binding: Binding): Promise<boolean> {
+    return (await this.#read(this.#name(binding, 'armed'))) === armingOf(binding);
+  }
+
+  async #records(version: number, limit: number): Promise<{ name: string; index: Index; kind: string }[]> {
+    const folder = `${this.#root}${inverted(version)}/`;
+    const listed = await this.#request(objects => objects.list(folder, { limit }));
+    return listed.flatMap(({ name }) => {
+      const [, number, kind] = RECORD_NAME.exec(name) ?? [];
+      return kind === undefined ? [] : [{ name: folder + name, index: LAST_INDEX - Number(number), kind }];
+    });
+  }
+
+  #create(name: string, text: string): Promise<boolean> {
+    return this.#request(objects => objects.create(name, encodeUtf8(`${text}\n`)));
+  }
+
+  async #read(name: string): Promise<string | undefined> {
+    const bytes = await this.#request(objects => objects.read(name));
+    return bytes && decodeUtf8(bytes).trim();
+  }
+
+  #request<T>(work: (objects: Objects) => Promise<T>): Promise<T> {
+    if (this.#isClosed) return Promise.reject(this.#error('the connection was closed'));
+    this.#objects ??= this.#open(this.location).catch((error: unknown) => {
+      this.#objects = undefined;
+      throw error;
+    });
+    const working = this.#objects.then(work);
+    return new Promise((resolve, reject) => {
+      const timer = this.#clock.setTimer(REQUEST_MS, () => reject(this.#error(`no response within ${REQUEST_MS} ms`)));
+      working
+        .then(resolve, (error: unknown) => reject(this.#error(messageOf(error), error)))
+        .finally(() => timer.cancel());
+    });
+  }
+
+  #error(reason: string, cause?: unknown): DqliteError {
+    const hint = cause instanceof DqliteError ? cause.hint : undefined;
+    return new DqliteError('IO', `the witness ${this.location} cannot be used: ${reason}`, { cause, hint });
+  }
+}

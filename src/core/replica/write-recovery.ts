@@ -1,0 +1,143 @@
+/**
+ * Handles failed writes to the disk. If the disk is full or too many files are open, the node tries again every second.
+ * After any other error it writes nothing more until it is restarted (design rules, "Disk errors").
+ */
+
+import { FileError, isOutOfResources, sleep, type Timer } from '../../base/host/index.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../engine/index.ts';
+import type { ServerId, Term } from '../raft/index.ts';
+import type { Applier } from './applier.ts';
+import type { CoreLoop } from './core-loop.ts';
+
+/** Time between attempts to write again. */
+const RETRY_MS = 1000;
+
+const diskFull = (): SqliteError => new SqliteError(SQLITE_FULL, 'database or disk is full');
+
+const tooManyFiles = (): SqliteError =>
+  new SqliteError(SQLITE_CANTOPEN, 'this node cannot write its log: too many open files and connections');
+
+const doubtful = (): SqliteError =>
+  new SqliteError(
+    SQLITE_IOERR,
+    'disk I/O error: this node cannot write its log; the write may or may not be committed',
+  );
+
+export class WriteRecovery {
+  readonly #loop: CoreLoop;
+  readonly #applier: Applier;
+  #retryTimer: Timer | undefined = undefined;
+  #recovery: Promise<void> | undefined = undefined;
+  /** Settles when no term or vote is being written. */
+  #termStored: Promise<void> = Promise.resolve();
+
+  constructor(loop: CoreLoop, applier: Applier) {
+    this.#loop = loop;
+    this.#applier = applier;
+  }
+
+  // --- Term and vote --------------------------------------------------------------------------------------------
+
+  /** Writes term and vote. Writes run one after the other, so that an older term never replaces a newer one. */
+  storeTerm(term: Term, votedFor: ServerId | undefined): void {
+    this.#termStored = this.#termStored.then(() => this.#storeTerm(term, votedFor));
+  }
+
+  async #storeTerm(term: Term, votedFor: ServerId | undefined): Promise<void> {
+    const { log, logger } = this.#loop;
+    for (let attempt = 1; ; attempt++) {
+      try {
+        await log.storeTermAndVote(term, votedFor);
+        break;
+      } catch (error) {
+        if (!isOutOfResources(error) || this.#cannotStart) return this.#loop.fail(error);
+        if (attempt === 1) {
+          const message = 'term and vote cannot be stored: this node neither votes nor follows until they can be';
+          logger.error({ error: messageOf(error) }, message);
+        }
+        if (!(await this.pause())) return;
+      }
+    }
+    this.#loop.guardedStep({ kind: 'termStored' });
+  }
+
+  /**
+   * Whether this node is the only voter and has not led yet. `Node.start` still waits for that, and rejects with the
+   * error.
+   */
+  get #cannotStart(): boolean {
+    return !this.#applier.hasLed && this.#loop.raft.isOnlyVoter;
+  }
+
+  /** Waits before the next attempt. Resolves with false if the node is being stopped. */
+  async pause(): Promise<boolean> {
+    await sleep(this.#loop.clock, RETRY_MS);
+    return !this.#loop.isStopped;
+  }
+
+  // --- Entries --------------------------------------------------------------------------------------------------
+
+  /**
+   * Handles entries that could not be written, none of which is in the log. Refuses writes, and answers the clients
+   * that wait.
+   */
+  appendFailed(error: unknown): void {
+    const { engine, log, logger, raft } = this.#loop;
+    // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be
+    // acknowledged.
+    if (!(error instanceof FileError)) return this.#loop.fail(error);
+    if (this.#cannotStart && !isOutOfResources(error)) return this.#loop.fail(error);
+    // If there are other voters, they may have the entries. Then the core steps down, which undoes everything that was
+    // executed. A sole voter goes on leading, so undo it here.
+    const isAlone = raft.isOnlyVoter;
+    if (isOutOfResources(error)) {
+      const isFull = error.code === 'ENOSPC';
+      const message = isFull
+        ? 'the disk is full: writes are refused until there is space'
+        : 'too many files and connections are open: writes are refused until there are fewer';
+      logger.error({ error: messageOf(error) }, message);
+      const refusal = isFull ? diskFull : tooManyFiles;
+      if (isAlone) engine.writeFailed(log.isRepaired ? refusal : doubtful);
+      this.#loop.step({ kind: 'storeFailed' });
+      this.#retryLater();
+      return;
+    }
+    // After a failed sync the content of the disk is unknown, and another sync proves nothing.
+    logger.fatal({ error: messageOf(error) }, 'the log cannot be written: restart this node once the disk is well');
+    if (isAlone) engine.writeFailed(doubtful);
+    this.#loop.step({ kind: 'storeFailed' });
+  }
+
+  #retryLater(): void {
+    const { clock, log } = this.#loop;
+    this.#retryTimer = clock.setTimer(RETRY_MS, () => {
+      this.#recovery = log.recover().then(
+        () => this.#loop.guard(() => this.#recovered()),
+        () => {
+          if (!this.#loop.isStopped) this.#retryLater();
+        },
+      );
+    });
+  }
+
+  #recovered(): void {
+    if (this.#loop.isStopped) return;
+    this.#loop.logger.info({}, 'the log is writable again');
+    this.#loop.engine.writeRecovered();
+    this.#loop.step({ kind: 'storeRecovered' });
+  }
+
+  // --- Ending ---------------------------------------------------------------------------------------------------
+
+  cancelRetry(): void {
+    this.#retryTimer?.cancel();
+  }
+
+  /** Resolves when nothing is being written here. */
+  async idle(): Promise<void> {
+    await this.#termStored;
+    await this.#recovery;
+  }
+}

@@ -1,0 +1,103 @@
+/**
+ * Evaluates column defaults. ALTER TABLE ... ADD COLUMN does not rewrite rows, so SQLite supplies the default whenever it
+ * reads an older one. It permits only literals, signs and casts there.
+ */
+
+import { decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { unquoted } from '../../base/sql/quote.ts';
+import { isKeyword, type Term } from './terms.ts';
+import type { Field, Value } from './record.ts';
+
+export type Affinity = 'integer' | 'text' | 'blob' | 'real' | 'numeric';
+
+export function affinityOf(type: string): Affinity {
+  if (/int/i.test(type)) return 'integer';
+  if (/char|clob|text/i.test(type)) return 'text';
+  if (type === '' || /blob/i.test(type)) return 'blob';
+  return /real|floa|doub/i.test(type) ? 'real' : 'numeric';
+}
+
+const NUMBER = /^[ \t-\r]*([+-]?(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)[ \t-\r]*/i;
+const MAX_INTEGER = 2n ** 63n - 1n;
+
+function parseNumber(text: string): bigint | number {
+  const integer = /^[+-]?\d+$/.test(text) ? BigInt(text) : undefined;
+  return integer !== undefined && BigInt.asIntN(64, integer) === integer ? integer : Number(text);
+}
+
+const exact = (value: bigint | number): bigint | number =>
+  typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
+
+function textOf(value: Exclude<Value, null>): string {
+  if (value instanceof Uint8Array) return decodeUtf8(value);
+  return typeof value === 'number' && Number.isInteger(value) ? value.toFixed(1) : String(value);
+}
+
+/** Text that does not begin with a number counts as 0. */
+function numberOf(value: Exclude<Value, null>): bigint | number {
+  if (typeof value === 'bigint' || typeof value === 'number') return value;
+  return exact(parseNumber(NUMBER.exec(textOf(value))?.[1] ?? '0'));
+}
+
+function withAffinity(value: Value, affinity: Affinity): Value {
+  if (value === null || value instanceof Uint8Array || affinity === 'blob') return value;
+  if (affinity === 'text') return textOf(value);
+  if (typeof value === 'string' && NUMBER.exec(value)?.[0] !== value) return value;
+  return exact(numberOf(value));
+}
+
+function cast(value: Value, affinity: Affinity): Value {
+  if (value === null) return null;
+  if (affinity === 'blob') return value instanceof Uint8Array ? value : encodeUtf8(textOf(value));
+  if (affinity === 'text') return textOf(value);
+  const number = numberOf(value);
+  if (affinity === 'real') return Number(number);
+  if (affinity === 'numeric' || typeof number === 'bigint') return number;
+  if (Math.abs(number) < 2 ** 63) return BigInt(Math.trunc(number));
+  return number < 0 ? -MAX_INTEGER - 1n : MAX_INTEGER;
+}
+
+function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Value {
+  const text = token.replaceAll('_', '');
+  const isHex = /^0x/i.test(text);
+  const value = isHex ? BigInt.asIntN(64, BigInt(text)) * (sign === '-' ? -1n : 1n) : parseNumber(sign + text);
+  // A text column keeps the spelling of a real number.
+  return withAffinity(affinity === 'text' && typeof value === 'number' ? sign + text : value, affinity);
+}
+
+/** Returns the number that follows a minus sign. SQLite's parser drops parentheses and plus signs between them. */
+function numberIn([first, ...rest]: readonly Term[]): string | undefined {
+  if (first === undefined) return undefined;
+  if (Array.isArray(first)) return numberIn(first);
+  if (first.text === '+') return numberIn(rest);
+  return first.kind === 'number' ? first.text : undefined;
+}
+
+function evaluate([first, ...rest]: readonly Term[], affinity: Affinity): Value {
+  if (first === undefined || isKeyword(first, 'null')) return null;
+  if (Array.isArray(first)) return evaluate(first, affinity);
+  const [next] = rest;
+  if (first.text === '+') return evaluate(rest, affinity);
+  if (first.text === '-') {
+    const literal = numberIn(rest);
+    if (literal !== undefined) return numberLiteral('-', literal, affinity);
+    const value = evaluate(rest, affinity);
+    return value === null ? null : withAffinity(-numberOf(value), affinity);
+  }
+  if (isKeyword(first, 'cast') && Array.isArray(next)) {
+    const as = next.findLastIndex(term => isKeyword(term, 'as'));
+    const type = next.slice(as + 1).map(term => (Array.isArray(term) ? '' : term.text));
+    const target = affinityOf(type.join(' '));
+    return withAffinity(cast(evaluate(next.slice(0, as), target), target), affinity);
+  }
+  if (first.kind === 'number') return numberLiteral('', first.text, affinity);
+  if (isKeyword(first, 'true', 'false')) return withAffinity(isKeyword(first, 'true') ? 1n : 0n, affinity);
+  if (/^x'/i.test(first.text)) return decodeHex(first.text.slice(2, -1));
+  return withAffinity(unquoted(first.text), affinity);
+}
+
+/** The result is meaningless for other expressions, but a column that has one is stored in every row. */
+export function defaultOf(expression: readonly Term[], affinity: Affinity): Field {
+  const value = evaluate(expression, affinity);
+  return typeof value === 'string' ? { text: encodeUtf8(value) } : value;
+}

@@ -1,0 +1,156 @@
+/** Derives from a CREATE TABLE statement how SQLite stores the table's rows. */
+
+import { fold } from '../../base/sql/quote.ts';
+import { affinityOf, defaultOf, type Affinity } from './defaults.ts';
+import type { Field, KeyOrder } from './record.ts';
+import { isKeyword, nameOf, splitAtCommas, termsOf, type Term } from './terms.ts';
+
+export interface Column {
+  readonly name: string;
+  /** The declared type, without its size. */
+  readonly type: string;
+  readonly affinity: Affinity;
+  readonly isGenerated: boolean;
+  /** The position in a record. Undefined for an alias of the rowid. */
+  readonly field: number | undefined;
+  /** The value in records that were written before the column was added. */
+  readonly missing: Field;
+}
+
+export interface Layout {
+  /** In declared order. VIRTUAL generated columns are not stored, and are left out. */
+  readonly columns: readonly Column[];
+  /** The primary key, as indexes into `columns`. Empty if the table has none. */
+  readonly key: readonly number[];
+  readonly withoutRowid: boolean;
+  /** The order of the leading fields that identify a row of a WITHOUT ROWID table. */
+  readonly orders: readonly KeyOrder[];
+}
+
+interface Definition {
+  readonly name: string;
+  readonly type: string;
+  readonly hasIntegerType: boolean;
+  readonly constraints: readonly Term[];
+}
+
+interface KeyPart extends KeyOrder {
+  readonly column: Definition;
+}
+
+/** A PRIMARY KEY or UNIQUE constraint. */
+interface Key {
+  readonly isPrimary: boolean;
+  readonly isIntegerKey: boolean;
+  readonly parts: readonly KeyPart[];
+}
+
+const TABLE_CONSTRAINTS = ['constraint', 'primary', 'unique', 'check', 'foreign'];
+const AFTER_TYPE = [...TABLE_CONSTRAINTS, 'default', 'null', 'not', 'references', 'collate', 'as', 'deferrable'];
+
+function definitionOf([name, ...terms]: readonly Term[]): Definition {
+  const end = terms.findIndex(
+    (term, i) => isKeyword(term, ...AFTER_TYPE) || (isKeyword(term, 'generated') && isKeyword(terms[i + 1], 'always')),
+  );
+  const typeTerms = end === -1 ? terms : terms.slice(0, end);
+  const type = typeTerms.flatMap(term => (Array.isArray(term) ? [] : [nameOf(term)])).join(' ');
+  const hasIntegerType = typeTerms.length === 1 && fold(type) === 'integer';
+  return { name: nameOf(name), type, hasIntegerType, constraints: terms.slice(typeTerms.length) };
+}
+
+/** The last COLLATE clause counts. */
+function collationIn(terms: readonly Term[]): string | undefined {
+  const position = terms.findLastIndex(term => isKeyword(term, 'collate'));
+  return position === -1 ? undefined : fold(nameOf(terms[position + 1]));
+}
+
+const flat = (term: Term): Term[] => (Array.isArray(term) ? term.flatMap(flat) : [term]);
+
+function keyPart(column: Definition, collation: string | undefined, isDescending: boolean): KeyPart {
+  return { column, collation: collation ?? collationIn(column.constraints) ?? 'binary', isDescending };
+}
+
+function columnKeys(column: Definition): Key[] {
+  return column.constraints.flatMap((term, i, terms) => {
+    if (!isKeyword(term, 'primary', 'unique')) return [];
+    const isPrimary = isKeyword(term, 'primary');
+    const isDescending = isPrimary && isKeyword(terms[i + 2], 'desc');
+    // "INTEGER PRIMARY KEY DESC" is no alias of the rowid, unlike the same key in a table constraint.
+    const isIntegerKey = isPrimary && column.hasIntegerType && !isDescending;
+    return [{ isPrimary, isIntegerKey, parts: [keyPart(column, undefined, isDescending)] }];
+  });
+}
+
+function tableKeys(terms: readonly Term[], columns: readonly Definition[]): Key[] {
+  return terms.flatMap((term, i) => {
+    const isPrimary = isKeyword(term, 'primary');
+    const list = terms[i + (isPrimary ? 2 : 1)];
+    if (!isKeyword(term, 'primary', 'unique') || !Array.isArray(list)) return [];
+    const items = splitAtCommas(list).flatMap(item => {
+      const words = flat(item).filter(word => !isKeyword(word, 'autoincrement'));
+      const column = columns.find(({ name }) => fold(name) === fold(nameOf(words[0])));
+      return column === undefined ? [] : [{ column, words }];
+    });
+    const isIntegerKey = isPrimary && items.length === 1 && items[0]!.column.hasIntegerType;
+    const parts = items.map(({ column, words }) =>
+      keyPart(column, isIntegerKey ? undefined : collationIn(words), isKeyword(words.slice(1).at(-1), 'desc')),
+    );
+    return [{ isPrimary, isIntegerKey, parts }];
+  });
+}
+
+const isSamePart = (a: KeyPart, b: KeyPart | undefined): boolean =>
+  a.column === b?.column && a.collation === b.collation;
+
+/**
+ * Returns the leading fields of a WITHOUT ROWID table. Equivalent constraints share the index of the first one, with its
+ * sort order. An integer key gets its index last.
+ */
+function storedKey(primary: Key, keys: readonly Key[]): KeyPart[] {
+  const isEquivalent = ({ parts }: Key): boolean =>
+    parts.length === primary.parts.length && parts.every((part, i) => isSamePart(part, primary.parts[i]));
+  const { parts } = keys.find(key => !key.isIntegerKey && isEquivalent(key)) ?? primary;
+  return parts.filter((part, i) => parts.findIndex(other => isSamePart(part, other)) === i);
+}
+
+function defaultExpression(constraints: readonly Term[]): readonly Term[] {
+  // A foreign key can have the action SET DEFAULT.
+  const position = constraints.findLastIndex(
+    (term, i) => isKeyword(term, 'default') && !isKeyword(constraints[i - 1], 'set'),
+  );
+  return position === -1 ? [] : constraints.slice(position + 1);
+}
+
+const generatedAt = ({ constraints }: Definition): number => constraints.findIndex(term => isKeyword(term, 'as'));
+const isStored = (column: Definition): boolean =>
+  generatedAt(column) === -1 || isKeyword(column.constraints[generatedAt(column) + 2], 'stored');
+
+/** `hasSortOrders` is false for schema formats below 4, in which SQLite ignores DESC. */
+export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
+  const terms = termsOf(sql);
+  const body = terms.findIndex(term => Array.isArray(term));
+  const items = splitAtCommas(body === -1 ? [] : (terms[body] as Term[]));
+  const hasOption = (option: string): boolean => terms.slice(body + 1).some(term => isKeyword(term, option));
+  const withoutRowid = hasOption('without');
+  const declared = items.filter(([first]) => !isKeyword(first, ...TABLE_CONSTRAINTS)).map(definitionOf);
+  const keys = [...declared.flatMap(columnKeys), ...tableKeys(items.slice(declared.length).flat(), declared)];
+  const primary = keys.find(key => key.isPrimary);
+  const stored = declared.filter(isStored);
+  const leading = withoutRowid && primary !== undefined ? storedKey(primary, keys) : [];
+  const keyColumns = leading.map(part => part.column);
+  const fields = [...keyColumns, ...stored.filter(column => !keyColumns.includes(column))];
+  const alias = !withoutRowid && primary?.isIntegerKey === true ? primary.parts[0]!.column : undefined;
+  const columns = stored.map((column): Column => {
+    const { name, type, constraints } = column;
+    const affinity = hasOption('strict') && fold(type) === 'any' ? 'blob' : affinityOf(type);
+    const field = column === alias ? undefined : fields.indexOf(column);
+    const missing = defaultOf(defaultExpression(constraints), affinity);
+    return { name, type, affinity, isGenerated: generatedAt(column) !== -1, field, missing };
+  });
+  return {
+    columns,
+    key: [...new Set(primary?.parts.map(part => stored.indexOf(part.column)))],
+    withoutRowid,
+    orders: leading.map(({ collation, isDescending }) => ({ collation, isDescending: isDescending && hasSortOrders })),
+  };
+}

@@ -1,0 +1,125 @@
+/** Decodes and orders records, as in section 2 of SQLite's file format. */
+
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { endOfVarint, varint, type Cell, type DatabaseFile } from './file.ts';
+import { MalformedPageError, type Paused } from './view.ts';
+
+export type Value = null | bigint | number | string | Uint8Array;
+/** A value as it is stored. Text stays in bytes, because SQLite orders it by them and does not require valid UTF-8. */
+export type Field = null | bigint | number | { readonly text: Uint8Array } | Uint8Array;
+
+export interface KeyOrder {
+  /** In lower case. */
+  readonly collation: string;
+  readonly isDescending: boolean;
+}
+
+const FIXED_SIZES = [0, 1, 2, 3, 4, 6, 8, 8, 0, 0];
+const REAL = 7;
+const ZERO = 8;
+export const FIRST_BLOB = 12;
+
+/** Returns undefined for a serial type that does not exist. */
+export const sizeOfField = (type: number): number | undefined =>
+  type >= FIRST_BLOB ? Math.floor((type - FIRST_BLOB) / 2) : FIXED_SIZES[type];
+
+function decodeField(type: number, bytes: Uint8Array): Field {
+  if (type >= FIRST_BLOB) return type % 2 === 0 ? bytes : { text: bytes };
+  if (type >= ZERO) return BigInt(type - ZERO);
+  if (type === 0) return null;
+  if (bytes.length === 8) {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, 8);
+    if (type !== REAL) return view.getBigInt64(0);
+    return Number.isNaN(view.getFloat64(0)) ? null : view.getFloat64(0);
+  }
+  let value = (bytes[0]! << 24) >> 24;
+  for (let i = 1; i < bytes.length; i++) value = value * 256 + bytes[i]!;
+  return BigInt(value);
+}
+
+/** Returns the first fields of a record, or undefined if `record` does not hold them. */
+export function decodeRecord(record: Uint8Array, limit: number = Infinity): Field[] | undefined {
+  let position = endOfVarint(record, 0);
+  const headerEnd = varint(record, 0, position);
+  if (headerEnd > record.length) return undefined;
+  const fields: Field[] = [];
+  for (let offset = headerEnd; position < headerEnd && fields.length < limit;) {
+    const end = endOfVarint(record, position);
+    const type = varint(record, position, end);
+    const size = sizeOfField(type);
+    if (size === undefined || offset + size > record.length) return undefined;
+    fields.push(decodeField(type, record.subarray(offset, offset + size)));
+    offset += size;
+    position = end;
+  }
+  return fields;
+}
+
+/** Reads a cell's payload, and checks that it is a record. */
+export function* readRecord(file: DatabaseFile, cell: Cell): Paused<Uint8Array> {
+  const record = yield* file.payload(cell);
+  if (decodeRecord(record) === undefined) throw new MalformedPageError(cell.page.number, 'a record is invalid');
+  return record;
+}
+
+/** Returns the first fields of a cell. Reads overflow pages only if these fields reach into them. */
+export function* readKey(file: DatabaseFile, cell: Cell, count: number): Paused<Field[]> {
+  const local = cell.page.bytes.subarray(cell.payloadStart, cell.payloadEnd);
+  return decodeRecord(local, count) ?? decodeRecord(yield* readRecord(file, cell), count)!;
+}
+
+export const isText = (field: Field): field is { readonly text: Uint8Array } =>
+  typeof field === 'object' && field !== null && !(field instanceof Uint8Array);
+
+export const valueOf = (field: Field): Value => (isText(field) ? decodeUtf8(field.text) : field);
+
+type Collation = (a: Uint8Array, b: Uint8Array) => number;
+
+function binary(a: Uint8Array, b: Uint8Array): number {
+  for (let i = 0; i < a.length && i < b.length; i++) if (a[i] !== b[i]) return a[i]! - b[i]!;
+  return a.length - b.length;
+}
+
+const lower = (byte: number): number => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte);
+
+/** Like SQLite, this compares no characters after a NUL. */
+function nocase(a: Uint8Array, b: Uint8Array): number {
+  for (let i = 0; i < a.length && i < b.length; i++) {
+    const difference = lower(a[i]!) - lower(b[i]!);
+    if (difference !== 0) return difference;
+    if (a[i] === 0) break;
+  }
+  return a.length - b.length;
+}
+
+const trimmed = (text: Uint8Array): Uint8Array => text.subarray(0, text.findLastIndex(byte => byte !== 0x20) + 1);
+
+const COLLATIONS: ReadonlyMap<string, Collation> = new Map([
+  ['binary', binary],
+  ['nocase', nocase],
+  ['rtrim', (a, b) => binary(trimmed(a), trimmed(b))],
+]);
+
+export const isKnownOrder = ({ collation }: KeyOrder): boolean => COLLATIONS.has(collation);
+
+function rank(field: Field): number {
+  if (field === null) return 0;
+  if (typeof field !== 'object') return 1;
+  return isText(field) ? 2 : 3;
+}
+
+function compareFields(a: Field, b: Field, collation: string): number {
+  if (rank(a) !== rank(b) || a === null) return rank(a) - rank(b);
+  if (isText(a)) return COLLATIONS.get(collation)!(a.text, (b as typeof a).text);
+  if (a instanceof Uint8Array) return binary(a, b as Uint8Array);
+  return Number(a > (b as number)) - Number(a < (b as number));
+}
+
+/** Orders two keys of a WITHOUT ROWID table. Each order must be known. */
+export function compareKeys(a: readonly Field[], b: readonly Field[], orders: readonly KeyOrder[]): number {
+  for (const [i, { collation, isDescending }] of orders.entries()) {
+    const order = compareFields(a[i] ?? null, b[i] ?? null, collation);
+    if (order !== 0) return isDescending ? -order : order;
+  }
+  return 0;
+}

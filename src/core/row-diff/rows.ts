@@ -1,0 +1,104 @@
+/** The values and primary keys of the rows that a diff yields. */
+
+import { encodeHex } from '../../base/lib/bytes.ts';
+import { isSameBytes } from './file.ts';
+import type { LargeValue } from './large-values.ts';
+import { decodeRecord, isText, valueOf, type Field, type Value } from './record.ts';
+import type { Table } from './schema.ts';
+
+export interface Row {
+  /** The table in the row's version of the schema. */
+  readonly table: Table;
+  /** Undefined in a WITHOUT ROWID table. */
+  readonly rowid: bigint | undefined;
+  readonly record: Uint8Array;
+  /** Set if `record` has NULL in place of large values. */
+  readonly large?: LargeValues;
+}
+
+export interface LargeValues {
+  /** For each of the table's `columns`. A value that an update has not changed is the same object in both rows. */
+  readonly values: (LargeValue | undefined)[];
+  /** The size of the complete record. */
+  readonly recordBytes: number;
+}
+
+export interface RowChange {
+  /** Undefined for an inserted row. */
+  readonly before: Row | undefined;
+  /** Undefined for a deleted row. */
+  readonly after: Row | undefined;
+}
+
+export interface KeyedChange extends RowChange {
+  readonly kind: 'insert' | 'update' | 'delete';
+  readonly table: string;
+  /** The primary key, or the rowid if the table has none. */
+  readonly key: readonly Value[];
+}
+
+/** Like `valuesOf`, with text as its stored bytes. */
+export function fieldsOf({ table, rowid, record }: Row): Field[] {
+  const fields = decodeRecord(record)!;
+  return table.columns.map(({ field, missing, affinity }) => {
+    if (field === undefined) return rowid!;
+    const value = field < fields.length ? fields[field]! : missing;
+    // SQLite stores whole real numbers as integers, to save space.
+    return affinity === 'real' && typeof value === 'bigint' ? Number(value) : value;
+  });
+}
+
+/** Returns the value of each of the table's `columns`. */
+export const valuesOf = (row: Row): Value[] => fieldsOf(row).map(valueOf);
+
+function keyOf(row: Row): Field[] {
+  if (row.table.key.length === 0) return [row.rowid!];
+  const fields = fieldsOf(row);
+  return row.table.key.map(column => fields[column] ?? null);
+}
+
+function spell(field: Field): string {
+  if (isText(field)) return `text ${encodeHex(field.text)}`;
+  return field instanceof Uint8Array ? `blob ${encodeHex(field)}` : `${typeof field} ${field}`;
+}
+
+function isSameField(a: Field, b: Field): boolean {
+  if (isText(a)) return isText(b) && isSameBytes(a.text, b.text);
+  return a instanceof Uint8Array ? b instanceof Uint8Array && isSameBytes(a, b) : a === b;
+}
+
+export const hasSameLargeValues = (a: Row, b: Row): boolean =>
+  (a.large ?? b.large)?.values.every((_, i) => a.large?.values[i] === b.large?.values[i]) ?? true;
+
+export function hasSameValues(a: Row, b: Row): boolean {
+  const [these, those] = [fieldsOf(a), fieldsOf(b)];
+  const isSame = these.length === those.length && these.every((field, i) => isSameField(field, those[i]!));
+  return isSame && hasSameLargeValues(a, b);
+}
+
+/**
+ * Identifies rows by their declared primary key, because REPLACE and VACUUM can give a row another rowid. A changed key
+ * becomes a delete and an insert. Deletes come first, so that keys stay unique while the changes are applied in order.
+ */
+export function byPrimaryKey(changes: Iterable<RowChange>): KeyedChange[] {
+  const pairs = new Map<string, { table: string; key: Field[]; before?: Row; after?: Row }>();
+  const add = (row: Row | undefined, side: keyof RowChange): void => {
+    if (row === undefined) return;
+    const key = keyOf(row);
+    // Several rows of a table with rowids can have NULL in their primary key.
+    const identity = `${key.map(spell).join()},${key.includes(null) ? row.rowid : ''};${row.table.name}`;
+    pairs.set(identity, { table: row.table.name, key, ...pairs.get(identity), [side]: row });
+  };
+  for (const { before, after } of changes) {
+    add(before, 'before');
+    add(after, 'after');
+  }
+  const [deletes, others]: [KeyedChange[], KeyedChange[]] = [[], []];
+  for (const { table, key, before, after } of pairs.values()) {
+    const change = { table, key: key.map(valueOf), before, after };
+    if (after === undefined) deletes.push({ kind: 'delete', ...change });
+    else if (before === undefined) others.push({ kind: 'insert', ...change });
+    else if (!hasSameValues(before, after)) others.push({ kind: 'update', ...change });
+  }
+  return [...deletes, ...others];
+}

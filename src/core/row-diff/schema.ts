@@ -1,0 +1,81 @@
+/** Reads the tables of a database from its `sqlite_schema`. */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { fold } from '../../base/sql/quote.ts';
+import { isUtf16, readUint32 } from '../pages/index.ts';
+import { TreeCursor } from './cursor.ts';
+import { DatabaseFile } from './file.ts';
+import { layoutOf, type Layout } from './layout.ts';
+import { decodeRecord, valueOf } from './record.ts';
+import { isKeyword, nameOf, termsOf } from './terms.ts';
+import type { PageView, Paused } from './view.ts';
+
+export interface Table extends Layout {
+  readonly name: string;
+  readonly root: number;
+  readonly sql: string;
+  /** A shadow table holds the data of a virtual table. The names of internal tables begin with `sqlite_`. */
+  readonly kind: 'ordinary' | 'shadow' | 'internal';
+}
+
+export interface Schema {
+  readonly cookie: number;
+  /** By name. Virtual tables have no rows of their own, and are left out. */
+  readonly tables: ReadonlyMap<string, Table>;
+}
+
+export interface Version {
+  readonly view: PageView;
+  readonly schema: Schema;
+}
+
+/** A database without tables. Compared with it, every row is new. */
+export const EMPTY: Version = { view: { size: 0, page: () => undefined }, schema: { cookie: 0, tables: new Map() } };
+
+const SHADOW_SUFFIXES: readonly (readonly [module: RegExp, suffixes: readonly string[]])[] = [
+  [/^fts5$/, ['config', 'content', 'data', 'docsize', 'idx']],
+  [/^fts[34]$/, ['content', 'docsize', 'segdir', 'segments', 'stat']],
+  [/^(?:rtree|rtree_i32|geopoly)$/, ['node', 'parent', 'rowid']],
+];
+
+function shadowNames(name: string, sql: string): string[] {
+  const terms = termsOf(sql);
+  const module = fold(nameOf(terms[terms.findIndex(term => isKeyword(term, 'using')) + 1]));
+  const suffixes = SHADOW_SUFFIXES.find(([pattern]) => pattern.test(module))?.[1] ?? [];
+  return suffixes.map(suffix => `${fold(name)}_${suffix}`);
+}
+
+/** Reuses the layouts of an `earlier` schema for the tables that have not changed. Throws DqliteError for UTF-16. */
+export function* readSchema(view: PageView, earlier?: Schema): Paused<Schema> {
+  if (view.size === 0) return EMPTY.schema;
+  const file = yield* DatabaseFile.open(view);
+  // Only C dqlite creates such databases.
+  if (isUtf16(file.header))
+    throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but only UTF-8 is supported');
+  const rows: { name: string; root: number; sql: string }[] = [];
+  for (const cursor = new TreeCursor(file, 1, true); cursor.item !== undefined;) {
+    if (typeof cursor.item === 'number') {
+      yield* cursor.enter();
+      continue;
+    }
+    const [type, name, , root, sql] = decodeRecord(yield* cursor.take())!.map(valueOf);
+    if (type === 'table' && typeof name === 'string' && typeof sql === 'string')
+      rows.push({ name, root: typeof root === 'bigint' ? Number(root) : 0, sql });
+  }
+  const shadows = new Set(rows.flatMap(({ name, root, sql }) => (root === 0 ? shadowNames(name, sql) : [])));
+  const tables = new Map<string, Table>();
+  for (const row of rows.filter(({ root }) => root !== 0)) {
+    const known = earlier?.tables.get(row.name);
+    const layout = known?.sql === row.sql ? known : layoutOf(row.sql, readUint32(file.header, 44) >= 4);
+    const kind = shadows.has(fold(row.name)) ? 'shadow' : 'ordinary';
+    tables.set(row.name, { ...layout, ...row, kind: fold(row.name).startsWith('sqlite_') ? 'internal' : kind });
+  }
+  return { cookie: readUint32(file.header, 40), tables };
+}
+
+/** Returns the names of the tables that were created, dropped or altered. */
+export function changedTables(before: Schema, after: Schema): string[] {
+  if (before === after) return [];
+  const names = new Set([...before.tables.keys(), ...after.tables.keys()]);
+  return [...names].filter(name => before.tables.get(name)?.sql !== after.tables.get(name)?.sql);
+}

@@ -1,0 +1,170 @@
+/** Accepts connections up to a limit, and closes them when the node stops. */
+
+import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../base/host/types.ts';
+import { SQLITE_AUTH, SQLITE_BUSY } from '../../base/lib/sqlite-codes.ts';
+import { Multiplexer } from '../../protocol/multiplex/index.ts';
+import type { Failure } from './gateway-node.ts';
+import { RequestMemory } from './request-memory.ts';
+import { Inbound, type ClientHandler } from './inbound.ts';
+import type { Successor } from './stream.ts';
+
+export interface AcceptorOptions {
+  readonly net: Net;
+  readonly clock: Clock;
+  readonly maxConnections: number;
+  readonly maxRequestBytes: number;
+  /** The limit for buffered requests across all connections, in bytes. */
+  readonly maxBufferedBytes: number;
+  readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
+  /**
+   * Creates the handler for a rejected client. The handler responds to the first request with the reason, but still
+   * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
+   */
+  readonly refuse: (inbound: Inbound, reason: Failure) => ClientHandler;
+  /**
+   * Returns why the client on this connection must be rejected, for instance because of its certificate. Returns
+   * undefined for a client that is accepted. The acceptor itself checks `maxConnections`.
+   */
+  readonly refusal: (connection: Connection) => string | undefined;
+  /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
+  readonly complain: (peer: string, reason: string) => void;
+}
+
+/** When the node stops, running requests have this long to finish. */
+const SERVICE_MS = 500;
+/**
+ * After the last response, clients have this long to close their connections. Third-party clients may not notice the
+ * shutdown until their next request.
+ */
+const CLOSING_MS = 50;
+const POLL_MS = 2;
+/** At most this many rejected connections get a response. Any others are closed at once. */
+const MAX_REFUSALS = 100;
+
+/** The number of accepted channels on a multiplexed socket. */
+interface ChannelCount {
+  accepted: number;
+}
+
+export class Acceptor {
+  readonly #options: AcceptorOptions;
+  readonly #connections = new Set<Inbound>();
+  /** The number of open connections from rejected clients. */
+  #refusals = 0;
+  /** The number of connections that have switched to raft or HTTP. */
+  #peers = 0;
+  /** The number of sockets that have accepted channels. The channels count as connections instead of the socket. */
+  #carriers = 0;
+  #isLeaving = false;
+  readonly #memory: RequestMemory;
+  readonly #listeners: Listener[] = [];
+
+  constructor(options: AcceptorOptions) {
+    this.#options = options;
+    this.#memory = new RequestMemory(options.maxBufferedBytes);
+  }
+
+  get connectionCount(): number {
+    return this.#connections.size - this.#carriers;
+  }
+
+  /** Whether any request is running, or has arrived and waits for its turn. */
+  get isBusy(): boolean {
+    return [...this.#connections].some(inbound => inbound.isServing && (inbound.busy || inbound.peek() !== undefined));
+  }
+
+  /** Returns the address that it listens on. Rejects with DqliteError. */
+  async listen(address: string, net: Net = this.#options.net): Promise<string> {
+    const listener = await net.listen(address, connection => this.#accept(connection));
+    this.#listeners.push(listener);
+    return listener.address;
+  }
+
+  async #stopListening(): Promise<void> {
+    await Promise.all(this.#listeners.map(listener => listener.close()));
+  }
+
+  /**
+   * Moves all clients to other nodes without causing errors. Answers the requests that have arrived, then sends "not
+   * leader", which each client reads as the response to its next request. Resolves when all clients have disconnected,
+   * or after a timeout.
+   */
+  async leave(): Promise<void> {
+    const { clock } = this.#options;
+    this.#isLeaving = true;
+    await this.#stopListening();
+    for (const inbound of this.#connections) inbound.leave();
+    const startMs = clock.monotonicMs();
+    let servedMs = startMs;
+    while (this.#connections.size > this.#peers) {
+      const nowMs = clock.monotonicMs();
+      if ([...this.#connections].some(({ isServing }) => isServing)) servedMs = nowMs;
+      if (nowMs - startMs >= SERVICE_MS || nowMs - servedMs >= CLOSING_MS) return;
+      await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
+    }
+  }
+
+  /** Stops accepting and closes all connections. */
+  async close(): Promise<void> {
+    await this.#stopListening();
+    for (const inbound of this.#connections) inbound.drop();
+  }
+
+  /** `siblings` is set if the connection is a channel. */
+  #accept(connection: Connection, siblings?: ChannelCount): ConnectionHandlers {
+    const { clock, maxRequestBytes, handler, refuse, complain } = this.#options;
+    const refusal = this.#refusal(connection, siblings?.accepted === 0);
+    const counted = refusal === undefined ? siblings : undefined;
+    if (counted !== undefined && counted.accepted++ === 0) this.#carriers++;
+    let isRefused = refusal !== undefined;
+    let isPeer = false;
+    const inbound = new Inbound(connection, {
+      clock,
+      maxRequestBytes,
+      memory: this.#memory,
+      isRefused,
+      unknown: reason => complain(connection.peer, reason),
+      handler: refusal === undefined ? handler : (refused): ClientHandler => refuse(refused, refusal),
+      takenOver: () => {
+        isPeer = true;
+        this.#peers++;
+        if (isRefused) this.#refusals--;
+        isRefused = false;
+      },
+      multiplex: socket => this.#multiplex(socket),
+      closed: gone => {
+        this.#connections.delete(gone);
+        if (counted !== undefined && --counted.accepted === 0) this.#carriers--;
+        if (isRefused) this.#refusals--;
+        if (isPeer) this.#peers--;
+      },
+    });
+    this.#connections.add(inbound);
+    if (isRefused && ++this.#refusals > MAX_REFUSALS) inbound.drop();
+    return inbound;
+  }
+
+  #multiplex(socket: Connection): Successor {
+    const { clock, complain } = this.#options;
+    const count = { accepted: 0 };
+    return new Multiplexer(socket, clock, {
+      mayAccept: () =>
+        !this.#isLeaving &&
+        (this.#refusals < MAX_REFUSALS || this.#refusal(socket, count.accepted === 0) === undefined),
+      accept: channel => this.#accept(channel, count),
+      complain: reason => complain(socket.peer, reason),
+    });
+  }
+
+  /** `replacesSocket`: the connection is its socket's only channel, so the number of connections stays the same. */
+  #refusal(connection: Connection, replacesSocket: boolean): Failure | undefined {
+    const message = this.#options.refusal(connection);
+    if (message !== undefined) return { code: SQLITE_AUTH, message };
+    const { maxConnections } = this.#options;
+    if (replacesSocket || this.connectionCount - this.#refusals - this.#peers < maxConnections) return undefined;
+    return {
+      code: SQLITE_BUSY,
+      message: `too many connections: this node's limit is ${maxConnections} (maxConnections)`,
+    };
+  }
+}

@@ -1,0 +1,257 @@
+/**
+ * Sends a database, and then every committed change, to a mirror in another process on this machine (wire spec section
+ * 3.26). The sender tracks only which pages have changed, and sends their latest contents when the connection is
+ * writable, so a stalled mirror costs no memory. A partial mirror gets the numbers of the changed pages, and the pages
+ * that it requests (design rules, "Partial mirrors").
+ */
+
+import {
+  bytesKey,
+  DatabaseImage,
+  nameDefect,
+  SqliteError,
+  type ReplicatedDatabase,
+  type Engine,
+  type Session,
+} from '../engine/index.ts';
+import type { Connection } from '../../base/host/types.ts';
+import { uint32At, Writer } from '../../base/lib/bytes.ts';
+import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
+import { packPages, PAGE_SIZE, type Batch } from '../pages/index.ts';
+import { copyOption, encodeResponse, FETCH_FLAG, FOLLOW_PARTIAL, type Request } from '../../protocol/wire/index.ts';
+import type { GatewayNode, Requester } from './gateway-node.ts';
+import type { Successor } from './stream.ts';
+
+/** Pages in one message. */
+const PIECE_PAGES = 64;
+/** If more pages change between two updates, a partial mirror discards its cache. */
+const MAX_CHANGED = 16_384;
+/** Yield to other clients after this many messages. */
+const PIECES_AT_ONCE = 4;
+/** Sending pauses while more than this many bytes are pending. */
+const MAX_PENDING_BYTES = 2 ** 20;
+/** The session runs no statements, so its dialect does not matter. */
+const DIALECT = { storedValues: false, strictNames: false, isLocal: true };
+
+/** One state of the database, while its pages are being sent. */
+interface Sending {
+  readonly image: DatabaseImage;
+  readonly index: number;
+  readonly pages: readonly number[];
+  readonly forgets: boolean;
+  position: number;
+}
+
+export class CopySender implements Successor {
+  readonly #connection: Connection;
+  readonly #node: GatewayNode;
+  /** Keeps the database open, and is closed when the client loses read permission. */
+  readonly #session: Session;
+  readonly #database: ReplicatedDatabase;
+  readonly #writer = new Writer();
+  /** The pages that have changed since they were sent. */
+  readonly #changed = new Set<number>();
+  /** The size above which the mirror becomes partial. Infinity if the client does not support that. */
+  readonly #maxPages: number;
+  #isPartial = false;
+  /** Whether the partial mirror must treat every page as changed. */
+  #hasAllChanged = false;
+  /** The pages that the partial mirror is waiting for. */
+  #fetch: { readonly first: number; readonly count: number } | undefined = undefined;
+  /** The word that is being received, and how many of its bytes have arrived. */
+  readonly #word = new Uint8Array(8);
+  #wordBytes = 0;
+  /** SQLite must parse the schema again, although its cookie may be the same. */
+  #forgets = false;
+  #sending: Sending | undefined = undefined;
+  /** The log index that the client is waiting for. */
+  #wanted = 0;
+  #isScheduled = false;
+  #isClosed = false;
+  readonly #ends: (() => void)[] = [];
+
+  /** Returns a function that starts sending. Throws SqliteError if the client cannot have a mirror. */
+  static prepare(
+    node: GatewayNode,
+    { user, peer }: Requester,
+    { name, maxBytes }: Extract<Request, { kind: 'follow' }>,
+  ): (connection: Connection) => CopySender {
+    const defect = nameDefect(name);
+    if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
+    if (!node.getsData(node.id))
+      throw new SqliteError(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
+    const key = bytesKey(name);
+    const { engine } = node;
+    const session = engine.open(key, DIALECT, user, peer);
+    const { committedBytes } = databaseOf(engine, key);
+    const acceptsPartial = maxBytes % 2 === FOLLOW_PARTIAL;
+    const maxPages = acceptsPartial ? Math.floor(maxBytes / PAGE_SIZE) : Infinity;
+    if (acceptsPartial || committedBytes <= maxBytes) {
+      return connection => new CopySender(connection, node, key, session, maxPages);
+    }
+    session.forget(new SqliteError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
+    throw new SqliteError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
+  }
+
+  private constructor(connection: Connection, node: GatewayNode, key: string, session: Session, maxPages: number) {
+    this.#maxPages = maxPages;
+    this.#connection = connection;
+    this.#node = node;
+    this.#session = session;
+    this.#database = databaseOf(node.engine, key);
+    const { changes, store } = this.#database;
+    const size = store.sizeAt(store.committed);
+    this.#track({ size, pages: size > maxPages ? [] : Array.from({ length: size }, (_, i) => i + 1) });
+    const listener = {
+      committed: ({ batch }: { readonly batch: Batch }) => {
+        this.#track(batch);
+        this.#later();
+      },
+      schemaForgotten: () => (this.#forgets = true),
+    };
+    changes.listen(listener);
+    const applied = (): void => {
+      if (this.#wanted > 0) this.#later();
+    };
+    this.#ends.push(() => changes.ignore(listener), node.readerCame(), node.whenApplied(applied));
+    this.#later();
+  }
+
+  #track({ size, pages }: Pick<Batch, 'size' | 'pages'>): void {
+    if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#hasAllChanged = true;
+    if (this.#isPartial && this.#changed.size + pages.length > MAX_CHANGED) this.#hasAllChanged = true;
+    if (this.#hasAllChanged) this.#changed.clear();
+    else for (const page of pages) this.#changed.add(page);
+  }
+
+  get #hasNews(): boolean {
+    return this.#changed.size > 0 || this.#hasAllChanged || this.#fetch !== undefined;
+  }
+
+  /** The client sends words: the log index or the pages that it is waiting for. Only the latest of each kind counts. */
+  received(bytes: Uint8Array): void {
+    for (const byte of bytes) {
+      this.#word[this.#wordBytes++] = byte;
+      if (this.#wordBytes < 8) continue;
+      this.#wordBytes = 0;
+      const [low, high] = [uint32At(this.#word, 0), uint32At(this.#word, 4)];
+      if (high < FETCH_FLAG) this.#wanted = high * 2 ** 32 + low;
+      else if (this.#isPartial) this.#fetch = { first: low, count: Math.min(high - FETCH_FLAG, PIECE_PAGES) };
+    }
+    this.#later();
+  }
+
+  /** Sends the changes after the current event loop turn has applied its entries. */
+  #later(): void {
+    if (this.#isScheduled || this.#sending !== undefined) return;
+    this.#isScheduled = true;
+    this.#node.clock.defer(() => {
+      this.#isScheduled = false;
+      if (!this.#isClosed && this.#sending === undefined) this.#begin();
+    });
+  }
+
+  #begin(): void {
+    if (this.#session.isClosed) return this.#connection.destroy();
+    const index = this.#node.appliedIndex();
+    const isReached = this.#wanted > 0 && this.#wanted <= index;
+    if (!this.#hasNews && !isReached) return;
+    // `drained` resumes sending.
+    if (this.#isPartial && this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
+    if (isReached) this.#wanted = 0;
+    const image = new DatabaseImage(this.#database, this.#node.engine);
+    if (this.#isPartial) return this.#sendPartial(image, index);
+    const pages = [...this.#changed].filter(page => page <= image.pageCount);
+    this.#sending = { image, index, pages, forgets: this.#forgets, position: 0 };
+    this.#changed.clear();
+    this.#forgets = false;
+    this.#send();
+  }
+
+  /** Sends one message, so that the pages and the list of changes belong to the same version. */
+  #sendPartial(image: DatabaseImage, index: number): void {
+    const exists = (page: number): boolean => page >= 1 && page <= image.pageCount;
+    const changed = [...this.#changed].filter(exists);
+    const { first, count } = this.#fetch ?? { first: 0, count: 0 };
+    // The page that the client is blocked on comes last, so that the others cannot displace it from the cache.
+    const fetched = Array.from({ length: count }, (_, i) => first + count - 1 - i).filter(exists);
+    const listed = this.#hasAllChanged ? [0] : changed;
+    const options = copyOption.partial | copyOption.last | (this.#forgets ? copyOption.newSchema : 0);
+    this.#changed.clear();
+    this.#hasAllChanged = this.#forgets = false;
+    this.#fetch = undefined;
+    try {
+      const pages = packPages([...(changed.length <= PIECE_PAGES ? changed : []), ...fetched], page =>
+        image.page(page),
+      );
+      const bytes = new Uint8Array(8 + 8 * listed.length + pages.length);
+      const view = new DataView(bytes.buffer);
+      for (const [i, word] of [listed.length, ...listed].entries()) view.setUint32(8 * i, word, true);
+      bytes.set(pages, bytes.length - pages.length);
+      this.#write(index, image.pageCount, options, bytes);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      // A page is unreadable.
+      this.#connection.destroy();
+    } finally {
+      image.release();
+    }
+  }
+
+  #write(index: number, size: number, options: number, pages: Uint8Array): void {
+    encodeResponse(this.#writer, { kind: 'copy', member: this.#node.id, index, size, options, pages });
+    this.#connection.send(this.#writer.copy());
+    this.#writer.clear();
+  }
+
+  #send(): void {
+    for (let pieces = 0; this.#sending !== undefined && pieces < PIECES_AT_ONCE; pieces++) {
+      // `drained` resumes sending.
+      if (this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
+      try {
+        this.#sendPiece(this.#sending);
+      } catch (error) {
+        if (!(error instanceof SqliteError)) throw error;
+        // The client lost read permission, or read so slowly that the old version used too much memory.
+        return this.#connection.destroy();
+      }
+    }
+    if (this.#sending !== undefined) this.#node.clock.defer(() => this.#send());
+  }
+
+  #sendPiece(sending: Sending): void {
+    const { image, index, pages, position, forgets } = sending;
+    const piece = pages.slice(position, position + PIECE_PAGES);
+    sending.position += piece.length;
+    const isLast = sending.position === pages.length;
+    const options = (isLast ? copyOption.last : 0) | (forgets ? copyOption.newSchema : 0);
+    this.#write(
+      index,
+      image.pageCount,
+      options,
+      packPages(piece, page => image.page(page)),
+    );
+    if (!isLast) return;
+    image.release();
+    this.#sending = undefined;
+    if (this.#hasNews || this.#wanted > 0) this.#later();
+  }
+
+  drained(): void {
+    if (this.#isClosed) return;
+    if (this.#sending === undefined) this.#later();
+    else this.#send();
+  }
+
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    for (const end of this.#ends) end();
+    this.#sending?.image.release();
+    this.#sending = undefined;
+    this.#session.forget(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
+    this.#connection.destroy();
+  }
+}
+
+const databaseOf = (engine: Engine, key: string): ReplicatedDatabase => engine.databases.get(key)!;

@@ -1,0 +1,452 @@
+/**
+ * Implements the requests of one client connection (wire spec sections 3 to 5). Where versions of C dqlite differ, this
+ * file follows 1.18.6.
+ */
+
+import { parseEpoch, type Epoch } from '../../protocol/lease/index.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import {
+  DQLITE_PARSE,
+  SQLITE_BUSY,
+  SQLITE_CANTOPEN,
+  SQLITE_ERROR,
+  SQLITE_IOERR_NOT_LEADER,
+  SQLITE_MISUSE,
+} from '../../base/lib/sqlite-codes.ts';
+import {
+  bytesKey,
+  missingDatabase,
+  nameDefect,
+  executionRequest,
+  noDatabase,
+  noStatement,
+  SqliteError,
+  type Answer,
+  type RowSource,
+  type Session,
+} from '../engine/index.ts';
+import {
+  encodeResponse,
+  setTransactionStatus,
+  writeEmpty,
+  writeFailure,
+  writeResult,
+  type Request,
+} from '../../protocol/wire/index.ts';
+import { CopySender } from './copy-sender.ts';
+import { answerDriverRequest } from './driver-requests.ts';
+import { DatabaseWatchSender } from './database-watch-sender.ts';
+import { DumpStream, type PieceSource } from './dump.ts';
+import { agree, type Agreement } from './features.ts';
+import { FeedSender, retain } from './feed-sender.ts';
+import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
+import { LiveSender } from './live-sender.ts';
+import { answerNodeRequest } from './node-requests.ts';
+import { prepareRefusal } from './prepare-refusal.ts';
+import { FileReceiver } from './receiver.ts';
+import type { ClientStream } from './stream.ts';
+
+/** Sent in the response to CLIENT, as C dqlite does. Nothing enforces it. */
+const HEARTBEAT_TIMEOUT_MS = 15_000;
+/** The maximum delay that a timer supports. */
+const MAX_TIME_MS = 2 ** 31 - 1;
+
+/** The requests that switch a connection to a protocol that channels do not carry. */
+const TAKEOVERS = new Set<Request['kind']>(['connect', 'http', 'follow', 'multiplex']);
+
+type StatementRequest = Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
+
+const BEGIN_IMMEDIATE = encodeUtf8('BEGIN IMMEDIATE');
+
+/** Sends the response to the running request. Each method ends the request. */
+export interface Responder {
+  readonly isGone: boolean;
+  /** Sends the response that has been encoded in the node's output buffer. */
+  sendAnswer(): void;
+  stream(source: PieceSource): void;
+  rows(source: RowSource): void;
+}
+
+export class Dispatcher implements Answer {
+  session: Session | undefined = undefined;
+  request: Request | undefined = undefined;
+  readonly #responder: Responder;
+  readonly #inbound: ClientStream;
+  readonly #node: GatewayNode;
+  readonly #legacy: boolean;
+  readonly #requester: Requester;
+  /**
+   * The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards.
+   */
+  #agreement: Omit<Agreement, 'granted'>;
+  /** Set if the client uses local reads. Must be called when the client disconnects. */
+  #readerGone: (() => void) | undefined = undefined;
+  /** The name of the database that the client opened last, as a byte string. */
+  #key: string | undefined = undefined;
+  readonly #receiver: FileReceiver;
+  /** Set if the client belongs to a supervised application. */
+  #epoch: Epoch | undefined = undefined;
+  /** Whether the last LEADER response named this node. If so, the client expects the leader's data. */
+  #hasClaimedToLead = false;
+
+  constructor(responder: Responder, inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
+    this.#responder = responder;
+    this.#inbound = inbound;
+    this.#node = node;
+    this.#legacy = legacy;
+    this.#requester = requester;
+    this.#receiver = new FileReceiver(node.engine, requester.user);
+    const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
+    this.#agreement = {
+      dialect,
+      statesKeptRows: false,
+      hasLockTimeout: false,
+      reportsTransaction: false,
+      hasLazyBegin: false,
+    };
+  }
+
+  close(): void {
+    this.#receiver.close();
+    this.#readerGone?.();
+    this.session?.forget(noDatabase());
+  }
+
+  /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */
+  reportTransaction(): void {
+    const { session } = this;
+    if (!this.#agreement.reportsTransaction || session === undefined || session.isClosed) return;
+    setTransactionStatus(this.#node.writer, session.transactionStatus);
+  }
+
+  // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
+  dispatch(request: Request): void {
+    this.request = request;
+    const node = this.#node;
+    if (this.#inbound.isChannel && TAKEOVERS.has(request.kind)) {
+      return this.fail(
+        SQLITE_MISUSE,
+        `${request.kind.toUpperCase()} is not allowed on a channel: use a separate socket`,
+      );
+    }
+    switch (request.kind) {
+      case 'client': {
+        node.greeted(request.id);
+        const agreement = agree(request.id, request.features, node.clusterId());
+        if (agreement !== undefined) this.#agreement = agreement;
+        if (agreement?.dialect.isLocal === true) this.#readerGone ??= node.readerCame();
+        const { features, cluster } = agreement?.granted ?? {};
+        return this.#respond({ kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
+      }
+      case 'epoch':
+        return this.#setEpoch(request.epoch);
+      case 'open':
+        return this.#whenServing(() => this.#attempt(() => this.#open(request)));
+      case 'prepare':
+        return this.#whenServing(() => this.#execute(request));
+      case 'execSql':
+      case 'querySql':
+      case 'exec':
+      case 'query': {
+        const begins = this.#agreement.hasLazyBegin && this.#inbound.transactionStatus === 'open';
+        return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request)));
+      }
+      case 'finalize':
+        return this.#attempt(() => this.#finalize(request.database, request.statement));
+      case 'interrupt':
+        return this.#answerEmpty();
+      case 'connect':
+        return this.#inbound.takeOver(connection =>
+          node.peerConnected(connection, { id: request.id, address: request.address }, request.cluster),
+        );
+      case 'http':
+        return this.#inbound.takeOver(connection => node.httpConnected(connection));
+      case 'multiplex':
+        return this.#multiplex();
+      case 'dump':
+        return this.#dump(request.name);
+      case 'upload':
+        return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
+      case 'fork':
+        return this.#whenServing(() => this.#attempt(() => this.#fork(request)));
+      case 'changes':
+        return this.#whenServing(() => this.#attempt(() => this.#shipPages(request)));
+      case 'session':
+      case 'tag':
+      case 'outcome':
+        return this.#whenServing(() => this.#answerDriver(request));
+      case 'follow':
+        return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
+      case 'watch':
+        return this.#attempt(() => this.#watch(request));
+      case 'live':
+        return this.#attempt(() => this.#serveLive(request));
+      case 'retain':
+        return this.#attempt(() => this.#respond(retain(node, this.#requester, request.json)));
+      case 'heartbeat':
+        // Unreachable: `decodeRequest` rejects this request.
+        return this.fail(DQLITE_PARSE, 'unrecognized request type');
+      case 'readIndex':
+        if (this.#answerIndexUnderLock(request.id)) return;
+        break;
+      case 'leader':
+        this.#hasClaimedToLead = node.leader()?.id === node.id;
+        break;
+      default:
+    }
+    return answerNodeRequest(request, node, this.#requester, this.#legacy, this.#respond);
+  }
+
+  /**
+   * Answers READINDEX for a transaction that holds the write lock while the database has no uncommitted changes. No
+   * leadership check is needed, because the transaction's first read and its COMMIT perform one. Returns false for any
+   * other READINDEX.
+   */
+  #answerIndexUnderLock(member: bigint): boolean {
+    const node = this.#node;
+    const session = this.#openSession();
+    if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
+    if (!node.getsData(member)) return false;
+    const index = node.commitIndex();
+    // A 0.3.0 client skips waiting for this index if its own node still claims to be the leader. Assume that the client
+    // has caught up only if that node knows the current leader.
+    if (node.knowsThisLeader(member)) session.client.assumedBase = index;
+    this.#respond({ kind: 'readIndex', index });
+    return true;
+  }
+
+  /** Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
+  #dump(name: Uint8Array): void {
+    const { engine, archived } = this.#node;
+    const key = bytesKey(name);
+    const send = (refusal?: SqliteError): void => {
+      if (this.#responder.isGone) return;
+      if (refusal !== undefined) return this.failed(refusal);
+      this.#attempt(() =>
+        this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.image(key, this.#requester.user))),
+      );
+    };
+    if (this.#hasClaimedToLead) engine.whenCurrent(() => engine.whenSendable(send), key);
+    else send();
+  }
+
+  /** Runs `work`, and sends any SqliteError that it throws as the response. */
+  #attempt(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      this.failed(error);
+    }
+  }
+
+  /**
+   * Runs `work` if this node is the leader, and rejects the request otherwise. A newly elected leader delays `work`
+   * until it can serve requests. If the client uses local reads, any node with a replica runs `work`.
+   */
+  #whenServing(work: () => void): void {
+    const { engine } = this.#node;
+    if (this.#agreement.dialect.isLocal === true) {
+      if (this.#node.getsData(this.#node.id)) return engine.whenReadable(() => this.#responder.isGone || work());
+      return this.fail(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
+    }
+    if (engine.isReady) return work();
+    engine.whenReady(() => {
+      if (this.#responder.isGone) return;
+      const refusal = engine.refusal();
+      if (refusal === undefined) work();
+      else this.failed(refusal);
+    });
+  }
+
+  #setEpoch(text: string): void {
+    if (this.#epoch !== undefined || this.#key !== undefined || this.#receiver.isReceiving) {
+      return this.fail(SQLITE_MISUSE, 'EPOCH can be sent only once, before OPEN and UPLOAD');
+    }
+    this.#epoch = parseEpoch(text);
+    if (this.#epoch === undefined) return this.fail(SQLITE_MISUSE, 'invalid epoch: expected NAME:NUMBER');
+    return this.#answerEmpty();
+  }
+
+  #multiplex(): void {
+    if (this.#key !== undefined || this.#receiver.isReceiving) {
+      return this.fail(SQLITE_MISUSE, 'MULTIPLEX must be sent before OPEN and UPLOAD');
+    }
+    writeEmpty(this.#node.writer);
+    this.#inbound.send(this.#node.writer);
+    this.#inbound.multiplex();
+  }
+
+  #open(request: Extract<Request, { kind: 'open' }>): void {
+    const { name, flags } = request;
+    if (this.#openSession() !== undefined) {
+      return this.fail(SQLITE_BUSY, 'a database for this connection is already open');
+    }
+    const defect = nameDefect(name);
+    if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
+    this.#key = bytesKey(name);
+    const { user, peer } = this.#requester;
+    this.#node.archived?.prepare(this.#key);
+    if (this.#agreement.dialect.mustExist === true && !this.#requireDatabase(this.#key, request)) return;
+    this.session = this.#node.engine.open(this.#key, { ...this.#agreement.dialect, epoch: this.#epoch }, user, peer);
+    if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
+    return this.#respond({ kind: 'db', database: 0 });
+  }
+
+  /** Returns true if the database exists. Otherwise it rejects the request, or repeats it once that is certain. */
+  #requireDatabase(key: string, request: Extract<Request, { kind: 'open' }>): boolean {
+    const { engine, clock, archived } = this.#node;
+    engine.rights.check(this.#requester.user, key, 'read');
+    const database = engine.databases.get(key);
+    const missing = (): SqliteError => missingDatabase(decodeUtf8(request.name));
+    if (database?.isExistenceUncertain === true)
+      database.whenAllCommitted(() => clock.defer(() => this.#responder.isGone || this.dispatch(request)));
+    else if (archived !== undefined || engine.catalog.exists(key)) return true;
+    else if (this.#agreement.dialect.isLocal === true) this.failed(missing());
+    // A deposed leader may not have the database yet.
+    else engine.whenSendable(error => this.failed(error ?? missing()));
+    return false;
+  }
+
+  /**
+   * Returns the session, or undefined if there is none or the server has closed it, for example after losing
+   * leadership. The client must then send OPEN again.
+   */
+  #openSession(): Session | undefined {
+    if (this.session?.isClosed === true) this.session = undefined;
+    return this.session;
+  }
+
+  /** If BEGIN fails, its error is the response, and the statement does not run (design rules, "Lazy BEGIN"). */
+  #beginAndExecute(request: StatementRequest): void {
+    const session = this.#sessionOf(request);
+    session?.execute(executionRequest(session.text(BEGIN_IMMEDIATE), 'script', undefined), {
+      result: () => this.#whenServing(() => this.#execute(request)),
+      failed: error => this.failed(error),
+      prepared: () => assert(false, 'BEGIN is not prepared'),
+      rows: () => assert(false, 'BEGIN returns no rows'),
+    });
+  }
+
+  /** Returns undefined after it has rejected the request. */
+  #sessionOf(request: StatementRequest): Session | undefined {
+    const session = request.database === 0 ? this.#openSession() : undefined;
+    if (session === undefined) this.failed(this.#node.engine.rights.whyClosed(this.#requester.user, this.#key));
+    return session;
+  }
+
+  #execute(request: StatementRequest): void {
+    const session = this.#sessionOf(request);
+    if (session === undefined) return;
+    switch (request.kind) {
+      case 'exec':
+      case 'query': {
+        const prepared = session.prepared(request.statement);
+        if (prepared === undefined) return this.failed(noStatement());
+        return session.execute(executionRequest(prepared, request.kind, request.parameters), this);
+      }
+      case 'execSql':
+      case 'querySql': {
+        const { sql, parameters } = request;
+        const mode = request.kind === 'execSql' ? 'script' : 'query';
+        return session.execute(executionRequest(session.text(sql), mode, parameters), this);
+      }
+      case 'prepare': {
+        const refusal = prepareRefusal(this.#node.engine, session, request.sql.length);
+        if (refusal !== undefined) return this.fail(SQLITE_ERROR, refusal);
+        const text = session.text(request.sql);
+        const mayHaveTail = request.schema === 1;
+        return session.execute(executionRequest(text, 'prepare', undefined, { mayHaveTail }), this);
+      }
+    }
+  }
+
+  #finalize(database: number, statement: number): void {
+    const session = database === 0 ? this.#openSession() : undefined;
+    if (session === undefined) return this.failed(noDatabase());
+    session.finalize(statement);
+    return this.#answerEmpty();
+  }
+
+  #shipPages(request: Extract<Request, { kind: 'changes' }>): void {
+    const session = request.database === 0 ? this.#openSession() : undefined;
+    if (session === undefined) throw noDatabase();
+    session.shipPages(request, this.#node.commitIndex());
+    this.#answerEmpty();
+  }
+
+  #answerDriver(request: Parameters<typeof answerDriverRequest>[0]): void {
+    const session = this.#openSession();
+    if (session === undefined || session.isLocal) return this.failed(noDatabase());
+    answerDriverRequest(request, session, this.#node, this.#respond);
+  }
+
+  #watch(request: Extract<Request, { kind: 'watch' }>): void {
+    const sender = request.name.length === 0 ? DatabaseWatchSender : FeedSender;
+    this.#inbound.takeOver(sender.prepare(this.#node, this.#requester, request));
+  }
+
+  #serveLive(request: Extract<Request, { kind: 'live' }>): void {
+    const { strictNames } = this.#agreement.dialect;
+    this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, strictNames));
+  }
+
+  #receive(piece: Extract<Request, { kind: 'upload' }>): void {
+    this.#receiver.add(piece, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
+  }
+
+  #fork({ name, source }: Extract<Request, { kind: 'fork' }>): void {
+    const defect = nameDefect(name) ?? nameDefect(source);
+    if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
+    this.#node.engine.forks.request({
+      source: bytesKey(source),
+      target: bytesKey(name),
+      user: this.#requester.user,
+      fenced: () => this.#node.engine.epochs.refusal(this.#epoch),
+      finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
+    });
+  }
+
+  prepared(parameterCount: number, tail: number): void {
+    const request = this.request;
+    const session = this.#openSession();
+    if (request?.kind !== 'prepare') return;
+    if (session === undefined) return this.failed(noDatabase());
+    // Copy the SQL, because a view would keep the whole receive buffer alive.
+    const sql = new Uint8Array(request.sql.subarray(0, tail));
+    const statement = session.addPrepared(session.text(sql));
+    const tailOffset = request.schema === 1 ? tail : undefined;
+    this.#respond({ kind: 'stmt', database: 0, statement, parameterCount, tailOffset });
+  }
+
+  result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void {
+    writeResult(this.#node.writer, lastInsertId, changes, newRowids);
+    this.#responder.sendAnswer();
+  }
+
+  failed(error: SqliteError): void {
+    writeFailure(this.#node.writer, error.code, error.message, error.keptRows && this.#agreement.statesKeptRows);
+    this.#responder.sendAnswer();
+  }
+
+  rows(source: RowSource): void {
+    this.#responder.rows(source);
+  }
+
+  readonly #respond: Respond = response => {
+    if (!('kind' in response)) return this.fail(response.code, response.message);
+    encodeResponse(this.#node.writer, response);
+    this.#responder.sendAnswer();
+  };
+
+  #answerEmpty(): void {
+    writeEmpty(this.#node.writer);
+    this.#responder.sendAnswer();
+  }
+
+  fail(code: number, message: string): void {
+    writeFailure(this.#node.writer, code, message);
+    this.#responder.sendAnswer();
+  }
+}

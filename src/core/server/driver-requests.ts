@@ -1,0 +1,56 @@
+/**
+ * Answers the requests that let a driver preserve one logical SQLite connection across leader changes: SESSION, TAG and
+ * OUTCOME (wire spec sections 3.27 to 3.29).
+ */
+
+import { noDatabase, Session } from '../engine/index.ts';
+import { outcomeState, sessionOption, type Request } from '../../protocol/wire/index.ts';
+import type { GatewayNode, Respond } from './gateway-node.ts';
+
+type DriverRequest = Extract<Request, { kind: 'session' | 'tag' | 'outcome' }>;
+
+/** The node must be the leader. Calls `respond` once, possibly later. */
+export function answerDriverRequest(
+  request: DriverRequest,
+  session: Session,
+  node: GatewayNode,
+  respond: Respond,
+): void {
+  const { client } = session;
+  if (request.kind === 'outcome') return answerOutcome(request, session, node, respond);
+  if (request.kind === 'session') {
+    client.keepsIdleLock = (request.options & sessionOption.keepsIdleLock) !== 0;
+    client.takeCounters({ ...request, totalChanges: client.totalChanges });
+    return respond({ kind: 'empty' });
+  }
+  client.tag = { writer: request.writer, sequence: request.sequence };
+  const { lastInsertId, changes } = client;
+  return respond({ kind: 'tagged', index: node.commitIndex(), lastInsertId, changes });
+}
+
+/** "Not committed" must be final, so first make sure that no part of the request can still commit. */
+function answerOutcome(
+  request: Extract<Request, { kind: 'outcome' }>,
+  session: Session,
+  node: GatewayNode,
+  respond: Respond,
+): void {
+  const { engine } = node;
+  const { database } = session.client;
+  for (const other of database.sessions) {
+    if (other !== session && other instanceof Session && other.client.tag?.writer === request.writer) {
+      other.forget(noDatabase());
+    }
+  }
+  engine.guard(() => database.closeGroup());
+  database.whenSendable(database.store.newest, false, error => {
+    // An entry may survive a restart even though its disk write failed.
+    const refusal = error ?? engine.writeRefusal();
+    if (refusal !== undefined) return respond(refusal);
+    const found = engine.receipts.find(database.key, request, request.since);
+    const answer = { kind: 'outcome', index: node.commitIndex() } as const;
+    if (typeof found === 'string')
+      return respond({ ...answer, state: outcomeState[found], tail: 0, response: new Uint8Array() });
+    return respond({ ...answer, state: outcomeState.committed, tail: found.tail, response: found.response });
+  });
+}

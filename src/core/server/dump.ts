@@ -1,0 +1,82 @@
+/**
+ * Answers DUMP: sends a database as a file, piece by piece (wire spec section 4.5). C dqlite's clients expect a second
+ * file, the WAL. It is empty, because the first file has everything.
+ */
+
+import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError, type DatabaseImage, type RowSource } from '../engine/index.ts';
+import { MAX_BODY_WORDS, responseType, writeHeader } from '../../protocol/wire/index.ts';
+
+/** C dqlite shortens file names to this many bytes. */
+const MAX_FILE_NAME_SIZE = 1019;
+const WAL_SUFFIX = encodeUtf8('-wal');
+
+/** A response that is sent in chunks: rows or a dump. Unless `mayStop` is set, only a disconnect can cut it short. */
+export type PieceSource = Omit<RowSource, 'whenSendable'>;
+
+export type DumpedDatabase = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'release'>;
+
+export class DumpStream implements PieceSource {
+  readonly #image: DumpedDatabase;
+  readonly #pages: Iterator<Uint8Array>;
+  /** A dump is one message, which must be complete. */
+  readonly mayStop = false;
+  #started = false;
+
+  /** Throws SqliteError if there is no database. */
+  static of(image: DumpedDatabase | undefined): DumpStream {
+    if (image === undefined) throw new SqliteError(DQLITE_NOTFOUND, 'database does not exists');
+    return new DumpStream(image);
+  }
+
+  /** Takes over the image: `close` releases it. */
+  private constructor(image: DumpedDatabase) {
+    this.#image = image;
+    this.#pages = image.pages();
+  }
+
+  /** Adds pages until the writer has at least `size` bytes. Returns true at the end of the dump. */
+  fill(writer: Writer, size: number): boolean {
+    if (!this.#started) this.#begin(writer);
+    while (writer.offset < size) {
+      const page = this.#pages.next();
+      if (page.done === true) {
+        writer.textBytes(walName(this.#image.name));
+        writer.safeUint64(0);
+        return true;
+      }
+      writer.raw(page.value);
+    }
+    return false;
+  }
+
+  close(): void {
+    this.#image.release();
+  }
+
+  /** Writes the message header, which has the size of the whole message, and the header of the first file. */
+  #begin(writer: Writer): void {
+    this.#started = true;
+    const { name, size } = this.#image;
+    const header = writer.offset;
+    writeHeader(writer, { type: responseType.files, schema: 0, bodySize: 0 });
+    const body = writer.offset;
+    writer.safeUint64(2);
+    writer.textBytes(name.subarray(0, MAX_FILE_NAME_SIZE));
+    writer.safeUint64(size);
+    const prefix = writer.offset - body;
+    writer.textBytes(walName(name));
+    const suffix = writer.offset - body - prefix + 8;
+    writer.offset = body + prefix;
+    // From 32 GiB on, only the file sizes say where the message ends.
+    writer.view.setUint32(header, Math.min((prefix + size + suffix) / 8, MAX_BODY_WORDS), true);
+  }
+}
+
+function walName(name: Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(name.length + WAL_SUFFIX.length);
+  bytes.set(name);
+  bytes.set(WAL_SUFFIX, name.length);
+  return bytes.subarray(0, MAX_FILE_NAME_SIZE);
+}

@@ -1,0 +1,131 @@
+/** Sends a change feed to a client (wire spec section 3.30), and answers RETAIN (section 3.31). */
+
+import { bytesKey, SqliteError, UnreadAnswer } from '../engine/index.ts';
+import type { FeedEvent, Feeds, FeedSink, FeedSubscription } from '../feed/index.ts';
+import type { Connection } from '../../base/host/types.ts';
+import { Writer } from '../../base/lib/bytes.ts';
+import type { FeedOptions } from '../../protocol/feed-position.ts';
+import { SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
+import { encodeResponse, writeEmpty, writeFailure, type Request } from '../../protocol/wire/index.ts';
+import { eventMessage, slicesOf } from './event-message.ts';
+import type { GatewayNode, Requester } from './gateway-node.ts';
+import type { Successor } from './stream.ts';
+
+/** The feed pauses while more than this many bytes are pending. */
+export const MAX_PENDING_BYTES: number = 64 * 1024;
+
+export class FeedSender implements Successor, FeedSink {
+  #connection!: Connection;
+  readonly #subscription: FeedSubscription;
+  readonly #unread: UnreadAnswer;
+  /** The rest of an event with large values, and the memory that it keeps in use. */
+  #rest: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
+
+  /** Returns a function that must be called immediately with the connection. Throws SqliteError. */
+  static prepare(
+    node: GatewayNode,
+    { user }: Requester,
+    request: Extract<Request, { kind: 'watch' }>,
+  ): (connection: Connection) => FeedSender {
+    const sender = new FeedSender(node, user, request);
+    return connection => {
+      sender.#connection = connection;
+      return sender;
+    };
+  }
+
+  private constructor(node: GatewayNode, user: string, { name, notBefore, json }: Extract<Request, { kind: 'watch' }>) {
+    const { tables, after, initial, ...others } = parsed(json) as FeedOptions;
+    const [unknown] = Object.keys(others);
+    if (unknown !== undefined) {
+      const name = JSON.stringify(unknown.slice(0, 100));
+      throw new SqliteError(SQLITE_MISUSE, `unknown option ${name} in WATCH: valid options are tables, after, initial`);
+    }
+    this.#subscription = feedsOf(node).subscribe(
+      { key: bytesKey(name), user, tables, after, initial, notBefore },
+      this,
+    );
+    this.#unread = new UnreadAnswer(node.engine.unread, () => this.close());
+  }
+
+  get isFull(): boolean {
+    return this.#rest !== undefined || this.#connection.pendingBytes > MAX_PENDING_BYTES;
+  }
+
+  send(event: FeedEvent): void {
+    const message = eventMessage(event);
+    if (message.large.length === 0) this.#connection.send(message.bytes);
+    else this.#rest = { slices: slicesOf(message), bytes: message.largeBytes };
+    this.#pump();
+  }
+
+  #pump(): void {
+    while (this.#rest !== undefined && this.#connection.pendingBytes <= MAX_PENDING_BYTES) {
+      const slice = this.#rest.slices.next();
+      if (slice.done === true) this.#rest = undefined;
+      else this.#connection.send(slice.value);
+    }
+    if (this.isFull) this.#unread.set((this.#rest?.bytes ?? 0) + this.#connection.pendingBytes);
+  }
+
+  beat(position: string | undefined): void {
+    const writer = new Writer(128);
+    if (position === undefined) writeEmpty(writer);
+    else encodeResponse(writer, { kind: 'event', json: JSON.stringify({ position }), rows: new Uint8Array() });
+    this.#connection.send(writer.written());
+  }
+
+  end({ code, message }: SqliteError): void {
+    // Nothing can follow half an event. The client reconnects, and gets the error then.
+    if (this.#rest !== undefined) return this.close();
+    const writer = new Writer();
+    writeFailure(writer, code, message);
+    this.#connection.send(writer.written());
+    this.#connection.end();
+  }
+
+  /** The client sends nothing after WATCH. */
+  received(): void {}
+
+  drained(): void {
+    if (this.#unread.bytes > 0) this.#unread.set(0);
+    try {
+      this.#pump();
+    } catch {
+      // A page is unreadable. The client reconnects, and gets the error then.
+      return this.close();
+    }
+    this.#subscription.drained();
+  }
+
+  close(): void {
+    this.#rest = undefined;
+    this.#unread.set(0);
+    this.#subscription.close();
+    this.#connection.destroy();
+  }
+}
+
+/** Throws SqliteError. */
+export function retain(node: GatewayNode, { user }: Requester, json: string): { kind: 'empty' } {
+  const keys = parsed(json);
+  if (!Array.isArray(keys) || !keys.every(key => typeof key === 'string' && /^[^\u0100-\uffff]*$/.test(key)))
+    throw new SqliteError(SQLITE_MISUSE, 'RETAIN must contain a JSON array of database names');
+  for (const key of keys as string[]) feedsOf(node).retain(key, user);
+  return { kind: 'empty' };
+}
+
+export function feedsOf({ feeds }: GatewayNode): Feeds {
+  if (feeds === undefined) throw new SqliteError(SQLITE_READONLY, 'a restore point has no change feed');
+  return feeds;
+}
+
+export function parsed(json: string): object {
+  try {
+    const value: unknown = JSON.parse(json);
+    if (typeof value === 'object' && value !== null) return value;
+  } catch {
+    // Reported below.
+  }
+  throw new SqliteError(SQLITE_MISUSE, 'the request does not contain a JSON object or array');
+}

@@ -1,0 +1,102 @@
+/** What client connections need from the node. */
+
+import type { Engine } from '../engine/index.ts';
+import type { Feeds } from '../feed/index.ts';
+import type { Clock, Connection } from '../../base/host/types.ts';
+import type { Writer } from '../../base/lib/bytes.ts';
+import type { Request, Response } from '../../protocol/wire/index.ts';
+import type { Change, Configuration, Entry, RaftErrorCode, ServerId } from '../raft/index.ts';
+import type { DumpedDatabase } from './dump.ts';
+import type { Leases } from './leases.ts';
+import type { Successor } from './stream.ts';
+
+/** The identity of a connection's client. */
+export interface Requester {
+  /** The identity that the client's permissions are granted to. */
+  readonly user: string;
+  /** The address of the other end, for log messages. */
+  readonly peer: string;
+}
+
+/** The content of a FAILURE response. */
+export interface Failure {
+  readonly code: number;
+  readonly message: string;
+}
+
+/** Sends the response to the running request. */
+export type Respond = (response: Response | Failure) => void;
+
+export interface GatewayNode {
+  readonly id: ServerId;
+  readonly engine: Engine;
+  /** Set if the databases are in an archive instead of the engine. Its methods throw SqliteError. */
+  readonly archived?: {
+    /** Must be called before the engine opens a database. */
+    prepare(key: string): void;
+    /** Returns undefined if the database is not in the archive. */
+    image(key: string): DumpedDatabase | undefined;
+  };
+  /** Undefined for a restore point. */
+  readonly feeds?: Feeds;
+  /** Undefined if the node cannot supervise applications. */
+  readonly leases?: Leases;
+  readonly clock: Clock;
+  /** The response buffer that all connections share. Flush it in the same event loop turn as the write. */
+  readonly writer: Writer;
+  /** Returns the leader, if this node is a voter and knows the leader. */
+  leader(): { readonly id: ServerId; readonly address: string } | undefined;
+  /**
+   * Returns the committed configuration. An uncommitted one may be undone, and an operator may stop one voter because
+   * another was added.
+   */
+  configuration(): Configuration;
+  /** The last committed entry that this node knows of. */
+  commitIndex(): number;
+  /** Reads stored entries after the given one, up to `last`. Returns undefined if the log does not continue that entry. */
+  readLog?(after: { index: number; term: number }, last: number, maxBytes: number): Promise<Entry[]> | undefined;
+  /** The last entry that this node has applied. */
+  appliedIndex(): number;
+  /** Calls `listener` whenever entries were applied, until the returned function is called. */
+  whenApplied(listener: () => void): () => void;
+  /** Whether the leader sends all data to a member: it is a voter or a standby. */
+  getsData(id: ServerId): boolean;
+  /**
+   * Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term.
+   */
+  knowsThisLeader(id: ServerId): boolean;
+  /** Returns the identity of the cluster, if it has one. */
+  clusterId(): string | undefined;
+  change(change: Change, finished: (error: RaftErrorCode | undefined) => void): void;
+  transfer(target: ServerId, finished: (error: RaftErrorCode | undefined) => void): void;
+  /** Takes over the connection of a peer, which now sends raft messages. `cluster` identifies the peer's cluster. */
+  peerConnected(
+    connection: Connection,
+    peer: { readonly id: ServerId; readonly address: string },
+    cluster: string | undefined,
+  ): Successor;
+  /** Takes over a connection that now carries HTTP. */
+  httpConnected(connection: Connection): Successor;
+  /** Logs a client's administrative request. `isRefused` is true if it lacked permission. */
+  administered(by: Requester, request: Request, isRefused: boolean): void;
+  /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
+  rightsObstacles(): Promise<readonly string[]>;
+  /** Returns why a future leader might accept writes to a frozen database, or undefined. */
+  freezeObstacle?(): string | undefined;
+  /** Called when a client has sent CLIENT with this id. */
+  greeted(id: bigint): void;
+  /**
+   * Called when a client enables local reads. Returns a function that must be called once, when the client disconnects.
+   */
+  readerCame(): () => void;
+  /** Answers FOUND (wire spec section 3.17). */
+  found(question: number, finished: (refusal?: Failure) => void): void;
+  /** Returns the state of this node, and what it knows of its cluster, as JSON. */
+  report(): string;
+  /** Compares the archive with the databases. Calls back with the result as JSON, or with an error message. */
+  prove(finished: (json: string | undefined, error: string) => void): void;
+  weight: bigint;
+  readonly failureDomain: bigint;
+  /** Whether a double-quoted name that matches no column is a string, unless the client chooses otherwise. */
+  readonly doubleQuotedStrings: boolean;
+}

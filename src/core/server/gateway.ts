@@ -1,0 +1,306 @@
+/**
+ * Flow control for one client connection: runs its requests in order, one at a time, and streams the responses (wire
+ * spec section 1.6). `dispatcher.ts` implements the requests.
+ *
+ * Pipelined requests wait in the receive buffer, with two exceptions:
+ * - An INTERRUPT that directly follows the running request cancels it, if the request is streaming rows or waiting for
+ *   the write lock. Only the INTERRUPT gets a response.
+ * - While a finished read waits for the leadership check, the queries behind it can start (`outlet.ts`).
+ */
+
+import { DecodeError } from '../../base/lib/bytes.ts';
+import { DQLITE_PARSE, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError, type RowSource } from '../engine/index.ts';
+import {
+  decodeRequest,
+  requestType,
+  UnsupportedRequestError,
+  writeFailure,
+  type Frame,
+  type Request,
+} from '../../protocol/wire/index.ts';
+import { Dispatcher, type Responder } from './dispatcher.ts';
+import type { PieceSource } from './dump.ts';
+import type { GatewayNode, Requester } from './gateway-node.ts';
+import { Outlet, type HeldAnswer } from './outlet.ts';
+import type { ClientStream } from './stream.ts';
+
+/** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
+const PIECE_SIZE = 64 * 1024;
+/**
+ * Only large rows produce a chunk above this size. Such a chunk is rejected while the memory limit for unread responses
+ * is exceeded.
+ */
+const MAX_SMALL_PIECE = 2 * PIECE_SIZE;
+/**
+ * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
+ * keep a read thread busy.
+ */
+const HALF_CLOSED_MS = 5000;
+/** The maximum number of requests served for one client before yielding to other connections. */
+const REQUESTS_PER_TURN = 100;
+
+export class Gateway implements Responder {
+  readonly #inbound: ClientStream;
+  readonly #node: GatewayNode;
+  readonly #dispatcher: Dispatcher;
+  /** The response that is being streamed. */
+  #source: PieceSource | undefined = undefined;
+  readonly #outlet: Outlet;
+  /**
+   * Set while a finished read waits for the leadership check. Calling it queues the read's response in `#outlet`, so
+   * that the next request can start.
+   */
+  #setAside: (() => void) | undefined = undefined;
+  #processing = false;
+  #clientEnded = false;
+  isGone = false;
+  #isLeaving = false;
+
+  constructor(inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
+    this.#inbound = inbound;
+    this.#node = node;
+    this.#dispatcher = new Dispatcher(this, inbound, node, legacy, requester);
+    this.#outlet = new Outlet(inbound, node.engine, node.writer, () => {
+      if (this.#outlet.isCongested) this.drained();
+      else if (!this.#inbound.busy) this.#process();
+    });
+  }
+
+  // --- Connection events ----------------------------------------------------------------------------------------
+
+  readable(): void {
+    if (!this.#inbound.busy) this.#process();
+    else if (!this.#runAhead()) this.#lookForInterrupt();
+  }
+
+  drained(): void {
+    if (!this.#outlet.isCongested) return;
+    this.#outlet.isCongested = false;
+    this.#outlet.countUnread(0);
+    if (this.#source === undefined) this.#next();
+    else this.#sendPiece(this.#source);
+  }
+
+  ended(): void {
+    this.#clientEnded = true;
+    this.#dispatcher.session?.withdraw();
+    this.#process();
+    if (this.#inbound.busy && !this.isGone)
+      this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#dispatcher.session?.endResult());
+  }
+
+  closed(): void {
+    this.isGone = true;
+    this.#outlet.close();
+    const source = this.#source;
+    this.#source = undefined;
+    source?.close();
+    this.#dispatcher.close();
+  }
+
+  leave(): void {
+    this.#isLeaving = true;
+    this.#process();
+  }
+
+  refused(message: string): void {
+    if (this.#outlet.holdsAnswers) return this.#inbound.drop();
+    this.#finishWith(SQLITE_TOOBIG, message);
+  }
+
+  #finishWith(code: number, message: string): void {
+    writeFailure(this.#node.writer, code, message);
+    this.#inbound.send(this.#node.writer);
+    this.#inbound.finish();
+  }
+
+  // --- Requests -------------------------------------------------------------------------------------------------
+
+  /** Serves requests until one has to wait. */
+  #process(): void {
+    if (this.#processing) return;
+    this.#processing = true;
+    for (
+      let served = 0;
+      !this.#inbound.busy && !this.isGone && (!this.#outlet.holdsAnswers || this.#mayRunAhead());
+      served++
+    ) {
+      if (served === REQUESTS_PER_TURN) {
+        this.#processing = false;
+        this.#node.clock.defer(() => this.#process());
+        return;
+      }
+      const frame = this.#inbound.next();
+      if (frame === undefined) break;
+      this.#inbound.busy = true;
+      this.#serve(frame);
+    }
+    this.#processing = false;
+    if (this.#inbound.busy) this.#lookForInterrupt();
+    else if (this.isGone || this.#outlet.holdsAnswers) return;
+    else if (this.#clientEnded) this.#inbound.finish();
+    // If the client has just sent a request, it takes this error as the response, which tells it that the request had
+    // no effect. A client that holds the write lock may finish its transaction first.
+    else if (this.#isLeaving && this.#dispatcher.session?.ownsWriteLock !== true)
+      this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
+  }
+
+  /** Whether the next request is a query that may run while earlier responses are held back. */
+  #mayRunAhead(): boolean {
+    if (!this.#outlet.mayHoldMore) return false;
+    const type = this.#inbound.peek()?.type;
+    return type === requestType.query || type === requestType.querySql;
+  }
+
+  /** Runs the next request early if it is a query and the current one is only waiting for a leadership check. */
+  #runAhead(): boolean {
+    if (this.#setAside === undefined || !this.#mayRunAhead()) return false;
+    this.#setAside();
+    this.#next();
+    return true;
+  }
+
+  #serve(frame: Frame): void {
+    if (frame.body.length === 0) {
+      this.#dispatcher.fail(DQLITE_PARSE, 'the request has no body');
+      return;
+    }
+    let request: Request;
+    try {
+      request = decodeRequest(frame.type, frame.schema, frame.body);
+    } catch (error) {
+      if (error instanceof UnsupportedRequestError) this.#dispatcher.fail(error.failure.code, error.failure.message);
+      else if (error instanceof DecodeError) this.#inbound.drop();
+      else throw error;
+      return;
+    }
+    this.#dispatcher.dispatch(request);
+  }
+
+  // --- Responses ------------------------------------------------------------------------------------------------
+
+  stream(source: PieceSource): void {
+    this.#source = source;
+    this.#sendPiece(source);
+  }
+
+  rows(source: RowSource): void {
+    if (this.isGone) return source.close();
+    const { writer } = this.#node;
+    this.#source = source;
+    const done = this.#fill(source);
+    // All connections share one output buffer, so copy the first chunk if it cannot be sent yet.
+    let first: Uint8Array | undefined = undefined;
+    let held: HeldAnswer | undefined = undefined;
+    let isSendable = false;
+    source.whenSendable(error => {
+      isSendable = true;
+      if (held !== undefined) return this.isGone || this.#outlet.release(held, error);
+      this.#outlet.countUnread(0);
+      if (this.#source !== source) return; // interrupted, or the client disconnected
+      this.#setAside = undefined;
+      if (error !== undefined) {
+        writer.clear();
+        this.#source = undefined;
+        source.close();
+        this.#dispatcher.failed(error);
+        return;
+      }
+      if (first !== undefined) writer.raw(first);
+      this.#pieceReady(source, done);
+    });
+    if (isSendable) return;
+    const bytes = writer.copy();
+    first = bytes;
+    writer.clear();
+    if (bytes.length > MAX_SMALL_PIECE) return this.#outlet.countUnread(bytes.length);
+    if (!done || !source.mayStop) return;
+    this.#setAside = () => {
+      this.#setAside = undefined;
+      this.#source = undefined;
+      held = this.#outlet.hold(bytes, false);
+      source.close();
+    };
+    this.#runAhead();
+  }
+
+  /** Writes the next chunk of a response, or a FAILURE after an error. Returns whether it was the last chunk. */
+  #fill(source: PieceSource): boolean {
+    const { writer } = this.#node;
+    try {
+      const isComplete = source.fill(writer, PIECE_SIZE);
+      if (writer.offset > MAX_SMALL_PIECE && source.mayStop) this.#outlet.admit();
+      // A dump is one message in several chunks, so its last chunk has no header.
+      if (isComplete && this.#dispatcher.request?.kind !== 'dump') this.#dispatcher.reportTransaction();
+      return isComplete;
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      if (source.mayStop) {
+        writeFailure(writer, error.code, error.message);
+        this.#dispatcher.reportTransaction();
+      } else this.#inbound.drop();
+      return true;
+    }
+  }
+
+  #sendPiece(source: PieceSource): void {
+    if (this.#source === source) this.#pieceReady(source, this.#fill(source));
+  }
+
+  /**
+   * Sends the chunk in the output buffer, and schedules the next chunk. That happens after other connections have had a
+   * turn or, under backpressure, when the socket has drained.
+   */
+  #pieceReady(source: PieceSource, done: boolean): void {
+    this.#outlet.send();
+    if (done) {
+      this.#source = undefined;
+      source.close();
+      return this.sendAnswer();
+    }
+    // Pause the stream while earlier responses are held back, or its rows would pile up in memory.
+    if (this.#outlet.holdsAnswers) this.#outlet.isCongested = true;
+    if (this.#outlet.mustWait() || this.#outlet.isCongested) return;
+    if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendPiece(source));
+    else source.whenMore(() => this.#sendPiece(source));
+  }
+
+  /** Sends the rest of the response, then serves the next request. */
+  sendAnswer(): void {
+    const { writer } = this.#node;
+    if (this.isGone) {
+      writer.clear();
+      return;
+    }
+    this.#dispatcher.reportTransaction();
+    this.#outlet.send();
+    this.#dispatcher.request = undefined;
+    // Stop serving a client that is not reading its responses, because they could exhaust memory.
+    if (!this.#outlet.mustWait()) this.#next();
+  }
+
+  #next(): void {
+    this.#inbound.busy = false;
+    this.#inbound.regulate();
+    this.#process();
+  }
+
+  /** Tries to stop the running request if the next message is an INTERRUPT. */
+  #lookForInterrupt(): void {
+    if (this.#inbound.peek()?.type !== requestType.interrupt) return;
+    this.#setAside = undefined;
+    const source = this.#source;
+    if (source !== undefined) {
+      if (!source.mayStop) return;
+      this.#source = undefined;
+      this.#outlet.isCongested = false;
+      source.close();
+    } else if (this.#dispatcher.session?.interrupt() !== 'stopped') {
+      return;
+    }
+    // `#process` answers the INTERRUPT with EMPTY. The stopped request gets no response of its own.
+    this.#inbound.busy = false;
+    this.#process();
+  }
+}

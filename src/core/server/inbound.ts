@@ -1,0 +1,326 @@
+/**
+ * Receives the bytes of an accepted connection: the protocol version, then messages (wire spec section 1). A
+ * `ClientHandler` takes the messages one by one. Reading pauses when too many bytes are buffered.
+ */
+
+import { ABANDONED, SMALL_REQUEST_BYTES, type RequestMemory, type Sender } from './request-memory.ts';
+import type { Clock, Connection, ConnectionHandlers, Timer } from '../../base/host/types.ts';
+import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import { Channel } from '../../protocol/multiplex/index.ts';
+import {
+  FrameParser,
+  MessageTooLargeError,
+  protocolVersion,
+  type Frame,
+  type FrameHeader,
+  type TransactionStatus,
+} from '../../protocol/wire/index.ts';
+import type { Successor } from './stream.ts';
+
+/** Serves one client. */
+export interface ClientHandler {
+  /** Bytes have arrived. The handler takes complete messages with `next`. */
+  readable(): void;
+  /** The operating system has accepted all bytes. */
+  drained(): void;
+  /** The client has half-closed the connection. The handler answers what has arrived and then calls `finish`. */
+  ended(): void;
+  /** The connection is closed. */
+  closed(): void;
+  /**
+   * A message exceeds the size limit, or the requests of all connections hold too much memory. The handler sends the
+   * error and calls `finish`.
+   */
+  refused(message: string): void;
+  /**
+   * The node is shutting down. The handler answers all requests that have arrived. Then it sends "not leader", which
+   * the client reads as the response to its next request, and calls `finish`.
+   */
+  leave(): void;
+}
+
+export interface InboundOptions {
+  readonly clock: Clock;
+  /** Whether the client will be rejected. If so, its first request must arrive within `GREETING_MS`. */
+  readonly isRefused: boolean;
+  /** Largest request body in bytes. */
+  readonly maxRequestBytes: number;
+  /** The memory for waiting requests, shared by all connections. */
+  readonly memory: RequestMemory;
+  /** Called when a known protocol version has arrived. Returns the handler. */
+  readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
+  /** Called when the first bytes are not a known protocol version. The connection is then dropped. */
+  readonly unknown: (reason: string) => void;
+  /** Called when the connection switches to raft or HTTP. */
+  readonly takenOver: () => void;
+  /** Called when the connection switches to multiplexing. Returns the handler of its frames. */
+  readonly multiplex: (socket: Connection) => Successor;
+  readonly closed: (inbound: Inbound) => void;
+}
+
+/** Reading pauses when more than this many bytes are buffered, unless the handler needs them to complete a request. */
+const READ_AHEAD_BYTES = SMALL_REQUEST_BYTES;
+
+/** The first byte of a TLS connection. */
+const TLS_HANDSHAKE = 0x16n;
+const SPEAKS_TLS =
+  'the client uses TLS, but this node has no secret or certificate: connect without TLS, or configure TLS on the node';
+
+/** The first four characters of HTTP requests. */
+const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
+const SPEAKS_HTTP = 'the client sent HTTP to the dqlite protocol port: use the --http address';
+const HTTP_ANSWER = encodeUtf8(
+  'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
+    'This port serves the dqlite protocol. For HTTP, start the node with --http and use that address.\n',
+);
+
+/** A connection is dropped if its protocol version, or a rejected client's first request, takes longer than this. */
+const GREETING_MS = 10_000;
+/** After `finish`, the other end has this long to close the connection. The timer restarts while output is pending. */
+const LINGER_MS = 30_000;
+
+export class Inbound implements ConnectionHandlers, Sender {
+  readonly connection: Connection;
+  readonly #options: InboundOptions;
+  #parser: FrameParser;
+  #handler: ClientHandler | undefined = undefined;
+  #paused = false;
+  #finished = false;
+  /** Whether the other end has half-closed the connection. */
+  #ended = false;
+  #counted = 0;
+  /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
+  #servedBytes = 0;
+  /** The client holds memory because it is still sending a large request or is not reading its response. */
+  #isSending = false;
+  #successor: Successor | undefined = undefined;
+  /** Drops the connection if the client is idle, because the number of connections is limited. */
+  #deadline: Timer;
+  /** Whether the handler is busy. Further messages are buffered while it is. */
+  busy = false;
+
+  constructor(connection: Connection, options: InboundOptions) {
+    this.connection = connection;
+    this.#options = options;
+    this.#parser = new FrameParser(options.maxRequestBytes);
+    this.#deadline = options.clock.setTimer(GREETING_MS, () => this.drop());
+  }
+
+  /** Takes the next message. Returns undefined if it has not arrived completely, or is too large and was rejected. */
+  next(): Frame | undefined {
+    try {
+      const frame = this.#parser.next();
+      if (frame !== undefined) this.#stopSending();
+      this.#servedBytes = frame?.body.length ?? 0;
+      this.#account();
+      return frame;
+    } catch (error) {
+      if (!(error instanceof MessageTooLargeError)) throw error;
+      this.#handler?.refused(error.message);
+      return undefined;
+    }
+  }
+
+  /** Returns the header of the next message, but only if the whole message has arrived. */
+  peek(): FrameHeader | undefined {
+    return this.#parser.peek();
+  }
+
+  get transactionStatus(): TransactionStatus | undefined {
+    return this.#parser.transactionStatus;
+  }
+
+  get pendingBytes(): number {
+    return this.connection.pendingBytes;
+  }
+
+  get isChannel(): boolean {
+    return this.connection instanceof Channel;
+  }
+
+  /** Sends the bytes in the writer, and empties it. */
+  send(writer: Writer): void {
+    if (writer.offset > 0 && !this.connection.send(writer.written())) writer.renew();
+    writer.clear();
+  }
+
+  /** Passes the connection to the successor that `begin` returns: for raft after CONNECT, or for HTTP. */
+  takeOver(begin: (connection: Connection) => Successor): void {
+    this.#options.takenOver();
+    this.#switchTo(begin);
+  }
+
+  multiplex(): void {
+    this.#switchTo(this.#options.multiplex);
+  }
+
+  #switchTo(begin: (connection: Connection) => Successor): void {
+    const rest = this.#parser.rest();
+    this.#deadline.cancel();
+    this.#stopReading();
+    this.#successor = begin(this.connection);
+    if (rest.length > 0) this.#successor.received(rest);
+    if (this.#ended) this.#successor.close();
+  }
+
+  /** Called at shutdown. Connections that have switched to raft or HTTP stay open. */
+  leave(): void {
+    if (this.#successor === undefined && !this.#finished) this.#handler?.leave();
+  }
+
+  /** Whether a request may still be waiting for its response. */
+  get isServing(): boolean {
+    return this.#handler !== undefined && !this.#finished;
+  }
+
+  /** Closes the connection after all bytes were sent. */
+  finish(): void {
+    this.#stopReading();
+    this.connection.end();
+    this.#linger();
+  }
+
+  /** Closes the connection at once. */
+  drop(): void {
+    this.#stopReading();
+    this.connection.destroy();
+  }
+
+  received(bytes: Uint8Array): void {
+    this.#successor?.received(bytes);
+    if (this.#finished) return;
+    this.#parser.push(bytes);
+    this.#account();
+    // Reject only large requests, because they fill the memory. Small ones are still served.
+    if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasRoom()) {
+      this.#handler?.refused('pending requests on this node exceed the memory limit');
+      return;
+    }
+    if (this.#handler === undefined && !this.#shakeHands()) return;
+    this.#handler?.readable();
+    this.regulate();
+  }
+
+  /** Pauses or resumes reading, depending on how much is buffered. Call this when `busy` changes. */
+  regulate(): void {
+    if (!this.busy && this.#servedBytes > 0) {
+      this.#servedBytes = 0;
+      this.#account();
+    }
+    const isMuch = this.#parser.bufferedBytes > READ_AHEAD_BYTES;
+    const pause = isMuch && (this.busy || this.#parser.peek() !== undefined);
+    const { connection } = this;
+    if (pause !== this.#paused && !this.#finished) {
+      this.#paused = pause;
+      if (pause) connection.pause();
+      else connection.resume();
+    }
+    if (isMuch && !pause && connection instanceof Channel) connection.expect(this.#parser.missingBytes);
+  }
+
+  drained(): void {
+    if (this.busy) this.#stopSending();
+    if (this.#successor !== undefined) this.#successor.drained?.();
+    else this.#handler?.drained();
+  }
+
+  ended(): void {
+    this.#ended = true;
+    if (this.#successor !== undefined) this.#successor.close();
+    else if (this.#handler === undefined) this.drop();
+    else if (!this.#finished) this.#handler.ended();
+  }
+
+  closed(): void {
+    this.#deadline.cancel();
+    this.#stopReading();
+    this.#successor?.close();
+    this.#handler?.closed();
+    this.#options.closed(this);
+  }
+
+  /**
+   * Reads the protocol version, then creates the handler. Returns false if the version has not arrived yet or is
+   * unknown. If it is unknown, the client is dropped.
+   */
+  #shakeHands(): boolean {
+    const version = this.#parser.handshake();
+    if (version === undefined) return false;
+    if (version !== protocolVersion.current && version !== protocolVersion.legacy) {
+      const isTls = (version & 0xffn) === TLS_HANDSHAKE;
+      const first = [0n, 8n, 16n, 24n].map(bits => Number((version >> bits) & 0xffn));
+      const isHttp = HTTP_METHODS.includes(String.fromCharCode(...first));
+      const reason = isHttp ? SPEAKS_HTTP : 'the client is not using the dqlite protocol';
+      this.#options.unknown(isTls ? SPEAKS_TLS : reason);
+      if (isHttp) {
+        this.connection.send(HTTP_ANSWER);
+        this.finish();
+      } else {
+        this.drop();
+      }
+      return false;
+    }
+    if (!this.#options.isRefused) this.#deadline.cancel();
+    this.#handler = this.#options.handler(this, version === protocolVersion.legacy);
+    return true;
+  }
+
+  /** Drops the connection after `LINGER_MS`, but not while bytes still wait to be sent. */
+  #linger(): void {
+    this.#deadline.cancel();
+    this.#deadline = this.#options.clock.setTimer(LINGER_MS, () => {
+      if (this.connection.pendingBytes > 0) this.#linger();
+      else this.drop();
+    });
+  }
+
+  /** Discards the bytes that no handler has taken, and all that arrive from now on. A successor still gets them. */
+  #stopReading(): void {
+    this.#finished = true;
+    // Keep reading, to notice when the other end closes the connection.
+    if (this.#paused) this.connection.resume();
+    this.#paused = false;
+    this.#parser = new FrameParser(this.#options.maxRequestBytes);
+    this.#count(0);
+  }
+
+  #account(): void {
+    if (!this.#finished) this.#count(this.#parser.bufferedBytes + this.#servedBytes);
+  }
+
+  #count(bytes: number): void {
+    const { memory } = this.#options;
+    memory.used += bytes - this.#counted;
+    this.#counted = bytes;
+    if (bytes === 0) this.#stopSending();
+  }
+
+  /** Called when a large request has fully arrived or has ended. */
+  #stopSending(): void {
+    if (this.#isSending) this.#options.memory.ended(this);
+    this.#isSending = false;
+  }
+
+  /** Whether there is memory for the large request that is arriving. */
+  #hasRoom(): boolean {
+    const { memory, clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    this.#isSending = true;
+    memory.continues(this, this.#parser.bufferedBytes, nowMs);
+    return memory.isKept(nowMs);
+  }
+
+  /** Records that the running request is blocked until the client reads more of its response. */
+  waitsForReader(): void {
+    if (this.#servedBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
+    const { memory, clock } = this.#options;
+    this.#isSending = true;
+    memory.continues(this, this.#servedBytes, clock.monotonicMs());
+  }
+
+  /** Called when other clients need the memory of this client's stalled request. */
+  abandon(): void {
+    if (this.busy) this.drop();
+    else this.#handler?.refused(ABANDONED);
+  }
+}

@@ -1,0 +1,189 @@
+/** Answers LEASE: runs the arbiter of each application, and commits its decisions (design rules, "Application leases"). */
+
+import { advanceEpoch, notLeader, SqliteError, type Engine } from '../engine/index.ts';
+import type { Clock, Logger } from '../../base/host/types.ts';
+import { Arbiter, type ApplicationStatus, type Assignment, type LeaseAnswer } from '../../protocol/lease/index.ts';
+import type { LeaseRequest, LeaseTimes, Renewal } from '../../protocol/lease/index.ts';
+import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
+
+export interface LeaseNode {
+  readonly address: string;
+  readonly engine: Engine;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly times: LeaseTimes;
+  term(): number;
+  isMember(address: string): boolean;
+  /** Whether a member has acknowledged this leader. */
+  isFollowing(address: string): boolean;
+  /** Returns the address of a voter that could not fence applications if it became the leader. */
+  voterWithoutFencing(): string | undefined;
+  /** See `Host.accepts`. */
+  accepts(address: string, timeoutMs: number): Promise<boolean>;
+  /** Begins a leadership transfer if the member is an up-to-date voter. Returns whether it did. */
+  transferTo(address: string): boolean;
+}
+
+/**
+ * A leader that has not granted the lease waits this long before it transfers leadership to the holder, and between
+ * attempts. The holder may have given up leadership for a reason, such as a slow disk.
+ */
+const TRANSFER_PAUSE_MS = 30_000;
+
+interface Application {
+  readonly name: string;
+  readonly arbiter: Arbiter;
+  /** When the next connection check may begin. */
+  probeMs: number;
+  /** When leadership may next be transferred to the holder. */
+  transferMs: number;
+}
+
+export class Leases {
+  readonly #node: LeaseNode;
+  /** By name. Those without recent reports are dropped whenever one is added. */
+  readonly #applications = new Map<string, Application>();
+  /** The term in which `#applications` was filled. */
+  #term = 0;
+
+  constructor(node: LeaseNode) {
+    this.#node = node;
+  }
+
+  /** Returns the applications whose supervisors report to this leader, by name, or undefined if there are none. */
+  status(): ApplicationStatus[] | undefined {
+    const all = [...this.#current().values()].flatMap(application => this.#statusOf(application) ?? []);
+    return all.length === 0 ? undefined : all.sort((a, b) => (a.name < b.name ? -1 : 1));
+  }
+
+  /** The client must be an administrator. Calls `respond` once, possibly later. */
+  answer(request: LeaseRequest, respond: (result: LeaseAnswer | SqliteError) => void): void {
+    const { engine } = this.#node;
+    let answer: LeaseAnswer;
+    try {
+      if (!engine.isReady) throw notLeader();
+      answer = request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return respond(error);
+    }
+    // A deposed leader must not extend a lease. An outdated answer to a standby is harmless.
+    if (request.kind === 'renew' && !answer.isHolder) return respond(answer);
+    return engine.whenSendable(error => respond(error ?? answer));
+  }
+
+  #renew(renewal: Renewal): LeaseAnswer {
+    const { application: name, address, supervisor } = renewal;
+    const { clock, times } = this.#node;
+    if (!this.#node.isMember(address)) throw new SqliteError(SQLITE_BUSY, `${address} is not a member of the cluster`);
+    const assignment = this.#assignmentOf(name);
+    const nowMs = clock.monotonicMs();
+    let application = this.#current().get(name);
+    if (application === undefined) {
+      this.#dropSilent();
+      application = {
+        name,
+        arbiter: new Arbiter(name, times, nowMs),
+        probeMs: 0,
+        transferMs: nowMs + TRANSFER_PAUSE_MS,
+      };
+      this.#applications.set(name, application);
+    }
+    const refusal = application.arbiter.heard(renewal, nowMs);
+    if (refusal !== undefined) throw new SqliteError(SQLITE_MISUSE, refusal);
+    const isHolder = assignment.supervisor === supervisor;
+    const answer = { ...this.#statusOf(application)!, isHolder };
+    this.#decide(application);
+    this.#probe(application, assignment);
+    if (isHolder && answer.movingTo === undefined) this.#followHolder(application, renewal);
+    return answer;
+  }
+
+  #move(name: string | undefined, address: string): LeaseAnswer {
+    const all = this.status() ?? [];
+    const [status, other] = all.filter(application => application.name === (name ?? application.name));
+    if (status === undefined || other !== undefined) {
+      const names = all.map(application => application.name).join(', ');
+      const message = all.length === 0 ? 'no machine runs "dqlite-node run"' : `name one of the applications: ${names}`;
+      throw new SqliteError(SQLITE_ERROR, message);
+    }
+    const application = this.#applications.get(status.name)!;
+    const nowMs = this.#node.clock.monotonicMs();
+    const refusal = status.obstacle ?? application.arbiter.move(address, this.#assignmentOf(status.name), nowMs);
+    if (refusal !== undefined) throw new SqliteError(SQLITE_ERROR, refusal);
+    return { ...(this.#statusOf(application) ?? status), isHolder: false };
+  }
+
+  #decide(application: Application): void {
+    const { name, arbiter } = application;
+    const { engine, clock, logger, address: leader } = this.#node;
+    const current = engine.epochs.of(name);
+    if (current === undefined || engine.epochs.advancing.has(name) || engine.writeRefusal() !== undefined) return;
+    const isFollowing = this.#node.isFollowing(current.address);
+    const mayGrant = this.#node.voterWithoutFencing() === undefined;
+    const next = arbiter.next(current, { leader, isFollowing, mayGrant }, clock.monotonicMs());
+    if (next === undefined) return;
+    // After an error, the next report leads to a new decision.
+    advanceEpoch(engine, name, next, error => {
+      if (error !== undefined) return;
+      application.transferMs = 0;
+      const active = next.supervisor === '' ? 'none' : next.address;
+      logger.info({ application: name, epoch: next.epoch, active }, 'the application has a new epoch');
+    });
+  }
+
+  /** Detects a dead supervisor without waiting for its lease to expire. The supervisor and its node are one process. */
+  #probe(application: Application, assignment: Assignment): void {
+    const { engine, clock, times, address } = this.#node;
+    const nowMs = clock.monotonicMs();
+    const sinceMs = application.arbiter.suspectSinceMs(assignment, nowMs);
+    if (sinceMs === undefined || nowMs < application.probeMs || assignment.address === address) return;
+    application.probeMs = Infinity;
+    void this.#node.accepts(assignment.address, times.probeMs).then(isAccepted => {
+      application.probeMs = clock.monotonicMs() + times.renewMs;
+      if (isAccepted || !engine.isReady || this.#current().get(application.name) !== application) return;
+      application.arbiter.unreachable(assignment, sinceMs);
+      this.#decide(application);
+    });
+  }
+
+  /** Statements are fastest on the leader's machine. If there are several applications, the first by name gets it. */
+  #followHolder(application: Application, { address, state, isEverywhere }: Renewal): void {
+    const nowMs = this.#node.clock.monotonicMs();
+    if (isEverywhere || address === this.#node.address || nowMs < application.transferMs) return;
+    if (state !== 'starting' && state !== 'running') return;
+    if (this.status()?.find(other => !other.isEverywhere)?.name !== application.name) return;
+    if (this.#node.transferTo(address)) application.transferMs = nowMs + TRANSFER_PAUSE_MS;
+  }
+
+  #assignmentOf(name: string): Assignment {
+    const assignment = this.#node.engine.epochs.of(name);
+    if (assignment === undefined) throw new SqliteError(SQLITE_ERROR, 'the epochs of applications cannot be read');
+    return assignment;
+  }
+
+  #statusOf({ name, arbiter }: Application): ApplicationStatus | undefined {
+    const assignment = this.#node.engine.epochs.of(name);
+    const status = assignment && arbiter.status(assignment, this.#node.clock.monotonicMs());
+    const voter = this.#node.voterWithoutFencing();
+    if (status === undefined || voter === undefined) return status;
+    return {
+      ...status,
+      obstacle: `the voter ${voter} cannot fence applications, because it runs C dqlite or an older version`,
+    };
+  }
+
+  #dropSilent(): void {
+    for (const [name, application] of this.#applications) {
+      if (this.#statusOf(application) === undefined) this.#applications.delete(name);
+    }
+  }
+
+  /** Reports from an earlier term are outdated, because another leader may have received newer ones. */
+  #current(): ReadonlyMap<string, Application> {
+    const term = this.#node.term();
+    if (term !== this.#term || !this.#node.engine.isLeading) this.#applications.clear();
+    this.#term = term;
+    return this.#applications;
+  }
+}

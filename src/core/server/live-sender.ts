@@ -1,0 +1,230 @@
+/** Serves all live queries of a client on one connection (wire spec section 3.33). */
+
+import { bytesKey, nameDefect, notLeader, SqliteError, UnreadAnswer } from '../engine/index.ts';
+import type { LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
+import type { Connection } from '../../base/host/types.ts';
+import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { formatToken, isForeign, parseToken } from '../../protocol/read-token.ts';
+import { SQLITE_CANTOPEN, SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
+import { decodeRequest, encodeResponse, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../protocol/wire/index.ts';
+import { MessageTooLargeError, writeEmpty, writeFailure, type Request } from '../../protocol/wire/index.ts';
+import type { GatewayNode, Requester } from './gateway-node.ts';
+import type { Successor } from './stream.ts';
+
+/** Results and requests wait while more than this many bytes are pending. */
+const MAX_PENDING_BYTES = 64 * 1024;
+/** The session runs no statements, so its dialect does not matter. */
+const DIALECT = { storedValues: true, strictNames: false, isLocal: true };
+const NO_ROWS = new Uint8Array();
+
+type LiveRequest = Extract<Request, { kind: 'live' }>;
+
+interface Query extends LiveSubscriber {
+  digest: string;
+  /** The log index that this node must apply before the first result. */
+  after: number;
+  readonly sinceMs: number;
+  subscription: LiveSubscription | undefined;
+}
+
+export class LiveSender implements Successor {
+  readonly #connection: Connection;
+  readonly #node: GatewayNode;
+  readonly #user: string;
+  readonly #key: string;
+  readonly #strictNames: boolean;
+  /** Keeps the database open. */
+  readonly #session: Session;
+  readonly #parser = new FrameParser(MAX_LIVE_BYTES);
+  readonly #queries = new Map<number, Query>();
+  /** The queries whose next result is wanted, but which wait for log entries or for the client to read. */
+  readonly #held = new Set<Query>();
+  readonly #unread: UnreadAnswer;
+  readonly #ends: (() => void)[];
+  #isClosed = false;
+
+  /** Returns a function that must be called immediately with the connection. Throws SqliteError. */
+  static prepare(
+    node: GatewayNode,
+    { user, peer }: Requester,
+    { action, name }: LiveRequest,
+    strictNames: boolean,
+  ): (connection: Connection) => LiveSender {
+    if (action !== liveAction.open) throw new SqliteError(SQLITE_MISUSE, 'the first LIVE request must open a database');
+    if (node.feeds === undefined) throw new SqliteError(SQLITE_READONLY, 'a restore point has no live queries');
+    const defect = nameDefect(name);
+    if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
+    const refusal = node.feeds.refusal();
+    if (refusal !== undefined) throw refusal;
+    const session = node.engine.open(bytesKey(name), DIALECT, user, peer);
+    return connection => new LiveSender(connection, node, user, session, strictNames);
+  }
+
+  private constructor(connection: Connection, node: GatewayNode, user: string, session: Session, strictNames: boolean) {
+    this.#connection = connection;
+    this.#node = node;
+    this.#user = user;
+    this.#key = session.client.database.key;
+    this.#session = session;
+    this.#strictNames = strictNames;
+    this.#unread = new UnreadAnswer(node.engine.unread, () => this.close());
+    const attended = node.feeds!.attend({ beat: () => this.#beat(), end: error => this.#end(error) });
+    this.#ends = [attended, node.readerCame(), node.whenApplied(() => this.#release())];
+    this.#respond(0, 0, '', NO_ROWS);
+  }
+
+  get #isFull(): boolean {
+    return this.#connection.pendingBytes > MAX_PENDING_BYTES;
+  }
+
+  received(bytes: Uint8Array): void {
+    if (this.#isClosed) return;
+    this.#parser.push(bytes);
+    try {
+      for (let frame = this.#parser.next(); frame !== undefined && !this.#isClosed; frame = this.#parser.next()) {
+        const request = decodeRequest(frame.type, frame.schema, frame.body);
+        if (request.kind !== 'live') throw new DecodeError('only LIVE may follow LIVE', 0);
+        this.#handle(request);
+      }
+    } catch (error) {
+      if (!(error instanceof DecodeError || error instanceof MessageTooLargeError)) throw error;
+      this.#end(new SqliteError(SQLITE_MISUSE, `invalid LIVE request: ${error.message}`));
+    }
+    if (!this.#isClosed && this.#isFull) this.#connection.pause();
+  }
+
+  /** A request may name a query that has just failed, so unknown ids are ignored. */
+  #handle(request: LiveRequest): void {
+    const { action, id } = request;
+    const query = this.#queries.get(id);
+    if (action === liveAction.subscribe && query === undefined && id > 0) this.#subscribe(request);
+    else if (action !== liveAction.next && action !== liveAction.end) {
+      throw new DecodeError(`action ${action} is not possible for the id ${id}`, 0);
+    } else if (query === undefined) return;
+    else if (action === liveAction.next) this.#next(query);
+    else this.#remove(id);
+  }
+
+  #subscribe({ id, after, digest, sql, parameters }: LiveRequest): void {
+    if (!this.#isPermitted()) return;
+    if (digest.length > 100) throw new DecodeError('the digest is too long', 0);
+    const token = parseToken(after);
+    if (token === undefined && after !== '') throw new DecodeError('the position is not a read token', 0);
+    const query: Query = {
+      digest,
+      after: token === undefined || isForeign(token, this.#node.clusterId()) ? 0 : token.index,
+      sinceMs: this.#node.engine.clock.monotonicMs(),
+      subscription: undefined,
+      changed: (rows, changed) => this.#changed(id, query, rows, changed),
+      failed: error => this.#failed(id, error),
+    };
+    const text = { sql, strictNames: this.#strictNames };
+    try {
+      query.subscription = this.#node.engine.live.subscribe(this.#session.client.database, text, parameters, query);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return this.#failed(id, error);
+    }
+    this.#queries.set(id, query);
+    this.#next(query);
+  }
+
+  #next(query: Query): void {
+    if (this.#isFull || this.#node.appliedIndex() < query.after) this.#held.add(query);
+    else query.subscription!.next();
+  }
+
+  #release(): void {
+    for (const query of this.#held) {
+      if (this.#isFull) return;
+      if (this.#node.appliedIndex() < query.after) continue;
+      this.#held.delete(query);
+      query.subscription!.next();
+    }
+  }
+
+  #changed(id: number, query: Query, rows: Uint8Array, digest: string): void {
+    if (!this.#isPermitted()) return;
+    if (this.#isFull) return void this.#held.add(query);
+    try {
+      this.#node.engine.unread.admit(rows.length);
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return this.#failed(id, error);
+    }
+    query.digest = digest;
+    this.#respond(id, 0, digest, rows);
+  }
+
+  #failed(id: number, { code, message }: SqliteError): void {
+    this.#remove(id);
+    if (this.#isPermitted()) this.#respond(id, code, message.replaceAll('\0', ''), NO_ROWS);
+  }
+
+  #remove(id: number): void {
+    const query = this.#queries.get(id);
+    if (query === undefined) return;
+    this.#queries.delete(id);
+    this.#held.delete(query);
+    query.subscription!.close();
+  }
+
+  #respond(id: number, code: number, text: string, rows: Uint8Array): void {
+    const position = formatToken(this.#node.clusterId(), this.#node.appliedIndex());
+    const writer = new Writer(rows.length + 256);
+    encodeResponse(writer, { kind: 'live', id, code, text, position, rows });
+    this.#connection.send(writer.written());
+    if (this.#isFull) this.#unread.set(this.#connection.pendingBytes);
+  }
+
+  /** Ends the connection if the client has lost its permission. */
+  #isPermitted(): boolean {
+    const refusal = this.#node.engine.rights.refusal(this.#user, this.#key, 'read');
+    if (refusal !== undefined || this.#session.isClosed) this.#end(refusal ?? notLeader());
+    return !this.#isClosed;
+  }
+
+  #beat(): void {
+    if (!this.#isPermitted() || this.#isFull) return;
+    const writer = new Writer(16);
+    writeEmpty(writer);
+    this.#connection.send(writer.written());
+    try {
+      for (const query of this.#held) if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return this.#end(error);
+    }
+    this.#release();
+  }
+
+  drained(): void {
+    if (this.#isClosed) return;
+    this.#unread.set(0);
+    this.#connection.resume();
+    this.#release();
+  }
+
+  #end(error: SqliteError): void {
+    if (this.#isClosed) return;
+    this.#stop(error);
+    const writer = new Writer();
+    writeFailure(writer, error.code, error.message);
+    this.#connection.send(writer.written());
+    this.#connection.end();
+  }
+
+  close(): void {
+    this.#stop(notLeader());
+    this.#unread.set(0);
+    this.#connection.destroy();
+  }
+
+  #stop(error: SqliteError): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    for (const id of this.#queries.keys()) this.#remove(id);
+    for (const end of this.#ends) end();
+    this.#session.forget(error);
+  }
+}

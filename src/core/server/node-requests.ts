@@ -1,0 +1,229 @@
+/** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
+
+import { bytesKey, lacksRight, reportStatistics, SqliteError } from '../engine/index.ts';
+import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
+import { unreachable } from '../../base/lib/assert.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_MISUSE, SQLITE_PROTOCOL } from '../../base/lib/sqlite-codes.ts';
+import { filterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
+import { clientRole, type Request } from '../../protocol/wire/index.ts';
+import type { RaftErrorCode } from '../raft/index.ts';
+import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
+import { answerLog } from './log-request.ts';
+import { membershipFailure } from './membership.ts';
+import { answerRights } from './rights-requests.ts';
+import { answerWitnessSync, setWitness } from './witness-requests.ts';
+
+/** The roles, in the order of their numbers in the client protocol. */
+const ROLES = ['voter', 'standby', 'spare'] as const;
+
+type NodeRequestKind =
+  | 'leader'
+  | 'add'
+  | 'assign'
+  | 'remove'
+  | 'transfer'
+  | 'cluster'
+  | 'describe'
+  | 'weight'
+  | 'found'
+  | 'report'
+  | 'databases'
+  | 'statistics'
+  | 'log'
+  | 'prove'
+  | 'readIndex'
+  | 'lease'
+  | 'witness'
+  | 'witnessSync'
+  | 'rights';
+
+/** Returns whether a request changes the cluster, or lists all clients' permissions. */
+function isAdministration(request: NodeRequest): boolean {
+  switch (request.kind) {
+    case 'add':
+    case 'assign':
+    case 'remove':
+    case 'transfer':
+    case 'weight':
+    case 'rights':
+    case 'lease':
+    case 'witness':
+      return true;
+    case 'found':
+      return request.isQuestion === 0;
+    default:
+      return false;
+  }
+}
+
+type NodeRequest = Extract<Request, { kind: NodeRequestKind }>;
+
+/** Calls `respond` once, possibly later. `legacy` is true if the client uses the first version of the protocol. */
+export function answerNodeRequest(
+  request: NodeRequest,
+  node: GatewayNode,
+  requester: Requester,
+  legacy: boolean,
+  respond: Respond,
+): void {
+  if (!isAdministration(request)) return answer(request, node, requester, legacy, respond);
+  // A new leader must first learn which permissions are committed.
+  return node.engine.whenReady(() => {
+    const isRefused = !node.engine.rights.mayAdminister(requester.user);
+    // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster.
+    // Supervisors send LEASE ten times per second, so `answerLease` logs only a move.
+    const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
+    if (isRefused || isToBeLogged) node.administered(requester, request, isRefused);
+    if (!isRefused) return answer(request, node, requester, legacy, respond);
+    return respond(lacksRight('', 'admin'));
+  });
+}
+
+// oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
+function answer(
+  request: NodeRequest,
+  node: GatewayNode,
+  requester: Requester,
+  legacy: boolean,
+  respond: Respond,
+): void {
+  const finished = (error: RaftErrorCode | undefined): void =>
+    respond(error === undefined ? { kind: 'empty' } : membershipFailure(error));
+
+  switch (request.kind) {
+    case 'leader': {
+      const { id, address } = node.leader() ?? { id: 0n, address: '' };
+      return respond(legacy ? { kind: 'legacyServer', address } : { kind: 'server', id, address });
+    }
+    case 'add':
+      return node.change({ kind: 'add', id: request.id, address: request.address }, finished);
+    case 'assign': {
+      const role = request.role === undefined ? 'voter' : ROLES[request.role];
+      // C dqlite mistakes any other number for standby.
+      if (role === undefined) return finished('badRole');
+      return node.change({ kind: 'assign', id: request.id, role }, finished);
+    }
+    case 'remove':
+      return node.change({ kind: 'remove', id: request.id }, finished);
+    case 'transfer':
+      return node.transfer(request.id, finished);
+    case 'cluster':
+      // A new leader must first learn which of the configurations in its log are committed (design rules, "Committed
+      // configurations").
+      return node.engine.whenReady(() => {
+        const { servers } = node.configuration();
+        if (request.format === 0) {
+          respond({ kind: 'serversV0', servers: servers.map(({ id, address }) => ({ id, address })) });
+        } else if (request.format === 1) {
+          const withRoles = servers.map(({ id, address, role }) => ({ id, address, role: clientRole[role] }));
+          respond({ kind: 'servers', servers: withRoles });
+        } else {
+          respond({ code: DQLITE_PARSE, message: 'unrecognized cluster format' });
+        }
+      });
+    case 'describe':
+      if (request.format !== 0) return respond({ code: SQLITE_PROTOCOL, message: 'bad format version' });
+      return respond({ kind: 'metadata', failureDomain: node.failureDomain, weight: node.weight });
+    case 'weight':
+      node.weight = request.weight;
+      return respond({ kind: 'empty' });
+    case 'found':
+      return node.found(request.isQuestion, refusal => {
+        if (refusal !== undefined) return respond(refusal);
+        if (request.isQuestion === 0) node.administered(requester, request, false);
+        respond({ kind: 'empty' });
+      });
+    case 'report':
+      return respond({ kind: 'report', json: node.report() });
+    case 'databases':
+      return node.engine.whenCurrent(() => answerDatabases(node, requester, respond));
+    case 'statistics':
+      return answerStatistics(request.json, node, requester, respond);
+    case 'log':
+      return node.engine.whenCurrent(() => answerLog(request, node, requester, respond), bytesKey(request.name));
+    case 'prove':
+      return node.prove((json, error) => {
+        if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
+        else respond({ kind: 'report', json });
+      });
+    case 'readIndex':
+      return node.engine.whenCurrent(() => answerReadIndex(node, request.id, respond));
+    case 'rights':
+      // A deposed leader would list outdated grants, and validate a change against them.
+      return node.engine.whenSendable(refusal => {
+        if (refusal !== undefined) return respond(refusal);
+        return answerRights(request.change, node, requester.user, result => {
+          if (typeof result === 'string') respond({ kind: 'report', json: result });
+          else respond(result);
+        });
+      });
+    case 'lease':
+      return answerLease(request, node, requester, respond);
+    case 'witness':
+      return setWitness(node, request.location, error => respond(error ?? { kind: 'report', json: '{}' }));
+    case 'witnessSync':
+      return answerWitnessSync(node, request.json, requester, respond);
+    default:
+      return unreachable(request);
+  }
+}
+
+function answerLease(
+  request: Extract<Request, { kind: 'lease' }>,
+  node: GatewayNode,
+  requester: Requester,
+  respond: Respond,
+): void {
+  if (node.leases === undefined) return respond({ code: SQLITE_ERROR, message: 'this server runs no applications' });
+  let lease: LeaseRequest;
+  try {
+    lease = readLeaseRequest(JSON.parse(request.json));
+  } catch (error) {
+    return respond({ code: SQLITE_MISUSE, message: `invalid lease request: ${messageOf(error)}` });
+  }
+  if (lease.kind === 'move') node.administered(requester, request, false);
+  node.leases.answer(lease, result =>
+    respond(result instanceof SqliteError ? result : { kind: 'report', json: JSON.stringify(result) }),
+  );
+}
+
+/** A deposed leader may be missing entries, so leadership is confirmed after the commit index is read. */
+function answerReadIndex(node: GatewayNode, id: bigint, respond: Respond): void {
+  if (!node.getsData(id)) {
+    return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
+  }
+  const index = node.commitIndex();
+  node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index }));
+}
+
+/** Every member answers with its own statistics. */
+function answerStatistics(json: string, node: GatewayNode, { user }: Requester, respond: Respond): void {
+  const { engine } = node;
+  let filter: StatisticsFilter & { readonly reset?: unknown };
+  try {
+    filter = JSON.parse(json) as typeof filter;
+    const error = filterError(filter);
+    if (error !== undefined) throw new Error(error);
+  } catch (error) {
+    return respond({ code: SQLITE_MISUSE, message: `invalid statistics request: ${messageOf(error)}` });
+  }
+  if (filter.reset === true) {
+    if (!engine.rights.mayAdminister(user)) return respond(lacksRight('', 'admin'));
+    engine.statistics.reset();
+    return respond({ kind: 'report', json: '{}' });
+  }
+  const address = node.configuration().servers.find(({ id }) => id === node.id)?.address ?? '';
+  reportStatistics(engine, user, filter, address).then(
+    report => respond({ kind: 'report', json: JSON.stringify(report) }),
+    (error: unknown) =>
+      respond(error instanceof SqliteError ? error : { code: SQLITE_ERROR, message: messageOf(error) }),
+  );
+}
+
+/** Lists the databases that the client may read, as JSON. */
+function answerDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
+  const readable = engine.readableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
+}

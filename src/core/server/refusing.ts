@@ -1,0 +1,67 @@
+/**
+ * Rejects a client: answers its first request with the reason, then closes the connection. Peers are still accepted, so
+ * that a flood of clients cannot cut a follower off from its leader.
+ */
+
+import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { decodeRequest, requestType, writeFailure, type Frame } from '../../protocol/wire/index.ts';
+import type { Failure, GatewayNode } from './gateway-node.ts';
+import type { ClientStream } from './stream.ts';
+
+export class RefusingHandler {
+  readonly #inbound: ClientStream;
+  readonly #node: GatewayNode;
+  readonly #reason: Failure;
+
+  constructor(inbound: ClientStream, node: GatewayNode, reason: Failure) {
+    this.#inbound = inbound;
+    this.#node = node;
+    this.#reason = reason;
+  }
+
+  readable(): void {
+    const frame = this.#inbound.next();
+    if (frame === undefined) return;
+    const isPeer = frame.type === requestType.connect || frame.type === requestType.http;
+    if (isPeer && !this.#inbound.isChannel) this.#connect(frame);
+    else this.#refuse(this.#reason);
+  }
+
+  #connect(frame: Frame): void {
+    try {
+      const request = decodeRequest(frame.type, frame.schema, frame.body);
+      if (request.kind === 'http') {
+        return this.#inbound.takeOver(connection => this.#node.httpConnected(connection));
+      }
+      if (request.kind !== 'connect') return this.#refuse(this.#reason);
+      const { id, address, cluster } = request;
+      this.#inbound.takeOver(connection => this.#node.peerConnected(connection, { id, address }, cluster));
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      this.#inbound.drop();
+    }
+  }
+
+  drained(): void {}
+
+  ended(): void {
+    this.#inbound.drop();
+  }
+
+  closed(): void {}
+
+  leave(): void {
+    this.#refuse(this.#reason);
+  }
+
+  refused(message: string): void {
+    this.#refuse({ code: this.#reason.code, message });
+  }
+
+  #refuse({ code, message }: Failure): void {
+    const writer = new Writer();
+    writeFailure(writer, code, message);
+    this.#inbound.send(writer);
+    this.#inbound.finish();
+  }
+}

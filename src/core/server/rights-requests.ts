@@ -1,0 +1,125 @@
+/**
+ * Answers RIGHTS: lists and changes the permissions and the frozen databases (wire spec section 3.21; design rules,
+ * "Rights" and "Frozen databases").
+ */
+
+import { changeFreeze, changeRights, EVERYBODY, FREEZE_KINDS, MEMBER, nameDefect } from '../engine/index.ts';
+import { RIGHTS, RIGHTS_DATABASE } from '../engine/index.ts';
+import type { FreezeChange, Grant, RightsChange, RightsState } from '../engine/index.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
+import type { Failure, GatewayNode } from './gateway-node.ts';
+
+const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
+const MAX_NAME_LENGTH = 100;
+/** The maximum number of grants across all clients. It is limited because each change rereads every grant. */
+const MAX_GRANTS = 10_000;
+
+/**
+ * Applies the JSON change in `text`, unless `text` is empty. `finished` receives the permissions as JSON, or an error.
+ * `user` must be an administrator.
+ */
+export function answerRights(
+  text: string,
+  node: Pick<GatewayNode, 'engine' | 'rightsObstacles' | 'freezeObstacle'>,
+  user: string,
+  finished: (answer: string | Failure) => void,
+): void {
+  const { engine } = node;
+  const { rights } = engine;
+  const list = (): void => finished(JSON.stringify({ ...rights.state, frozen: rights.frozen }));
+  const changed = (error: Failure | undefined): void => (error === undefined ? list() : finished(error));
+  if (text === '') return list();
+  let parsed: RightsChange | FreezeChange;
+  try {
+    const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
+    parsed = freezeChangeOf(fields) ?? changeOf(fields);
+  } catch (error) {
+    return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
+  }
+  if ('frozen' in parsed) return changeFreeze(engine, parsed, node.freezeObstacle?.(), changed);
+  const change = parsed;
+  const apply = (): void => {
+    const refusal = refusalOf(change, rights.state, user);
+    if (refusal !== undefined) return finished(refusal);
+    return changeRights(engine, withName(change, rights.state), changed);
+  };
+  if (change.kind !== 'enforce' || !change.isOn || rights.state.isOn) return apply();
+  node.rightsObstacles().then(
+    ([obstacle]) => {
+      if (obstacle === undefined) apply();
+      else finished({ code: SQLITE_ERROR, message: `permissions would not protect the databases: ${obstacle}` });
+    },
+    (error: unknown) => finished({ code: SQLITE_ERROR, message: messageOf(error) }),
+  );
+}
+
+/** Returns undefined for other kinds of changes. Throws an Error if the name is not valid. */
+function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {
+  const known = FREEZE_KINDS.find(each => each === kind);
+  if (known === undefined) return undefined;
+  if (typeof frozen !== 'string' || /\0/.test(frozen)) throw new Error('invalid database name');
+  const defect = nameDefect(encodeUtf8(frozen));
+  if (defect !== undefined) throw new Error(defect);
+  return { kind: known, frozen };
+}
+
+/** Throws an Error if the value is not a valid change. */
+function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): RightsChange {
+  if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
+  if (typeof client !== 'string' || !CLIENT.test(client)) {
+    throw new Error('the client must be "key:" or "token:" followed by 64 hexadecimal digits, "shared" or "everybody"');
+  }
+  if (database !== undefined && (typeof database !== 'string' || /\0/.test(database))) {
+    throw new Error('invalid database name');
+  }
+  if (kind === 'revoke') return { kind, client, database };
+  if (kind !== 'grant')
+    throw new Error('the request must grant a permission, revoke one, or turn enforcement on or off');
+  const known = RIGHTS.find(each => each === right);
+  if (known === undefined) throw new Error(`the permission must be one of ${RIGHTS.join(', ')}`);
+  if (typeof name !== 'string' || name.length > MAX_NAME_LENGTH || /\p{Cc}/u.test(name)) {
+    throw new Error(`a client name can have at most ${MAX_NAME_LENGTH} characters`);
+  }
+  const defect = database === undefined || database === '' ? undefined : nameDefect(encodeUtf8(database));
+  if (defect !== undefined) throw new Error(defect);
+  if (database === RIGHTS_DATABASE)
+    throw new Error('this database stores the permissions: only administrators can access it');
+  if (known === 'admin' && (database ?? '') !== '')
+    throw new Error('the "admin" permission applies to the whole cluster, not to one database');
+  return { kind, client, name, database: database ?? '', right: known };
+}
+
+/** A grant without a name keeps the client's existing name. */
+function withName(change: RightsChange, { grants }: RightsState): RightsChange {
+  if (change.kind !== 'grant' || change.name !== '') return change;
+  const named = grants.find(({ client, name }) => client === change.client && name !== '');
+  return named === undefined ? change : { ...change, name: named.name };
+}
+
+function refusalOf(change: RightsChange, { isOn, grants }: RightsState, user: string): Failure | undefined {
+  const next = grantsAfter(grants, change);
+  if (change.kind === 'revoke' && next.length === grants.length) {
+    return { code: SQLITE_ERROR, message: 'the specified client does not have that permission: nothing was changed' };
+  }
+  if (next.length > MAX_GRANTS)
+    return { code: SQLITE_ERROR, message: `at most ${MAX_GRANTS} permissions can be granted` };
+  const willBeOn = change.kind === 'enforce' ? change.isOn : isOn;
+  const isAdministrator = next.some(
+    ({ client, right }) => right === 'admin' && (client === user || client === EVERYBODY),
+  );
+  if (!willBeOn || user === MEMBER || isAdministrator) return undefined;
+  const message =
+    'you would no longer be able to administer the cluster: use the cluster secret, or grant yourself the "admin" permission first';
+  return { code: SQLITE_PERM, message };
+}
+
+function grantsAfter(grants: readonly Grant[], change: RightsChange): readonly Grant[] {
+  if (change.kind === 'enforce') return grants;
+  const { client, database } = change;
+  const others = grants.filter(
+    grant => grant.client !== client || (database !== undefined && grant.database !== database),
+  );
+  return change.kind === 'grant' ? [...others, change] : others;
+}

@@ -1,0 +1,47 @@
+/** Answers WITNESS and WITNESSSYNC (wire spec sections 3.50 and 3.51). */
+
+import { MEMBER } from '../engine/index.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
+import { witnessLocationError } from '../../base/lib/witness-location.ts';
+import type { Failure, GatewayNode, Requester, Respond } from './gateway-node.ts';
+
+/** What these requests need from the node. A restore point has no `witness`. */
+export interface WitnessNode extends Pick<GatewayNode, 'engine'> {
+  readonly witness?: {
+    /** Sets or moves the witness, or turns it off. Rejects with the reason. */
+    set(location: string | undefined): Promise<void>;
+    /** Answers another member. Never rejects. */
+    answer(json: string): Promise<string>;
+  };
+}
+
+const UNSUPPORTED: Failure = { code: SQLITE_ERROR, message: 'this server does not support a witness' };
+
+/** Sets or moves the witness. An empty location turns it off. The client must be an administrator. */
+export function setWitness(
+  { engine, witness }: WitnessNode,
+  location: string,
+  finished: (error?: Failure) => void,
+): void {
+  if (witness === undefined) return finished(UNSUPPORTED);
+  const invalid = location === '' ? undefined : witnessLocationError(location);
+  if (invalid !== undefined) return finished({ code: SQLITE_ERROR, message: invalid });
+  // A node that does not lead must answer with the error that sends the client to the leader.
+  return engine.whenSendable(refusal => {
+    if (refusal !== undefined) return finished(refusal);
+    witness.set(location || undefined).then(
+      () => finished(),
+      (error: unknown) => {
+        const hint = error instanceof DqliteError && error.hint !== undefined ? `: ${error.hint}` : '';
+        finished({ code: SQLITE_ERROR, message: messageOf(error) + hint });
+      },
+    );
+  });
+}
+
+export function answerWitnessSync({ witness }: WitnessNode, json: string, { user }: Requester, respond: Respond): void {
+  if (user !== MEMBER) return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
+  if (witness === undefined) return respond(UNSUPPORTED);
+  void witness.answer(json).then(answer => respond({ kind: 'report', json: answer }));
+}

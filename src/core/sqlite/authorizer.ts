@@ -1,0 +1,315 @@
+/**
+ * Checks statements of clients. While SQLite compiles a statement, it calls the authorizer for everything that the
+ * statement will use.
+ *
+ * Some actions are denied, with the error 23 `not authorized`: those that would break replication or reach outside the
+ * database (wire spec section 6.2; design rules, "Hostile SQL" and "The page store and its VFS").
+ *
+ * The authorizer also collects facts: whether the statement uses or changes state of a client's own connection.
+ * Autocommit reads without such facts run on connections that all clients share.
+ */
+
+import { SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
+import { isOn } from '../../base/sql/pragma.ts';
+import { fold } from '../../base/sql/quote.ts';
+import {
+  ACTION_ATTACH,
+  ACTION_CREATE_TEMP_INDEX,
+  ACTION_CREATE_TEMP_VIEW,
+  ACTION_DELETE,
+  ACTION_DETACH,
+  ACTION_DROP_TEMP_INDEX,
+  ACTION_DROP_TEMP_VIEW,
+  ACTION_FUNCTION,
+  ACTION_INSERT,
+  ACTION_PRAGMA,
+  ACTION_READ,
+  ACTION_RECURSIVE,
+  ACTION_SAVEPOINT,
+  ACTION_SELECT,
+  ACTION_TRANSACTION,
+  ACTION_UPDATE,
+  ACTIONS_THAT_DEFINE,
+  AUTHORIZER_DENY,
+} from './constants.ts';
+import type { Heap } from './internals/heap.ts';
+import type { Pointer } from './internals/wasm.ts';
+
+const ACTION_CREATE_VTABLE = 29;
+
+/** The statement needs the client's own connection. */
+export const FACT_SESSION = 1;
+/** The statement leaves state on the client's own connection: temporary objects or settings. */
+export const FACT_STICKY = 2;
+/** The statement is `PRAGMA journal_mode` without a value. dqlite answers `wal`. */
+export const FACT_JOURNAL_MODE = 4;
+/** The statement is `PRAGMA delete_database` (wire spec section 5.12). */
+export const FACT_DELETE_DATABASE = 8;
+
+/** The statement may write although SQLite calls it read-only (design rules, "Write tickets"). */
+export const FACT_MAY_WRITE = 16;
+
+/** The statement is a pragma. SQLite may already determine its result when it compiles. */
+export const FACT_PRAGMA = 32;
+
+/** What the statement writes is in the client's temporary tables: it does not need the write lock of the database. */
+export const FACT_ONLY_TEMPORARY = 64;
+
+/** The statement uses random numbers: it returns something else each time. */
+export const FACT_RANDOM = 128;
+
+/** The statement reads a full-text table, or checks the whole database: it always runs on a runner. */
+export const FACT_LONG = 256;
+
+/** The statement adds a definition to the schema of the database, or changes one. */
+export const FACT_DEFINES = 512;
+
+/** The statement changes a setting of the connection that `Connection.flags` has, or one that changes no results. */
+export const FACT_SETTING = 1024;
+
+/** The statement checks the database, and would report a page that it could not read as damage. */
+export const FACT_CHECK = 2048;
+
+/** The statement may change rows of other tables by the actions of foreign keys, such as ON DELETE CASCADE. */
+export const FACT_KEY_ACTION = 4096;
+
+/** The statement updates definitions in `sqlite_schema` (design rules, "Schema edits"). */
+export const FACT_EDITS_SCHEMA = 8192;
+
+/** The statement reads `sqlite_stmt` or a pragma table, whose rows can differ between connections. */
+export const FACT_INTROSPECTS = 16_384;
+
+/** Allows such statements on a connection. SQLite ignores this pragma, as it does all unknown ones. */
+const SCHEMA_EDITS = 'dqlite_writable_schema';
+
+/** Facts that do not matter for where an autocommit write runs. */
+export const HARMLESS_FACTS: number = FACT_RANDOM | FACT_LONG | FACT_CHECK | FACT_KEY_ACTION;
+
+/** Actions that write nothing, or whose schema does not matter. */
+const NO_WRITES: ReadonlySet<number> = new Set([
+  ACTION_READ,
+  ACTION_SELECT,
+  ACTION_RECURSIVE,
+  ACTION_FUNCTION,
+  ACTION_PRAGMA,
+  ACTION_TRANSACTION,
+  ACTION_SAVEPOINT,
+]);
+
+/** Whether the action is a change to the rows of a table, by the statement itself or by a trigger. */
+export const isChange = (action: number): boolean =>
+  action === ACTION_INSERT || action === ACTION_UPDATE || action === ACTION_DELETE;
+
+/** Limit for the page cache that a client can set for its connection. */
+const MAX_CACHE_BYTES = 16 * 1024 * 1024;
+
+/** Pragmas that clients must not use at all. */
+const DENIED_PRAGMAS: ReadonlySet<string> = new Set([
+  'wal_checkpoint',
+  'busy_timeout',
+  'read_uncommitted',
+  'locking_mode',
+  // These act on the whole process, or reach outside the database:
+  'hard_heap_limit',
+  'soft_heap_limit',
+  'temp_store_directory',
+  'data_store_directory',
+  'mmap_size',
+]);
+
+/** Pragmas that clients can read but not set. */
+const READ_ONLY_PRAGMAS: ReadonlySet<string> = new Set([
+  'journal_mode',
+  'page_size',
+  'synchronous',
+  'wal_autocheckpoint',
+  // These change where memory outside of the limits is used:
+  'temp_store',
+  'cache_spill',
+  'default_cache_size',
+]);
+
+/** Pragmas that read the database, or change it for all clients. They leave no state on the connection. */
+const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
+  'application_id',
+  'auto_vacuum',
+  'collation_list',
+  'compile_options',
+  'database_list',
+  'encoding',
+  'foreign_key_list',
+  'freelist_count',
+  'function_list',
+  'incremental_vacuum',
+  'index_info',
+  'index_list',
+  'index_xinfo',
+  'module_list',
+  'optimize',
+  'page_count',
+  'pragma_list',
+  'schema_version',
+  'table_info',
+  'table_list',
+  'table_xinfo',
+  'user_version',
+]);
+
+/** Pragmas that read the whole database. */
+const CHECKS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
+
+/** Settings in `Connection.flags`, and the size of the page cache. */
+const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
+  'cache_size',
+  'defer_foreign_keys',
+  SCHEMA_EDITS,
+  'foreign_keys',
+  'ignore_check_constraints',
+  'legacy_alter_table',
+  'recursive_triggers',
+]);
+
+/** Functions whose value depends on the connection. */
+const SESSION_FUNCTIONS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
+
+export interface Verdict {
+  /** SQLITE_OK or AUTHORIZER_DENY. */
+  readonly answer: number;
+  readonly facts: number;
+}
+
+const ALLOWED: Verdict = { answer: SQLITE_OK, facts: 0 };
+const DENIED: Verdict = { answer: AUTHORIZER_DENY, facts: 0 };
+const SESSION: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION };
+const INTROSPECTS: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_INTROSPECTS };
+const PRAGMA: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_PRAGMA };
+const MAY_WRITE: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_PRAGMA | FACT_MAY_WRITE };
+const DEFINES: Verdict = { answer: SQLITE_OK, facts: FACT_DEFINES };
+const CHECK: Verdict = { answer: SQLITE_OK, facts: FACT_LONG | FACT_CHECK };
+const RANDOM: Verdict = { answer: SQLITE_OK, facts: FACT_RANDOM };
+const STICKY: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_STICKY };
+const SETTING: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_STICKY | FACT_SETTING };
+const TEMPORARY: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_STICKY | FACT_ONLY_TEMPORARY };
+
+/**
+ * Returns the answer and the facts for one action. The arguments are those of SQLite's callback, and can be null
+ * pointers.
+ */
+export function authorize(heap: Heap, action: number, first: Pointer, second: Pointer, schema: Pointer): Verdict {
+  switch (action) {
+    case ACTION_READ:
+      return table(heap, first, schema, STICKY);
+    case ACTION_INSERT:
+      // For `CREATE TRIGGER temp.name` on a table of main, only the new row of the schema shows that it is temporary.
+      return isTemp(heap, schema) && lowercase(heap, first) === 'sqlite_temp_master'
+        ? TEMPORARY
+        : table(heap, first, schema, TEMPORARY);
+    case ACTION_UPDATE:
+    case ACTION_DELETE:
+      return table(heap, first, schema, TEMPORARY);
+    case ACTION_FUNCTION:
+      return ofFunction(lowercase(heap, second));
+    case ACTION_PRAGMA:
+      return pragma(lowercase(heap, first), second === 0 ? undefined : lowercase(heap, second));
+    case ACTION_TRANSACTION:
+    case ACTION_SAVEPOINT:
+      return SESSION;
+    case ACTION_ATTACH:
+      // Allow only the unnamed temporary database, which VACUUM also attaches. VACUUM INTO names a file.
+      return first !== 0 && heap.bytes[first] === 0 ? STICKY : DENIED;
+    case ACTION_DETACH:
+      return STICKY;
+    case ACTION_CREATE_VTABLE:
+      return lowercase(heap, second) === 'sqlite_dbpage' ? DENIED : isTemp(heap, schema) ? TEMPORARY : DEFINES;
+    default: {
+      const temporary =
+        (action >= ACTION_CREATE_TEMP_INDEX && action <= ACTION_CREATE_TEMP_VIEW) ||
+        (action >= ACTION_DROP_TEMP_INDEX && action <= ACTION_DROP_TEMP_VIEW);
+      if (temporary || isTemp(heap, schema)) return TEMPORARY;
+      return ACTIONS_THAT_DEFINE.includes(action) ? DEFINES : ALLOWED;
+    }
+  }
+}
+
+/** Returns the new setting if the action is the pragma that allows schema edits. */
+export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, value: Pointer): boolean | undefined {
+  if (action !== ACTION_PRAGMA || value === 0 || lowercase(heap, name) !== SCHEMA_EDITS) return undefined;
+  return isOn(lowercase(heap, value));
+}
+
+/** Replaces `authorize` for changes while the schema is unprotected. Only the text of definitions may change. */
+export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Verdict {
+  const isAllowed =
+    action === ACTION_UPDATE && lowercase(heap, name) === 'sqlite_master' && lowercase(heap, column) === 'sql';
+  return isAllowed ? { answer: SQLITE_OK, facts: FACT_SESSION | FACT_DEFINES | FACT_EDITS_SCHEMA } : DENIED;
+}
+
+function ofFunction(name: string): Verdict {
+  if (SESSION_FUNCTIONS.has(name)) return SESSION;
+  return name === 'random' || name === 'randomblob' ? RANDOM : ALLOWED;
+}
+
+/** Whether an action may write outside of temporary tables. */
+export function writesDatabase(heap: Heap, action: number, schema: Pointer): boolean {
+  return !NO_WRITES.has(action) && !isTemp(heap, schema);
+}
+
+/** Returns whether a pragma changes a setting of the connection. */
+export function isSetting(action: number, value: Pointer, { facts }: Verdict): boolean {
+  return action === ACTION_PRAGMA && value !== 0 && (facts & FACT_STICKY) !== 0;
+}
+
+function pragma(name: string, value: string | undefined): Verdict {
+  if (DENIED_PRAGMAS.has(name)) return DENIED;
+  if (value !== undefined && READ_ONLY_PRAGMAS.has(name)) return DENIED;
+  if (name === 'cache_size' && value !== undefined && cacheBytes(value) > MAX_CACHE_BYTES) return DENIED;
+  if (CHECKS.has(name)) return CHECK;
+  if (name === 'journal_mode') return { answer: SQLITE_OK, facts: FACT_SESSION | FACT_JOURNAL_MODE };
+  if (name === 'delete_database') return { answer: SQLITE_OK, facts: FACT_SESSION | FACT_DELETE_DATABASE };
+  if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return MAY_WRITE;
+  // Its value has a meaning only on one connection.
+  if (name === 'data_version') return STICKY;
+  if (value === undefined || STATELESS_PRAGMAS.has(name)) return PRAGMA;
+  return PORTABLE_SETTINGS.has(name) ? SETTING : STICKY;
+}
+
+/**
+ * Returns the size of a page cache in bytes. `PRAGMA cache_size` takes a number of pages, or KiB as a negative number.
+ */
+function cacheBytes(value: string): number {
+  // Like SQLite, ignore what follows the digits.
+  const number = Number(/^0x[0-9a-f]+|^[+-]?\d+/.exec(value)?.[0] ?? 0);
+  return number >= 0 ? number * 4096 : -number * 1024;
+}
+
+/** `temporary`: the verdict for a temporary table. */
+function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Verdict): Verdict {
+  // Make a string only for names that begin with S or P. Most tables have other names, and need no string.
+  const c = heap.bytes[name]! | 0x20;
+  if (c === 0x73 || c === 0x70) {
+    const text = lowercase(heap, name);
+    if (text === 'sqlite_dbpage') return DENIED;
+    if (text === 'pragma_optimize') return MAY_WRITE;
+    if (text.startsWith('pragma_') && CHECKS.has(text.slice('pragma_'.length))) return CHECK;
+    if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return INTROSPECTS;
+    // ALTER TABLE ... RENAME reads it to find temporary views and triggers that it must change.
+    if (text === 'sqlite_temp_master') return SESSION;
+  }
+  return isTemp(heap, schema) ? temporary : ALLOWED;
+}
+
+function isTemp(heap: Heap, schema: Pointer): boolean {
+  if (schema === 0) return false;
+  const { bytes } = heap;
+  return (
+    bytes[schema] === 0x74 &&
+    bytes[schema + 1] === 0x65 &&
+    bytes[schema + 2] === 0x6d &&
+    bytes[schema + 3] === 0x70 &&
+    bytes[schema + 4] === 0
+  );
+}
+
+function lowercase(heap: Heap, pointer: Pointer): string {
+  return fold(heap.string(pointer) ?? '');
+}

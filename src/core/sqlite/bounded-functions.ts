@@ -1,0 +1,177 @@
+/**
+ * Limits SQL functions whose run time grows with the product of two sizes: LIKE and GLOB with a long pattern and a long
+ * text, JSON functions with many paths or members, and the full-text `snippet` function. SQLite cannot interrupt a
+ * function. Expensive LIKE and GLOB calls therefore run here, under the statement's time limit, and expensive JSON
+ * calls are rejected.
+ */
+
+import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
+import { limitFullText, replaceBuiltIn, wildcards, type SqlFunction } from './internals/built-ins.ts';
+import { TYPE_BLOB, TYPE_TEXT } from './constants.ts';
+import type { Heap } from './internals/heap.ts';
+import { matches, Stopped, type PatternRules } from './pattern.ts';
+import { refuseCall } from './refuse-call.ts';
+import { characterEnd, codePoint } from './string-search.ts';
+import type { Instance } from './internals/instance.ts';
+import type { Exports, Pointer } from './internals/wasm.ts';
+
+/**
+ * SQLite's built-in LIKE is used up to this product of pattern size and text size, in bytes. A call at the limit takes
+ * at most a millisecond.
+ */
+const MAX_COMPARISONS = 2 ** 18;
+/** The maximum product of argument size and path count in one call: about two seconds of work. */
+const MAX_PATH_BYTES = 2 ** 30;
+/** Calls with at most this many paths are always allowed. */
+const FEW_PATHS = 8;
+/** The maximum number of member comparisons in one json_patch() call: about two seconds of work. */
+const MAX_MEMBER_PAIRS = 2 ** 26;
+/** The smallest size of a member in JSONB: one byte for the key and one for the value. */
+const MEMBER_SIZE = 2;
+const COLON = 0x3a;
+
+export interface BoundedFunctionsOptions {
+  /** The longest pattern that SQLite accepts, in bytes. */
+  readonly maxPatternLength: number;
+  /** Returns whether the statement may continue. */
+  readonly mayGoOn: () => boolean;
+  /** Receives errors that should be impossible. */
+  readonly failed: (error: unknown) => void;
+}
+
+export class BoundedFunctions {
+  readonly #instance: Instance;
+  readonly #exports: Exports;
+  readonly #heap: Heap;
+  readonly #options: BoundedFunctionsOptions;
+
+  constructor(instance: Instance, options: BoundedFunctionsOptions) {
+    this.#instance = instance;
+    this.#exports = instance.exports;
+    this.#heap = instance.heap;
+    this.#options = options;
+  }
+
+  /** Replaces the functions for all connections of the instance. */
+  install(): void {
+    const replace = (names: readonly string[], call: (original: SqlFunction) => SqlFunction): void =>
+      replaceBuiltIn(this.#instance, this.#heap, names, call);
+    limitFullText(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayGoOn);
+    replace(['like', 'glob'], original => this.#like(original));
+    replace(['json_patch', 'jsonb_patch'], original => this.#patch(original));
+    replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#paths(original, 1));
+    replace(['json_remove', 'jsonb_remove'], original => this.#paths(original, 1));
+    replace(['json_replace', 'jsonb_replace'], original => this.#paths(original, 2));
+    replace(
+      ['json_set', 'jsonb_set', 'json_insert', 'jsonb_insert', 'json_array_insert', 'jsonb_array_insert'],
+      original => this.#paths(original, 2),
+    );
+  }
+
+  #like(original: SqlFunction): SqlFunction {
+    const { sqlite3_value_bytes: size } = this.#exports;
+    return (context, count, values) => {
+      const pattern = this.#heap.uint32(values);
+      const patternSize = size(pattern);
+      const isShort = patternSize * size(this.#heap.uint32(values + 4)) <= MAX_COMPARISONS;
+      if (isShort || patternSize > this.#options.maxPatternLength) return original(context, count, values);
+      try {
+        const rules = this.#rules(context, count === 3 ? this.#heap.uint32(values + 8) : undefined);
+        // SQLite's own function reports the error in the arguments.
+        if (rules === undefined) return original(context, count, values);
+        this.#match(context, pattern, this.#heap.uint32(values + 4), rules);
+      } catch (error) {
+        if (!(error instanceof Stopped)) this.#options.failed(error);
+        this.#exports.sqlite3_result_error_code(context, SQLITE_INTERRUPT);
+      }
+    };
+  }
+
+  #match(context: Pointer, pattern: Pointer, text: Pointer, rules: PatternRules): void {
+    const [patternBytes, textBytes] = this.#texts([pattern, text]);
+    if (patternBytes === undefined || textBytes === undefined) return this.#exports.sqlite3_result_error_nomem(context);
+    const isMatch = matches(textBytes, patternBytes, rules, this.#options.mayGoOn);
+    this.#exports.sqlite3_result_int(context, isMatch ? 1 : 0);
+  }
+
+  /** Returns the special characters of the pattern; undefined if the escape text is not exactly one character. */
+  #rules(context: Pointer, escape: Pointer | undefined): PatternRules | undefined {
+    const rules = wildcards(this.#heap, this.#exports.sqlite3_user_data(context));
+    if (escape === undefined) return { ...rules, escape: 0 };
+    const [text] = this.#texts([escape]);
+    if (text === undefined || text.length === 0 || text[0] === 0) return undefined;
+    const end = characterEnd(text, 0);
+    if (end < text.length && text[end] !== 0) return undefined;
+    const code = codePoint(text, 0, end);
+    return {
+      ...rules,
+      escape: code,
+      matchAll: code === rules.matchAll ? 0 : rules.matchAll,
+      matchOne: code === rules.matchOne ? 0 : rules.matchOne,
+    };
+  }
+
+  /**
+   * Converts values to text. Converting a value can move the others in memory, so all are converted before the views
+   * are made.
+   */
+  #texts(values: readonly Pointer[]): (Uint8Array | undefined)[] {
+    const { sqlite3_value_text: text, sqlite3_value_bytes: size } = this.#exports;
+    const places = values.map(value => [text(value), size(value)] as const);
+    return places.map(([pointer, length]) =>
+      pointer === 0 ? undefined : this.#heap.bytes.subarray(pointer, pointer + length),
+    );
+  }
+
+  /**
+   * Wraps a function that has `argumentsPerPath` arguments for each path. SQLite searches the whole JSON for each path.
+   */
+  #paths(original: SqlFunction, argumentsPerPath: number): SqlFunction {
+    return (context, count, values) => {
+      const paths = (count - 1) / argumentsPerPath;
+      if (paths > FEW_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
+        return refuseCall(
+          this.#instance,
+          context,
+          'too many paths for a JSON value of this size: evaluating them would take too long',
+        );
+      }
+      return original(context, count, values);
+    };
+  }
+
+  /** Returns the size of all texts and blobs among the arguments. */
+  #sizeOf(count: number, values: Pointer): number {
+    let size = 0;
+    for (let i = 0; i < count; i++) {
+      const value = this.#heap.uint32(values + 4 * i);
+      const type = this.#exports.sqlite3_value_type(value);
+      if (type === TYPE_TEXT || type === TYPE_BLOB) size += this.#exports.sqlite3_value_bytes(value);
+    }
+    return size;
+  }
+
+  /** Wraps `json_patch`, which compares each member of the patch with each member of the target. */
+  #patch(original: SqlFunction): SqlFunction {
+    return (context, count, values) => {
+      const [target, patch] = [this.#heap.uint32(values), this.#heap.uint32(values + 4)];
+      const { sqlite3_value_bytes: size } = this.#exports;
+      const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
+      if (isLarge && this.#members(target) * this.#members(patch) > MAX_MEMBER_PAIRS) {
+        return refuseCall(this.#instance, context, 'too many JSON members: merging them would take too long');
+      }
+      return original(context, count, values);
+    };
+  }
+
+  /** Returns an upper bound on the number of members in a JSON value. */
+  #members(value: Pointer): number {
+    const { sqlite3_value_bytes: size, sqlite3_value_type: type, sqlite3_value_text: text } = this.#exports;
+    if (type(value) !== TYPE_TEXT) return size(value) / MEMBER_SIZE;
+    const pointer = text(value);
+    let count = 0;
+    const bytes = this.#heap.bytes.subarray(pointer, pointer + size(value));
+    for (let i = 0; i < bytes.length; i++) if (bytes[i] === COLON) count++;
+    return count;
+  }
+}

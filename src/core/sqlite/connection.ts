@@ -1,0 +1,591 @@
+/**
+ * A SQLite connection to a page store, with dqlite's settings (wire spec section 6.1): foreign keys, strings in double
+ * quotes, extended result codes, no busy handler. It also has the limits of the design rules, "Hostile SQL".
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { TOO_SLOW } from '../../base/lib/errors.ts';
+import {
+  SQLITE_AUTH,
+  SQLITE_CONSTRAINT_COMMITHOOK,
+  SQLITE_DONE,
+  SQLITE_ERROR,
+  SQLITE_FULL,
+  SQLITE_INTERRUPT,
+  SQLITE_IOERR,
+  SQLITE_IOERR_NOMEM,
+  SQLITE_NOMEM,
+  SQLITE_OK,
+  SQLITE_ROW,
+  SQLITE_TOOBIG,
+} from '../../base/lib/sqlite-codes.ts';
+import { fingerprint } from '../../base/lib/fingerprint.ts';
+import { fold } from '../../base/sql/quote.ts';
+import type { SqlitePages } from '../pages/index.ts';
+import {
+  authorize,
+  FACT_CHECK,
+  FACT_LONG,
+  isSetting,
+  authorizeSchemaEdit,
+  isChange,
+  schemaEditsSetting,
+} from './authorizer.ts';
+import {
+  ACTION_PRAGMA,
+  ACTION_READ,
+  AUTHORIZER_DENY,
+  DBCONFIG_DEFENSIVE,
+  DBCONFIG_DQS_DDL,
+  DBCONFIG_DQS_DML,
+  DBCONFIG_ENABLE_FKEY,
+  DBCONFIG_LOOKASIDE,
+  DBSTATUS_DEFERRED_FKS,
+  DBSTATUS_MEMORY,
+  DBSTATUS_SCHEMA,
+  FLAG_DEFENSIVE,
+  FLAG_DEFER_FOREIGN_KEYS,
+  FLAG_WRITABLE_SCHEMA,
+  LIMIT_LENGTH,
+  LIMIT_LIKE_PATTERN_LENGTH,
+  LOCK_NONE,
+  OPEN_READWRITE_CREATE,
+  PREPARE_PERSISTENT,
+  TXN_WRITE,
+} from './constants.ts';
+import { findCounters, readCounter, writeCounter } from './internals/counters.ts';
+import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
+import { SqliteError } from './error.ts';
+import { Findings } from './findings.ts';
+import { MainFile, type View } from './main-file.ts';
+import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
+import { CompiledStatement, type StatementOwner } from './statement.ts';
+import { findValueLayout } from './internals/value-layout.ts';
+import { Budget } from './temp-file.ts';
+import { VIRTUAL_TABLES, VirtualTables } from './virtual-tables.ts';
+import type { Pointer } from './internals/wasm.ts';
+
+/**
+ * `shared`: for autocommit reads of all clients. Statements that use or change the state of a connection do not compile
+ * there. `session`: for one client.
+ */
+export type Role = 'shared' | 'session';
+
+/** A client's values for `last_insert_rowid()`, `changes()` and `total_changes()`. */
+export interface ClientCounters {
+  readonly lastInsertId: bigint;
+  readonly changes: number;
+  readonly totalChanges: number;
+}
+
+/**
+ * The cache for temporary tables, as large as SQLite's usual one. The default of this build, 16 MiB, would take too
+ * much of the shared heap.
+ */
+const TEMP_CACHE_KIB = 2000;
+
+/**
+ * Beyond this many connections, new ones get no lookaside buffer. It speeds up compilation, but its 48 KiB are half of the
+ * memory of a connection to a small database.
+ */
+const MAX_LOOKASIDE_CONNECTIONS = 128;
+
+/** This build of SQLite treats UTF-16 texts as UTF-8. It would fail, or write a schema that nobody can read. */
+const UTF16 =
+  'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
+  '.dump | sqlite3 new.db) and import it under another name';
+
+/** Settings that allow strings in double quotes: in statements, and in definitions. */
+const DOUBLE_QUOTED_STRINGS = [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL];
+
+/** The savepoint around a single statement. */
+const SAVEPOINT = {
+  begin: 'SAVEPOINT dqlite_statement',
+  rollBack: 'ROLLBACK TO dqlite_statement',
+  release: 'RELEASE dqlite_statement',
+} as const;
+
+const STATISTICS = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
+
+export type Statement = CompiledStatement<Connection>;
+
+export class Connection implements OpenConnection, StatementOwner {
+  readonly sqlite: Sqlite;
+  readonly role: Role;
+  readonly file: MainFile;
+  readonly pointer: Pointer;
+  readonly #budget: Budget;
+  /** Pointers to SQLite's counters. */
+  readonly #changes: Pointer;
+  readonly #totalChanges: Pointer;
+  readonly #findings: Findings;
+  /** Internal SQL is running, so the authorizer is bypassed. */
+  #trusted = true;
+  #compiling = false;
+  #isCompilingEdit = false;
+  /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
+  #schemaCookie = -1;
+  #schemaGeneration: number | undefined = undefined;
+  /** A digest of the ANALYZE statistics when the schema was first read, or read after `forgetSchema`. */
+  #statistics: string | undefined = undefined;
+  #schemaProbe: Statement | undefined = undefined;
+  readonly #virtualTables = new VirtualTables();
+  #virtualTablesProbe: Statement | undefined = undefined;
+  readonly #savepoints = new Map<keyof typeof SAVEPOINT, Statement>();
+  /**
+   * The statements that were compiled here and not finalized. SQLite has more, which virtual tables finalize
+   * themselves.
+   */
+  readonly statements: Set<Statement> = new Set();
+  /** Whether the connection is closed. Its statements are then invalid. */
+  closed = false;
+
+  constructor(sqlite: Sqlite, store: SqlitePages, role: Role) {
+    this.sqlite = sqlite;
+    this.role = role;
+    this.#findings = new Findings(sqlite, this.#virtualTables, role === 'shared');
+    this.file = new MainFile(store);
+    if (this.file.isUtf16) throw new SqliteError(SQLITE_ERROR, UTF16);
+    this.#budget = new Budget(sqlite.limits.tempBytesPerConnection, sqlite.tempBudget);
+    const { exports, heap, vfs } = sqlite;
+    const name = sqlite.takeScratch(8);
+    heap.bytes.set(encodeUtf8('dqlite\0'), name);
+    vfs.opening = this.file;
+    const code = exports.sqlite3_open_v2(name, sqlite.out, OPEN_READWRITE_CREATE, 0);
+    vfs.opening = undefined;
+    this.pointer = heap.uint32(sqlite.out);
+    if (code !== SQLITE_OK) {
+      if (this.pointer !== 0) exports.sqlite3_close_v2(this.pointer);
+      throw new SqliteError(code, 'the database could not be opened');
+    }
+    sqlite.counters ??= findCounters(exports, heap, this.pointer);
+    this.#changes = this.pointer + sqlite.counters.changes;
+    this.#totalChanges = this.pointer + sqlite.counters.totalChanges;
+    sqlite.connections.add(this);
+    try {
+      this.#setUp();
+    } catch (error) {
+      if (error instanceof SqliteError) this.close();
+      throw error;
+    }
+  }
+
+  #setUp(): void {
+    const { sqlite } = this;
+    const { exports } = sqlite;
+    if (sqlite.connections.size > MAX_LOOKASIDE_CONNECTIONS)
+      exports.sqlite3__wasm_db_config_pii(this.pointer, DBCONFIG_LOOKASIDE, 0, 0, 0);
+    exports.sqlite3_extended_result_codes(this.pointer, 1);
+    exports.sqlite3_set_authorizer(this.pointer, sqlite.authorizerCallback, 0);
+    exports.sqlite3_commit_hook(this.pointer, sqlite.commitCallback, 0);
+    const configure = (options: readonly number[], value: boolean): void => {
+      for (const option of options) exports.sqlite3__wasm_db_config_ip(this.pointer, option, value ? 1 : 0, 0);
+    };
+    configure([DBCONFIG_ENABLE_FKEY, DBCONFIG_DEFENSIVE, ...DOUBLE_QUOTED_STRINGS], true);
+    this.limitValues();
+    exports.sqlite3_limit(this.pointer, LIMIT_LIKE_PATTERN_LENGTH, MAX_PATTERN_LENGTH);
+    this.execute(
+      `PRAGMA page_size=4096; PRAGMA journal_mode=MEMORY; PRAGMA synchronous=OFF; PRAGMA temp_store=1;
+       PRAGMA hard_heap_limit=${sqlite.limits.heapBytes}; PRAGMA cache_size=-${sqlite.limits.cacheKib};
+       PRAGMA temp.cache_size=-${TEMP_CACHE_KIB}`,
+    );
+    for (const name of sqlite.unwantedModules) exports.sqlite3_create_module(this.pointer, name, 0, 0);
+    sqlite.stringFunctions.define(this.pointer);
+    this.lookEvery();
+    sqlite.valueLayout ??= findValueLayout(exports, sqlite.heap, sql => this.prepareOwn(sql));
+    sqlite.quoteFlags ??= findQuoteFlags(exports, sqlite.heap, this.pointer, allowed =>
+      configure(DOUBLE_QUOTED_STRINGS, allowed),
+    );
+  }
+
+  /** Moves the journals from SQLite's heap, which a large transaction would fill, to temporary files. */
+  useJournalFiles(): void {
+    this.execute('PRAGMA main.journal_mode=TRUNCATE');
+  }
+
+  /** Turns the rollback journal off. After a failed write, the connection must be closed. */
+  dropJournal(): void {
+    const { flags } = this;
+    this.flags = (flags & ~FLAG_DEFENSIVE) >>> 0;
+    try {
+      this.execute('PRAGMA journal_mode=OFF');
+    } finally {
+      this.flags = flags;
+    }
+  }
+
+  get autocommit(): boolean {
+    return this.sqlite.exports.sqlite3_get_autocommit(this.pointer) !== 0;
+  }
+
+  /** Whether the open transaction has begun to write to the database, and not only to temporary tables. */
+  get isWriting(): boolean {
+    return this.sqlite.exports.sqlite3_txn_state(this.pointer, this.sqlite.mainSchema) === TXN_WRITE;
+  }
+
+  /** The settings of the connection that are flags, such as `foreign_keys`. They are valid for other connections too. */
+  get flags(): number {
+    return this.sqlite.heap.uint32(this.pointer + this.sqlite.quoteFlags!.offset);
+  }
+
+  set flags(flags: number) {
+    this.sqlite.heap.setUint32(this.pointer + this.sqlite.quoteFlags!.offset, flags);
+  }
+
+  get changes(): number {
+    return readCounter(this.sqlite.heap, this.#changes);
+  }
+
+  /** Continues with a client's counters, because other connections have run some of its statements. */
+  continueCounting(client: ClientCounters): void {
+    writeCounter(this.sqlite.heap, this.#changes, client.changes);
+    writeCounter(this.sqlite.heap, this.#totalChanges, client.totalChanges);
+    this.lastInsertId = client.lastInsertId;
+  }
+
+  get totalChanges(): number {
+    return readCounter(this.sqlite.heap, this.#totalChanges);
+  }
+
+  /** Whether any deferred foreign key constraints are violated. */
+  get hasDeferredViolations(): boolean {
+    return this.#status(DBSTATUS_DEFERRED_FKS) !== 0;
+  }
+
+  /** The bytes of SQLite's heap that this connection holds, without the values of running statements. */
+  get heapBytes(): number {
+    return DBSTATUS_MEMORY.reduce((bytes, what) => bytes + this.#status(what), 0);
+  }
+
+  /** The bytes that the parsed schema takes. */
+  get schemaBytes(): number {
+    return this.#status(DBSTATUS_SCHEMA);
+  }
+
+  #status(what: number): number {
+    const { exports, heap, out } = this.sqlite;
+    exports.sqlite3_db_status(this.pointer, what, out, out + 4, 0);
+    return heap.uint32(out);
+  }
+
+  shrink(): void {
+    this.execute('PRAGMA shrink_memory');
+  }
+
+  get lastInsertId(): bigint {
+    return this.sqlite.exports.sqlite3_last_insert_rowid(this.pointer);
+  }
+
+  set lastInsertId(rowid: bigint) {
+    this.sqlite.exports.sqlite3_set_last_insert_rowid(this.pointer, rowid);
+  }
+
+  /**
+   * Selects the version that the next transaction reads. SQLite reparses a changed schema when a statement starts, but
+   * not when it compiles one, so `readSchema` must check the schema again.
+   */
+  lookAt(view: View): void {
+    if (this.file.view === view) return;
+    this.file.view = view;
+    this.#schemaCookie = -1;
+  }
+
+  /** Makes callbacks refer to this connection. Must be called before each compilation and step. */
+  activate(): void {
+    this.sqlite.active = this;
+    this.sqlite.vfs.budget = this.#budget;
+  }
+
+  /**
+   * Compiles the first statement of `sql` at or after `offset`. Returns undefined if only whitespace and comments
+   * remain. Afterwards, `facts` holds the statement's flags, even after an error. With `strictNames`, a double-quoted
+   * name that matches no column is an error, not a string.
+   */
+  prepare(
+    sql: Uint8Array,
+    offset = 0,
+    persistent = false,
+    strictNames = false,
+  ): { statement: Statement | undefined; tail: number } {
+    const { sqlite } = this;
+    this.activate();
+    const startMs = sqlite.restartClock();
+    this.readSchema();
+    const size = sql.length - offset;
+    const text = sqlite.takeText(sql, offset);
+    this.#findings.clear();
+    this.#compiling = true;
+    sqlite.isLimited = true;
+    const flags = persistent ? PREPARE_PERSISTENT : 0;
+    if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, false);
+    const code = sqlite.exports.sqlite3_prepare_v3(this.pointer, text, size + 1, flags, sqlite.out, sqlite.out + 4);
+    if (strictNames) allowQuotedStrings(sqlite.heap, this.pointer, sqlite.quoteFlags!, true);
+    sqlite.isLimited = false;
+    this.#compiling = false;
+    const pointer = sqlite.heap.uint32(sqlite.out);
+    const end = sqlite.heap.uint32(sqlite.out + 4);
+    if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.dropText();
+    if (code !== SQLITE_OK) throw this.error(code);
+    const statement = pointer === 0 ? undefined : new CompiledStatement<Connection>(this, pointer, this.#findings);
+    if (statement !== undefined) {
+      this.statements.add(statement);
+      statement.computedMs = sqlite.elapsedMs(startMs);
+    }
+    if ((this.facts & FACT_CHECK) !== 0) this.#renewFullText();
+    return { statement, tail: offset + end - text };
+  }
+
+  /** Limits the values that statements can touch, in bytes. The limit `maxValueBytes` applies in any case. */
+  limitValues(maxBytes: number = Infinity): void {
+    const limit = Math.min(maxBytes, this.sqlite.limits.maxValueBytes);
+    this.sqlite.exports.sqlite3_limit(this.pointer, LIMIT_LENGTH, limit);
+  }
+
+  /** Sets how many instructions SQLite runs between clock checks. */
+  lookEvery(instructions: number = PROGRESS_OPCODES): void {
+    const { exports, progressCallback } = this.sqlite;
+    exports.sqlite3_progress_handler(this.pointer, instructions, progressCallback, 0);
+  }
+
+  /** The flags (FACT_*) of the last compilation, even if it failed. */
+  get facts(): number {
+    return this.#findings.facts;
+  }
+
+  /** Compiles an internal statement, without authorization. */
+  prepareOwn(sql: string): Statement {
+    this.#trusted = true;
+    this.activate();
+    try {
+      const { statement } = this.prepare(encodeUtf8(sql), 0, true);
+      assert(statement !== undefined, 'an empty statement of our own');
+      return statement;
+    } finally {
+      this.#trusted = false;
+    }
+  }
+
+  /**
+   * Compiles a statement that defines one of SQLite's own tables, with authorization. The text must not come from a
+   * client: for others, these tables and the schema can only be changed by SQLite itself.
+   */
+  prepareReserved(sql: string): Statement {
+    this.readSchema();
+    const { statement } = this.unprotected(() => this.prepare(encodeUtf8(sql)));
+    assert(statement !== undefined, 'an empty statement of our own');
+    return statement;
+  }
+
+  /** Like `prepare`, for a client's UPDATE of `sqlite_schema.sql`. Any other change is denied. */
+  prepareSchemaEdit(sql: Uint8Array, offset: number): { statement: Statement | undefined; tail: number } {
+    this.readSchema();
+    this.#isCompilingEdit = true;
+    try {
+      return this.unprotected(() => this.prepare(sql, offset));
+    } finally {
+      this.#isCompilingEdit = false;
+    }
+  }
+
+  /** Runs `work` while SQLite allows writes to its own tables. */
+  unprotected<T>(work: () => T): T {
+    const { flags } = this;
+    const mask = FLAG_WRITABLE_SCHEMA | FLAG_DEFENSIVE;
+    this.flags = ((flags & ~mask) | FLAG_WRITABLE_SCHEMA) >>> 0;
+    try {
+      return work();
+    } finally {
+      this.flags = ((this.flags & ~mask) | (flags & mask)) >>> 0;
+    }
+  }
+
+  /** Whether the client has allowed schema edits. In defensive mode, SQLite's flag alone permits nothing. */
+  get mayEditSchema(): boolean {
+    return (this.flags & FLAG_WRITABLE_SCHEMA) !== 0;
+  }
+
+  set mayEditSchema(isAllowed: boolean) {
+    this.flags = ((this.flags & ~FLAG_WRITABLE_SCHEMA) | (isAllowed ? FLAG_WRITABLE_SCHEMA : 0)) >>> 0;
+  }
+
+  /** Runs internal SQL, without authorization and without results. */
+  execute(sql: string): void {
+    const { sqlite } = this;
+    this.activate();
+    sqlite.restartClock();
+    this.#trusted = true;
+    const text = encodeUtf8(`${sql}\0`);
+    const pointer = sqlite.takeScratch(text.length);
+    sqlite.heap.bytes.set(text, pointer);
+    const code = sqlite.exports.sqlite3_exec(this.pointer, pointer, 0, 0, 0);
+    sqlite.giveScratch(pointer);
+    this.#trusted = false;
+    if (code !== SQLITE_OK) throw this.error(code);
+  }
+
+  /**
+   * Ends a read transaction that is not needed. A rolled back statement on an R-Tree leaves one open, which SQLite ends
+   * only with the next statement.
+   */
+  letGo(): void {
+    if (this.autocommit && this.file.lock !== LOCK_NONE) this.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
+  }
+
+  /** Begins, rolls back or releases the savepoint around a single statement. Throws SqliteError. */
+  savepoint(action: keyof typeof SAVEPOINT): void {
+    let statement = this.#savepoints.get(action);
+    if (statement === undefined) {
+      statement = this.sqlite.aside(() => this.prepareOwn(SAVEPOINT[action]));
+      this.#savepoints.set(action, statement);
+    }
+    const code = statement.step();
+    const error = code === SQLITE_DONE ? undefined : this.error(code);
+    statement.reset();
+    if (error !== undefined) throw error;
+  }
+
+  /** Rolls back the open transaction. If SQLite refuses, the transaction stays open. */
+  rollBack(): void {
+    try {
+      this.execute('ROLLBACK');
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+    }
+  }
+
+  /** Returns the authorizer's decision. `trigger` is the name of the trigger that is being compiled, or 0. */
+  authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
+    const { heap } = this.sqlite;
+    const setting = this.role === 'session' ? schemaEditsSetting(heap, action, first, second) : undefined;
+    if (setting !== undefined && (this.#trusted || this.#compiling)) this.mayEditSchema = setting;
+    if (this.#trusted) return SQLITE_OK;
+    const verdict =
+      this.#isCompilingEdit && isChange(action)
+        ? authorizeSchemaEdit(heap, action, first, second)
+        : authorize(heap, action, first, second, schema);
+    // A table such as `pragma_user_version` reads page 1, and has no flag if only USING or NATURAL JOIN names its columns.
+    if (action === ACTION_PRAGMA && !this.#compiling) this.file.sawEverything();
+    // Statements that SQLite runs for its own purposes (FTS5, VACUUM) are compiled while another one steps. None of
+    // them changes a setting of the connection, so such a change is denied.
+    if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;
+    if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#noteFullText(first);
+    return this.#findings.add(verdict, action, first, schema, trigger);
+  }
+
+  #noteFullText(table: Pointer): void {
+    const name = this.sqlite.heap.string(table);
+    if (name !== undefined && this.#virtualTables.fullText.has(fold(name))) this.#findings.addFact(FACT_LONG);
+  }
+
+  /** Returns the error of the last call. If a callback has recorded the cause, that replaces SQLite's message. */
+  error(code: number): SqliteError {
+    const { exports, heap, vfs } = this.sqlite;
+    const primary = code & 0xff;
+    // Other errors have nothing to do with the recorded cause, which SQLite has handled by itself.
+    const ofCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
+    const isLate = vfs.cause === TOO_SLOW;
+    const cause = ofCallback ? vfs.cause : undefined;
+    vfs.cause = undefined;
+    // The allocation was refused because of the time limit.
+    if (code === SQLITE_CONSTRAINT_COMMITHOOK || (isLate && (code === SQLITE_NOMEM || code === SQLITE_IOERR_NOMEM)))
+      return new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (code === SQLITE_NOMEM) return new SqliteError(code, 'out of memory');
+    if (code === SQLITE_AUTH && this.#findings.refusal !== undefined)
+      return new SqliteError(SQLITE_TOOBIG, this.#findings.refusal);
+    const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
+    return new SqliteError(code, message, exports.sqlite3_error_offset(this.pointer));
+  }
+
+  /** Releases everything in the page store, without a call into the broken instance. */
+  abandon(): void {
+    this.closed = true;
+    this.file.drop();
+  }
+
+  /** Finalizes all statements and closes the connection. This rolls back an open transaction. */
+  close(): void {
+    const { exports, connections } = this.sqlite;
+    this.closed = true;
+    this.activate();
+    for (const statement of this.statements) exports.sqlite3_finalize(statement.pointer);
+    this.statements.clear();
+    const code = exports.sqlite3_close_v2(this.pointer);
+    connections.delete(this);
+    this.sqlite.active = undefined;
+    // If a statement were left, `close_v2` would return OK and leave a zombie connection.
+    assert(code === SQLITE_OK && !this.file.isOpen, 'a connection did not close');
+  }
+
+  /**
+   * Makes SQLite reparse the schema if the selected version has a different schema cookie. Otherwise SQLite would
+   * compile against its cached schema, regardless of the version being read.
+   */
+  readSchema(): void {
+    const cookie = this.file.schemaCookie;
+    if (cookie === this.#schemaCookie || this.#trusted) return;
+    // SQLite compares only the cookie.
+    const { schemaGeneration } = this.file;
+    if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.forgetSchema();
+    this.#schemaGeneration = schemaGeneration;
+    // Outside of a transaction, each read resets `defer_foreign_keys`. The client did not ask for this one.
+    const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
+    this.#schemaProbe ??= this.prepareOwn('SELECT 1 FROM sqlite_schema LIMIT 0');
+    const code = this.#schemaProbe.step();
+    this.#schemaProbe.reset();
+    if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
+    this.#schemaCookie = cookie;
+    this.#findVirtualTables();
+    if (this.role === 'session') this.#statistics ??= this.#readStatistics();
+    this.flags |= deferred;
+  }
+
+  /** Whether a new connection could choose other query plans. SQLite does not notice another connection's ANALYZE. */
+  get mayHaveOldStatistics(): boolean {
+    return this.#statistics !== this.#readStatistics();
+  }
+
+  /** Like SQLite, treats statistics that cannot be read as missing. */
+  #readStatistics(): string {
+    try {
+      const probe = this.prepareOwn(STATISTICS);
+      const text = probe.step() === SQLITE_ROW ? probe.text(0) : '';
+      probe.finalize();
+      return text && fingerprint(encodeUtf8(text));
+    } catch (error) {
+      if (!(error instanceof SqliteError)) throw error;
+      return '';
+    }
+  }
+
+  /** Makes SQLite parse the schema again, although its cookie may be the same. Compiled statements stay valid. */
+  forgetSchema(): void {
+    this.#statistics = undefined;
+    this.#schemaCookie = -1;
+    const { flags } = this;
+    this.execute('PRAGMA writable_schema=RESET');
+    this.flags = flags;
+  }
+
+  #findVirtualTables(): void {
+    const probe = (this.#virtualTablesProbe ??= this.prepareOwn(VIRTUAL_TABLES));
+    this.#virtualTables.clear();
+    while (probe.step() === SQLITE_ROW) this.#virtualTables.add(probe.text(0), probe.text(1) === '1');
+    probe.reset();
+  }
+
+  /**
+   * Clears what full-text tables have cached from an earlier version. They do this themselves on a read, but not on an
+   * integrity check, which would then report corruption.
+   */
+  #renewFullText(): void {
+    for (const sql of this.#virtualTables.probes) {
+      try {
+        this.execute(sql);
+      } catch (error) {
+        // The check itself reports what is wrong with the table.
+        if (!(error instanceof SqliteError)) throw error;
+      }
+    }
+  }
+}

@@ -1,0 +1,66 @@
+/**
+ * Checks the time limit when SQLite allocates memory. SQLite's progress handler runs only between the instructions of a
+ * statement. The compiler, full-text search and functions with large values can run for minutes without it, but they
+ * allocate memory. If an allocation fails, SQLite ends the statement cleanly.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
+import type { Heap } from './heap.ts';
+import type { Instance } from './instance.ts';
+import type { Pointer } from './wasm.ts';
+
+const CONFIG_MALLOC = 4;
+const CONFIG_GETMALLOC = 5;
+const CONFIG_PAGECACHE = 7;
+/** More than the stack frame of a wrapper of `sqlite3_config`. */
+const FRAME_BYTES = 64;
+/** The size of `sqlite3_mem_methods`, and the offsets of two methods. */
+const METHODS_SIZE = 32;
+const MALLOC_OFFSET = 0;
+const REALLOC_OFFSET = 8;
+
+/** The clock is checked for each allocation of at least this size, and once in `SMALL_COUNT` smaller ones. */
+const LARGE_SIZE = 64 * 1024;
+const SMALL_COUNT = 1000;
+
+/**
+ * Calls `mayAllocate` for some allocations, and makes an allocation fail if it returns false. Must be called before
+ * SQLite is used.
+ */
+export function watchAllocations(instance: Instance, heap: Heap, mayAllocate: () => boolean): void {
+  const { exports } = instance;
+  const table = exports.__indirect_function_table;
+  assert(exports.sqlite3_shutdown() === SQLITE_OK, 'SQLite could not be shut down');
+  const methods = exports.malloc(METHODS_SIZE);
+  assert(exports.sqlite3__wasm_config_i(CONFIG_GETMALLOC, methods) === SQLITE_OK, 'SQLite hides its allocator');
+  const allocate = table.get(heap.uint32(methods + MALLOC_OFFSET)) as (size: number) => Pointer;
+  const reallocate = table.get(heap.uint32(methods + REALLOC_OFFSET)) as (pointer: Pointer, size: number) => Pointer;
+  let count = 0;
+  const isRefused = (size: number): boolean => {
+    if (size < LARGE_SIZE && ++count < SMALL_COUNT) return false;
+    count = 0;
+    return !mayAllocate();
+  };
+  const watchedMalloc = instance.install((size: number) => (isRefused(size) ? 0 : allocate(size)), 'i(i)');
+  const watchedRealloc = instance.install(
+    (pointer: Pointer, size: number) => (isRefused(size) ? 0 : reallocate(pointer, size)),
+    'i(pi)',
+  );
+  heap.setUint32(methods + MALLOC_OFFSET, watchedMalloc);
+  heap.setUint32(methods + REALLOC_OFFSET, watchedRealloc);
+  assert(exports.sqlite3__wasm_config_i(CONFIG_MALLOC, methods) === SQLITE_OK, 'SQLite refuses an allocator');
+  exports.free(methods);
+  allocatePagesSingly(instance, heap);
+  assert(exports.sqlite3_initialize() === SQLITE_OK, 'SQLite could not be set up again');
+}
+
+/**
+ * By default, each cache starts with room for 20 pages, which is more than half of the memory of a connection to a small
+ * database. The option takes three arguments, all 0 here. The wrapper passes one, so SQLite reads the others from the stack.
+ */
+function allocatePagesSingly({ exports }: Instance, heap: Heap): void {
+  const top = exports.emscripten_stack_get_current();
+  heap.bytes.fill(0, top - FRAME_BYTES, top);
+  assert(exports.sqlite3__wasm_config_i(CONFIG_PAGECACHE, 0) === SQLITE_OK, 'SQLite refuses the page cache option');
+}

@@ -1,0 +1,248 @@
+/** One test for each assumption about SQLite's build that README.md lists. Another version is tried too, so that all that it breaks is seen. */
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { watchAllocations } from './allocations.ts';
+import { limitFullText, replaceBuiltIn, wildcards } from './built-ins.ts';
+import { findCounters, readCounter, writeCounter } from './counters.ts';
+import {
+  findValueLayout,
+  VALUE_BLOB,
+  VALUE_FLAGS,
+  VALUE_FLOAT,
+  VALUE_INTEGER,
+  VALUE_NULL,
+  VALUE_TEXT,
+} from './value-layout.ts';
+import { Instance } from './instance.ts';
+import type { Pointer } from './wasm.ts';
+
+const OPEN_READWRITE_CREATE = 6;
+const PAGE_BYTES = 64 * 1024;
+
+interface Prepared {
+  readonly pointer: Pointer;
+  step(): number;
+  finalize(): void;
+}
+
+/** The module as it comes, with a database in its memory. */
+class Build extends Instance {
+  readonly #out: Pointer = this.out;
+  #db: Pointer = 0;
+
+  get db(): Pointer {
+    if (this.#db !== 0) return this.#db;
+    const name = this.text(':memory:');
+    assert.equal(this.exports.sqlite3_open_v2(name, this.#out, OPEN_READWRITE_CREATE, 0), SQLITE_OK);
+    return (this.#db = this.heap.uint32(this.#out));
+  }
+
+  readonly prepare = (sql: string): Prepared => {
+    const { db, exports } = this;
+    const code = exports.sqlite3_prepare_v3(db, this.text(sql), -1, 0, this.#out, 0);
+    assert.equal(code, SQLITE_OK, sql);
+    const pointer = this.heap.uint32(this.#out);
+    return {
+      pointer,
+      step: () => exports.sqlite3_step(pointer),
+      finalize: () => void exports.sqlite3_finalize(pointer),
+    };
+  };
+
+  /** Runs one statement; returns the last result code. */
+  run(sql: string): number {
+    const statement = this.prepare(sql);
+    let code = statement.step();
+    while (code === SQLITE_ROW) code = statement.step();
+    statement.finalize();
+    return code;
+  }
+
+  /** The first value of the first row. */
+  integer(sql: string): number {
+    const statement = this.prepare(sql);
+    assert.equal(statement.step(), SQLITE_ROW, sql);
+    const value = Number(this.exports.sqlite3_column_int64(statement.pointer, 0));
+    statement.finalize();
+    return value;
+  }
+}
+
+const README = readFileSync(new URL('../../../../../src/core/sqlite/internals/README.md', import.meta.url), 'utf8');
+
+function assumption(number: number, sentence: string, check: (build: Build) => void): void {
+  test(`${number}. ${sentence}`, async () => {
+    assert.ok(README.includes(`\n${number}. **${sentence}.**`), 'README.md does not list it');
+    try {
+      check(new Build());
+    } catch (cause) {
+      const what = `This build of SQLite breaks assumption ${number} of src/core/sqlite/internals/README.md`;
+      throw new Error(`${what}: ${sentence}`, { cause });
+    }
+  });
+}
+
+test('the build is the one that everything was tried with', () => {
+  assert.doesNotThrow(() => new Instance());
+});
+
+assumption(1, 'pointers are numbers of 32 bits, and 64-bit integers are bigints', ({ exports }) => {
+  const pointer = exports.sqlite3_malloc(16);
+  assert.ok(
+    Number.isInteger(pointer) && pointer > 0,
+    'sqlite3_malloc returns no number: the build has 64-bit pointers',
+  );
+  assert.equal(typeof exports.sqlite3_msize(pointer), 'bigint', 'sqlite3_msize returns no bigint');
+});
+
+assumption(2, 'the module exports its table of functions, and entries can be replaced', instance => {
+  const table = instance.exports.__indirect_function_table;
+  assert.ok(table.length > 0, 'the module does not export its table of functions');
+  const place = instance.install(() => 1, 'i(i)');
+  const other = instance.install(() => 2, 'i(i)');
+  table.set(place, table.get(other));
+  assert.equal((table.get(place) as (argument: number) => number)(0), 2, 'an entry of the table cannot be replaced');
+});
+
+assumption(3, 'the allocator can be replaced after the module has set up SQLite', build => {
+  let isAsked = false;
+  let isAllowed = true;
+  watchAllocations(build, build.heap, () => {
+    isAsked = true;
+    return isAllowed;
+  });
+  assert.equal(build.run('SELECT length(zeroblob(1000000) || 1)'), SQLITE_DONE);
+  assert.ok(isAsked, 'SQLite allocates without the functions of sqlite3_mem_methods that were set');
+  isAllowed = false;
+  assert.equal(
+    build.run('SELECT length(zeroblob(1000000) || 1)'),
+    SQLITE_NOMEM,
+    'an allocation that is refused does not end the statement',
+  );
+});
+
+assumption(4, 'the stack lies in the heap, grows down and can be moved', build => {
+  assert.ok(build.db > 0);
+  const top = build.exports.sqlite3_malloc(PAGE_BYTES) + PAGE_BYTES;
+  const isTouched = (from: Pointer, to: Pointer): boolean =>
+    build.heap.bytes.subarray(from, to).some(byte => byte !== 0xa5);
+  build.heap.bytes.fill(0xa5, top - PAGE_BYTES, top);
+  build.exports._emscripten_stack_restore(top & ~15);
+  assert.equal(build.run('SELECT 1'), SQLITE_DONE);
+  assert.ok(
+    isTouched(top - 4096, top),
+    'SQLite keeps its variables elsewhere than below the stack pointer that was set',
+  );
+  assert.ok(
+    !isTouched(top - PAGE_BYTES, top - PAGE_BYTES + 4096),
+    'a simple statement needs more than 60 KiB of stack',
+  );
+});
+
+assumption(5, 'a connection holds its counters, each of them 64 bits', build => {
+  const offsets = findCounters(build.exports, build.heap, build.db);
+  const large = 5 * 2 ** 32 + 7;
+  writeCounter(build.heap, build.db + offsets.changes, 7);
+  writeCounter(build.heap, build.db + offsets.totalChanges, large);
+  assert.equal(build.integer('SELECT changes()'), 7, 'changes() reads another place');
+  assert.equal(
+    build.integer('SELECT total_changes()'),
+    large,
+    'total_changes() has no 64 bits, or reads another place',
+  );
+  build.run('CREATE TABLE t (a)');
+  build.run('INSERT INTO t VALUES (1), (2)');
+  assert.equal(readCounter(build.heap, build.db + offsets.changes), 2, 'SQLite writes changes elsewhere');
+  assert.equal(
+    readCounter(build.heap, build.db + offsets.totalChanges),
+    large + 2,
+    'SQLite writes total changes elsewhere',
+  );
+});
+
+assumption(6, 'the values of a row lie side by side, with the flags that they had since 2004', build => {
+  const { exports, heap } = build;
+  const layout = findValueLayout(exports, heap, build.prepare);
+  build.run('CREATE TABLE t (a, b, c, d, e)');
+  build.run("INSERT INTO t VALUES (-5, 2.5, 'text', x'00ff00', NULL), ('', zeroblob(3), 1e300, 9007199254740993, 0)");
+  const statement = build.prepare('SELECT a, b, c, d, e FROM t ORDER BY rowid');
+  const expected = [
+    [VALUE_INTEGER, VALUE_FLOAT, VALUE_TEXT, VALUE_BLOB, VALUE_NULL],
+    [VALUE_TEXT, VALUE_BLOB, VALUE_FLOAT, VALUE_INTEGER, VALUE_INTEGER],
+  ];
+  for (const kinds of expected) {
+    assert.equal(statement.step(), SQLITE_ROW);
+    const first = exports.sqlite3_column_value(statement.pointer, 0);
+    for (const [column, kind] of kinds.entries()) {
+      const value = first + column * layout.size;
+      const { view } = heap;
+      assert.equal(view.getUint16(value + layout.flags, true) & VALUE_FLAGS, kind, `column ${column} has other flags`);
+      if (kind === VALUE_INTEGER) {
+        const integer = exports.sqlite3_column_int64(statement.pointer, column);
+        assert.equal(view.getBigInt64(value + layout.number, true), integer, 'an integer lies elsewhere');
+      } else if (kind === VALUE_FLOAT) {
+        const double = exports.sqlite3_column_double(statement.pointer, column);
+        assert.equal(view.getFloat64(value + layout.number, true), double, 'a double lies elsewhere');
+      } else if (kind !== VALUE_NULL) {
+        const size = exports.sqlite3_column_bytes(statement.pointer, column);
+        assert.equal(view.getUint32(value + layout.length, true), size, 'the size of a text or blob lies elsewhere');
+      }
+    }
+  }
+  statement.finalize();
+});
+
+assumption(7, 'functions that are built in are described in the static data', build => {
+  const calls: string[] = [];
+  const replace = (...names: string[]): void =>
+    replaceBuiltIn(build, build.heap, names, original => (context, count, values) => {
+      calls.push(names[0]!);
+      original(context, count, values);
+    });
+  replace('like', 'glob');
+  replace('json_extract', '->>');
+  assert.equal(build.integer(`SELECT 'abc' LIKE 'A%' AND 'abc' GLOB 'a*' AND '[7]' ->> 0 = 7`), 1);
+  assert.deepEqual(calls, ['like', 'like', 'json_extract'], 'SQLite does not call what its table of functions names');
+});
+
+assumption(8, 'LIKE and GLOB are registered with their wildcards', build => {
+  const found: unknown[] = [];
+  replaceBuiltIn(build, build.heap, ['like', 'glob'], original => (context, count, values) => {
+    found.push(Object.values(wildcards(build.heap, build.exports.sqlite3_user_data(context))));
+    original(context, count, values);
+  });
+  build.run("SELECT 'a' LIKE 'b', 'a' GLOB 'b'");
+  assert.deepEqual(
+    found,
+    [
+      [...Buffer.from('%_\0'), true],
+      [...Buffer.from('*?['), false],
+    ],
+    'struct compareInfo has another layout',
+  );
+});
+
+assumption(9, 'full-text search offers its functions version 4 of their interface', build => {
+  let isAsked = false;
+  limitFullText(build, build.heap, SQLITE_INTERRUPT, () => {
+    isAsked = true;
+    return false;
+  });
+  build.run('CREATE VIRTUAL TABLE f USING fts5(a)');
+  build.run("INSERT INTO f VALUES (replace(hex(zeroblob(2000)), '00', 'x '))");
+  const code = build.run("SELECT snippet(f, 0, '', '', '', 5) FROM f WHERE f MATCH 'x'");
+  assert.ok(isAsked, 'snippet() does not ask for matches by xInst, method 9');
+  assert.equal(code & 0xff, SQLITE_INTERRUPT, 'snippet() does not report the error of xInst');
+});
+
+assumption(10, 'the wrapper of `sqlite3_config` passes its arguments on the stack', build => {
+  let isLarge = false;
+  watchAllocations(build, build.heap, () => (isLarge = true));
+  build.run('CREATE TABLE t (a)');
+  isLarge = false;
+  build.run('SELECT DISTINCT a FROM t');
+  assert.equal(isLarge, false, 'a new page cache still allocates 20 pages at once');
+});

@@ -1,0 +1,101 @@
+/**
+ * Replaces SQLite's built-in SQL functions at the place where SQLite calls them: in the module's table of functions.
+ * Registering new functions under the same names would have other effects: LIKE would not use indexes any more, `PRAGMA
+ * case_sensitive_like` would restore the old function, and JSON values would become texts.
+ *
+ * The functions are found in SQLite's static data. Its layout (`FuncDef` in sqliteInt.h) belongs to the exact version
+ * of SQLite.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import type { Heap } from './heap.ts';
+import type { Instance } from './instance.ts';
+import type { Pointer } from './wasm.ts';
+
+/** A SQL function as SQLite calls it: with a context, the number of arguments, and an array of pointers to them. */
+export type SqlFunction = (context: Pointer, count: number, values: Pointer) => void;
+
+/** SQLite's static data is below this address. */
+const STATIC_END = 256 * 1024;
+/** Offsets in `FuncDef`, in words, and the flags of built-in functions for UTF-8. */
+const FLAGS = 1;
+const CALL = 4;
+const NAME = 8;
+const BUILT_IN = 0x80_0001;
+
+/** After this many calls, less than a millisecond, `mayGoOn` is called. */
+const CALLS = 1000;
+
+/** Replaces the implementations of these SQL functions by `replace(original)`. */
+export function replaceBuiltIn(
+  instance: Instance,
+  heap: Heap,
+  names: readonly string[],
+  replace: (original: SqlFunction) => SqlFunction,
+): void {
+  const [place, ...others] = new Set(names.flatMap(name => implementations(heap, name)));
+  assert(place !== undefined && others.length === 0, `${names.join()}: one implementation expected`);
+  const table = instance.exports.__indirect_function_table;
+  const replacement = replace(table.get(place) as SqlFunction);
+  table.set(place, table.get(instance.install(replacement, 'v(pip)')));
+}
+
+export interface Wildcards {
+  readonly matchAll: number;
+  readonly matchOne: number;
+  readonly matchSet: number;
+  readonly ignoresCase: boolean;
+}
+
+/**
+ * Returns the special characters of LIKE or GLOB, from the data of the function: `struct compareInfo` (func.c), four
+ * bytes.
+ */
+export function wildcards(heap: Heap, userData: Pointer): Wildcards {
+  const [matchAll = 0, matchOne = 0, matchSet = 0, noCase] = heap.bytes.subarray(userData, userData + 4);
+  return { matchAll, matchOne, matchSet, ignoresCase: noCase !== 0 };
+}
+
+/** `Fts5ExtensionApi` (fts5.h): its version, the number of its methods, and the position of `xInst`. */
+const FTS5_VERSION = 4;
+const FTS5_METHODS = 23;
+const FTS5_INST = 9;
+
+/**
+ * Makes the auxiliary functions of full-text search fail as soon as `mayGoOn` returns false. `snippet` compares all
+ * places of a phrase with each other, and calls `xInst` for each.
+ */
+export function limitFullText(instance: Instance, heap: Heap, refusal: number, mayGoOn: () => boolean): void {
+  const words = heap.words.subarray(0, STATIC_END / 4);
+  const table = instance.exports.__indirect_function_table;
+  const isMethod = (word: number): boolean => word > 0 && word < table.length;
+  const places: number[] = [];
+  for (let i = words.indexOf(FTS5_VERSION); i >= 0; i = words.indexOf(FTS5_VERSION, i + 1)) {
+    const methods = words.subarray(i + 1, i + 2 + FTS5_METHODS);
+    if (methods.findIndex(word => !isMethod(word)) === FTS5_METHODS) places.push(words[i + FTS5_INST]!);
+  }
+  assert(places.length === 1, 'one interface of full-text search expected');
+  const place = places[0]!;
+  const original = table.get(place) as (context: Pointer, index: number, ...out: Pointer[]) => number;
+  let calls = 0;
+  const limited = (context: Pointer, index: number, phrase: Pointer, column: Pointer, offset: Pointer): number =>
+    ++calls % CALLS === 0 && !mayGoOn() ? refusal : original(context, index, phrase, column, offset);
+  table.set(place, table.get(instance.install(limited, 'i(pippp)')));
+}
+
+/** Returns the implementations of a SQL function, as indexes in the table of functions. */
+function implementations(heap: Heap, name: string): number[] {
+  const text = encodeUtf8(`${name}\0`);
+  const bytes = heap.bytes.subarray(0, STATIC_END);
+  const words = heap.words.subarray(0, STATIC_END / 4);
+  const found: number[] = [];
+  for (let start = bytes.indexOf(text[0]!); start >= 0; start = bytes.indexOf(text[0]!, start + 1)) {
+    if (!text.every((byte, i) => bytes[start + i] === byte)) continue;
+    for (let i = words.indexOf(start); i >= 0; i = words.indexOf(start, i + 1)) {
+      const definition = i - NAME;
+      if ((words[definition + FLAGS]! & BUILT_IN) === BUILT_IN) found.push(words[definition + CALL]!);
+    }
+  }
+  return found;
+}

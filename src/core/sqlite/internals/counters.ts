@@ -1,0 +1,47 @@
+/**
+ * The counters for `changes()` and `total_changes()`. A client's statements run on several connections, so each
+ * connection must continue with the client's counters. SQLite has no function to set them. So they are changed directly
+ * in the connection object. Their position is found by experiment.
+ */
+
+import { assert } from '../../../base/lib/assert.ts';
+import type { Heap } from './heap.ts';
+import type { Exports, Pointer } from './wasm.ts';
+
+export interface CounterOffsets {
+  readonly changes: number;
+  readonly totalChanges: number;
+}
+
+/** A value that a connection object does not contain by chance. */
+const PATTERN = 0x5eed_1dea;
+
+/** Finds the position of the counters with an open connection. It is the same for all connections. */
+export function findCounters(exports: Exports, heap: Heap, db: Pointer): CounterOffsets {
+  const changes = find(exports, heap, db, exports.sqlite3_changes);
+  const totalChanges = find(exports, heap, db, exports.sqlite3_total_changes);
+  return { changes, totalChanges };
+}
+
+function find(exports: Exports, heap: Heap, db: Pointer, read: (db: Pointer) => number): number {
+  const before = read(db);
+  const size = Number(exports.sqlite3_msize(db));
+  for (let offset = 0; offset < size; offset += 8) {
+    const word = heap.uint32(db + offset);
+    heap.setUint32(db + offset, PATTERN);
+    const found = read(db) === PATTERN;
+    heap.setUint32(db + offset, word);
+    if (found) return offset;
+  }
+  assert(false, `the counter that is ${before} is not in the connection`);
+}
+
+/** Reads a counter, which has 64 bits and is never negative. */
+export function readCounter(heap: Heap, pointer: Pointer): number {
+  return heap.uint32(pointer) + heap.uint32(pointer + 4) * 2 ** 32;
+}
+
+export function writeCounter(heap: Heap, pointer: Pointer, value: number): void {
+  heap.setUint32(pointer, value);
+  heap.setUint32(pointer + 4, Math.floor(value / 2 ** 32));
+}

@@ -1,0 +1,70 @@
+/**
+ * Access to the WASM heap. When the memory grows, which can happen in any call that allocates, all views become
+ * invalid. So use `heap.bytes` again after each call. It makes new views only if necessary.
+ */
+
+import { SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
+import type { Memory, Pointer } from './wasm.ts';
+
+export class Heap {
+  readonly #memory: Memory;
+  #bytes: Uint8Array;
+  #words: Int32Array;
+  #view: DataView;
+
+  constructor(memory: Memory) {
+    this.#memory = memory;
+    this.#bytes = new Uint8Array(memory.buffer);
+    this.#words = new Int32Array(memory.buffer);
+    this.#view = new DataView(memory.buffer);
+  }
+
+  get bytes(): Uint8Array {
+    if (this.#bytes.length === 0) this.#renew();
+    return this.#bytes;
+  }
+
+  get words(): Int32Array {
+    if (this.#words.length === 0) this.#renew();
+    return this.#words;
+  }
+
+  get view(): DataView {
+    if (this.#bytes.length === 0) this.#renew();
+    return this.#view;
+  }
+
+  /** The size of the heap, which never shrinks. */
+  get size(): number {
+    return this.bytes.length;
+  }
+
+  uint32(pointer: Pointer): number {
+    return this.words[pointer >> 2]! >>> 0;
+  }
+
+  /** Writes a word to an aligned address. Returns SQLITE_OK, so that callbacks can return the result. */
+  setUint32(pointer: Pointer, value: number): number {
+    this.words[pointer >> 2] = value;
+    return SQLITE_OK;
+  }
+
+  /** Returns the length of a text that ends with a NUL. */
+  stringLength(pointer: Pointer): number {
+    return this.bytes.indexOf(0, pointer) - pointer;
+  }
+
+  /** Returns a text that ends with a NUL; undefined for the null pointer. */
+  string(pointer: Pointer): string | undefined {
+    if (pointer === 0) return undefined;
+    return decoder.decode(this.bytes.subarray(pointer, pointer + this.stringLength(pointer)));
+  }
+
+  #renew(): void {
+    this.#bytes = new Uint8Array(this.#memory.buffer);
+    this.#words = new Int32Array(this.#memory.buffer);
+    this.#view = new DataView(this.#memory.buffer);
+  }
+}
+
+const decoder = new TextDecoder();

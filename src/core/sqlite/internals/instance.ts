@@ -1,0 +1,139 @@
+/**
+ * Loads SQLite's WebAssembly module. The package's JavaScript is not used, because it starts asynchronously and the
+ * synchronous driver cannot wait for a promise. Each thread compiles the module once.
+ */
+
+import { existsSync, readFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { Heap } from './heap.ts';
+import { MAX_PAGES, systemCalls } from './system-calls.ts';
+import { wasm, type Exports, type Pointer } from './wasm.ts';
+
+/** This project depends on private details of the build, such as the order of callbacks and the layout of the heap. */
+const EXPECTED_VERSION = '3.54.1';
+const FILE = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
+/** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
+const BESIDE_BUNDLE = './sqlite3.wasm';
+const FIRST_PAGES = 128;
+
+type Callback = (...values: never[]) => unknown;
+/** The members of a C struct: integers, pointers and methods. */
+type Members = Readonly<Record<string, number | Callback>>;
+
+interface Layout {
+  readonly name: string;
+  readonly sizeof: number;
+  readonly members: Readonly<Record<string, { readonly offset: number; readonly signature: string }>>;
+}
+
+let module: object | undefined;
+let layouts: readonly Layout[] | undefined;
+const adapters = new Map<string, object>();
+
+function compile(): object {
+  const beside = new URL(BESIDE_BUNDLE, import.meta.url);
+  try {
+    return new wasm.Module(readFileSync(existsSync(beside) ? beside : createRequire(import.meta.url).resolve(FILE)));
+  } catch (error) {
+    throw new DqliteError('CONFIGURATION', `cannot load SQLite: ${messageOf(error)}`, {
+      cause: error,
+      hint: 'configure your bundler to emit sqlite3.wasm: see "Bundlers" in docs/guides/embedding.md',
+    });
+  }
+}
+
+/** Returns a module that imports `e.f` and exports it as `f`. The function table accepts only WebAssembly functions. */
+function adapter(signature: string): object {
+  const [, result, parameters] = /^(\w)\((\w*)\)$/.exec(signature)!;
+  const typesOf = (letters: string): number[] => [
+    letters.length,
+    ...Array.from(letters, c => (c === 'j' ? 0x7e : 0x7f)),
+  ];
+  const type = [0x60, ...typesOf(parameters!), ...typesOf(result === 'v' ? '' : result!)];
+  return new wasm.Module(
+    Uint8Array.from([
+      ...[0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00],
+      ...[0x01, type.length + 1, 0x01, ...type],
+      ...[0x02, 0x07, 0x01, 0x01, 0x65, 0x01, 0x66, 0x00, 0x00],
+      ...[0x07, 0x05, 0x01, 0x01, 0x66, 0x00, 0x00],
+    ]),
+  );
+}
+
+/** One instance of SQLite, with its own memory. */
+export class Instance {
+  readonly exports: Exports;
+  readonly heap: Heap;
+  /** Memory for results that SQLite returns through pointers. */
+  readonly out: Pointer;
+
+  /** Throws DqliteError if the module is missing or has the wrong version. */
+  constructor() {
+    module ??= compile();
+    const memory = new wasm.Memory({ initial: FIRST_PAGES, maximum: MAX_PAGES });
+    this.heap = new Heap(memory);
+    this.exports = new wasm.Instance(module, systemCalls(module, memory, this.heap)).exports as Exports;
+    this.exports.__wasm_call_ctors();
+    const version = this.heap.string(this.exports.sqlite3_libversion());
+    if (version !== EXPECTED_VERSION) {
+      throw new DqliteError('UNSUPPORTED', `found SQLite ${version}, but ${EXPECTED_VERSION} is required`, {
+        hint: 'install exactly @sqlite.org/sqlite-wasm 3.54.1-build1',
+      });
+    }
+    this.exports.sqlite3_initialize();
+    this.out = this.exports.malloc(16);
+  }
+
+  /** Copies a string into SQLite's heap and terminates it with NUL. The caller frees it. */
+  text(text: string): Pointer {
+    return this.bytes(Buffer.from(`${text}\0`));
+  }
+
+  /** Copies bytes into SQLite's heap. The caller frees them. */
+  bytes(bytes: Uint8Array): Pointer {
+    const pointer = this.exports.sqlite3_malloc(Math.max(bytes.length, 1));
+    if (pointer === 0) throw new RangeError('SQLite is out of memory');
+    this.heap.bytes.set(bytes, pointer);
+    return pointer;
+  }
+
+  /**
+   * Returns a C function pointer for a callback. The pointer is never freed. `signature` lists the result and parameter
+   * types, as in `i(pj)`: `v` is void, `j` is 64 bits, and any other letter is 32 bits.
+   */
+  install(callback: Callback, signature: string): Pointer {
+    const compiled = adapters.get(signature) ?? adapter(signature);
+    adapters.set(signature, compiled);
+    const { exports } = new wasm.Instance(compiled, { e: { f: callback } });
+    const table = this.exports.__indirect_function_table;
+    const pointer = table.grow(1);
+    table.set(pointer, (exports as { readonly f: unknown }).f);
+    return pointer;
+  }
+
+  /** Allocates one of SQLite's public structs. Omitted members are set to 0. */
+  struct(name: string, values: Members): Pointer {
+    const { sizeof, members } = this.#layout(name);
+    const pointer = this.bytes(new Uint8Array(sizeof));
+    for (const [member, value] of Object.entries(values)) {
+      const { offset, signature } = members[member]!;
+      this.heap.setUint32(pointer + offset, typeof value === 'number' ? value : this.install(value, signature));
+    }
+    return pointer;
+  }
+
+  /** Registers a VFS as the default, so that SQLite never uses its built-in one, not even to seed its random numbers. */
+  registerVfs(name: string, members: Members): Pointer {
+    const szOsFile = this.#layout('sqlite3_file').sizeof;
+    const pointer = this.struct('sqlite3_vfs', { szOsFile, mxPathname: 512, zName: this.text(name), ...members });
+    this.exports.sqlite3_vfs_register(pointer, 1);
+    return pointer;
+  }
+
+  #layout(name: string): Layout {
+    layouts ??= (JSON.parse(this.heap.string(this.exports.sqlite3__wasm_enum_json())!) as { structs: Layout[] })
+      .structs;
+    return layouts.find(layout => layout.name === name)!;
+  }
+}

@@ -1,0 +1,89 @@
+/** The part of a C library that SQLite's WebAssembly module imports: memory growth, clocks and local time. */
+
+import { realClock } from '../../../base/host/index.ts';
+import type { Heap } from './heap.ts';
+import { wasm, type Memory, type Pointer } from './wasm.ts';
+
+interface GrowingMemory extends Memory {
+  grow(pages: number): number;
+}
+
+const PAGE = 65_536;
+/** 2 GiB, so that pointers are never negative. */
+export const MAX_PAGES = 32_768;
+const MAX_SPARE_BYTES = 96 * 2 ** 20;
+/** Emscripten's error numbers. */
+const ENOENT = 44;
+const EBADF = 8;
+/** The descriptor of /dev/urandom. */
+const RANDOM = 100;
+
+/** Returns the module's imports. All file operations fail, except on /dev/urandom, which seeds SQLite's random numbers. */
+export function systemCalls(module: object, memory: Memory, heap: Heap): object {
+  const implemented: Readonly<Record<string, unknown>> = {
+    memory,
+    emscripten_date_now: () => realClock.wallMs(),
+    emscripten_get_now: () => realClock.monotonicMs(),
+    emscripten_get_heap_max: () => MAX_PAGES * PAGE,
+    emscripten_resize_heap: (size: number) => grow(memory, size >>> 0),
+    clock_time_get: (clock: number, _precision: bigint, out: Pointer) => {
+      heap.view.setBigInt64(
+        out,
+        BigInt(Math.round((clock === 0 ? realClock.wallMs() : realClock.monotonicMs()) * 1e6)),
+        true,
+      );
+      return 0;
+    },
+    environ_sizes_get: (count: Pointer, size: Pointer) => heap.setUint32(count, 0) + heap.setUint32(size, 0),
+    environ_get: () => 0,
+    _tzset_js: () => {},
+    _localtime_js: (seconds: bigint, out: Pointer) => writeLocalTime(heap, Number(seconds), out),
+    __syscall_openat: (_directory: number, path: Pointer) => (heap.string(path) === '/dev/urandom' ? RANDOM : -ENOENT),
+    __syscall_fcntl64: () => 0,
+    fd_close: () => 0,
+    fd_read: (descriptor: number, vectors: Pointer, count: number, read: Pointer) =>
+      descriptor === RANDOM ? fillRandom(heap, vectors, count, read) : EBADF,
+  };
+  const imports: Record<string, Record<string, unknown>> = {};
+  for (const { module: from, name } of wasm.Module.imports(module)) {
+    (imports[from] ??= {})[name] = implemented[name] ?? (() => (from === 'env' ? -ENOENT : EBADF));
+  }
+  return imports;
+}
+
+function grow(memory: Memory, size: number): number {
+  const have = memory.buffer.byteLength;
+  // Growing memory is expensive, so allocate extra if possible.
+  for (const wanted of [Math.max(size, Math.min(have * 1.2, size + MAX_SPARE_BYTES)), size]) {
+    try {
+      (memory as GrowingMemory).grow(Math.ceil((wanted - have) / PAGE));
+      return 1;
+    } catch {
+      // If no attempt succeeds, SQLite reports that it is out of memory.
+    }
+  }
+  return 0;
+}
+
+function fillRandom(heap: Heap, vectors: Pointer, count: number, read: Pointer): number {
+  let total = 0;
+  for (let i = 0; i < count; i++) {
+    const start = heap.uint32(vectors + 8 * i);
+    const size = heap.uint32(vectors + 8 * i + 4);
+    crypto.getRandomValues(heap.bytes.subarray(start, start + size));
+    total += size;
+  }
+  return heap.setUint32(read, total);
+}
+
+/** Writes C's `struct tm`. */
+function writeLocalTime(heap: Heap, seconds: number, out: Pointer): void {
+  const date = new Date(seconds * 1000);
+  const year = date.getFullYear();
+  const midnight = (month: number, day: number): number => Date.UTC(year, month, day);
+  const dayOfYear = (midnight(date.getMonth(), date.getDate()) - midnight(0, 1)) / 86_400_000;
+  const time = [date.getSeconds(), date.getMinutes(), date.getHours(), date.getDate(), date.getMonth(), year - 1900];
+  const offset = -60 * date.getTimezoneOffset();
+  const fields = [...time, date.getDay(), dayOfYear, 0, offset];
+  for (const [i, field] of fields.entries()) heap.setUint32(out + 4 * i, field);
+}

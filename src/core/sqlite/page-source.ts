@@ -1,0 +1,23 @@
+/** A read-only database whose pages are not in a page store, such as a database in the archive. */
+
+import { SQLITE_IOERR_SHORT_READ, SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE, present } from '../pages/index.ts';
+
+/** The content never changes. Methods may block. They throw SqliteError, whose message the client receives. */
+export interface PageSource {
+  pageCount(): number;
+  /** Returns a page in its stored form, as a view that is valid until the next call. */
+  page(page: number): Uint8Array;
+}
+
+/** Implements xRead for a range within one page. */
+export function readSource(source: PageSource, heap: Uint8Array, target: number, size: number, offset: number): number {
+  const [page, within, pageCount] = [Math.floor(offset / PAGE_SIZE) + 1, offset % PAGE_SIZE, source.pageCount()];
+  if (page > pageCount) {
+    heap.fill(0, target, target + size);
+    return SQLITE_IOERR_SHORT_READ;
+  }
+  heap.set(source.page(page).subarray(within, within + size), target);
+  if (page === 1) present(heap, target, within, size, undefined, pageCount);
+  return SQLITE_OK;
+}

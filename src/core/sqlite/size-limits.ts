@@ -1,0 +1,56 @@
+/** Limits on the size of transactions and databases, and errors of the page file (design rules, "Transaction size limits"). */
+
+import { messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_FULL, SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
+import { DamagedSlot, PAGE_SIZE, type PageLimits, type WriteSet } from '../pages/index.ts';
+import { SqliteError } from './error.ts';
+import { isFileError } from './temp-file.ts';
+
+/** If it cannot spill, a transaction may keep this many times `spillPages` in memory: 64 MiB by default. */
+const UNSPILLED_RATIO = 4;
+/** A large transaction checks the free disk space each time it has grown by this many pages. */
+const CHECK_PAGES = 1024;
+/** The disk space that a large transaction leaves for other writes. */
+const RESERVED_BYTES = 64 * 2 ** 20;
+
+export const OLD_MEMBER = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
+
+/** The error for a transaction that makes a database larger than `PageStore.mayHave` allows. */
+export function databasesFull({ limits }: { readonly limits: Readonly<PageLimits> }): string {
+  return (
+    `the databases on this node would exceed ${limits.maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
+    'delete rows and run VACUUM, or raise the limit on all nodes'
+  );
+}
+
+/** Returns why a transaction must not change one more page, or undefined. `maxPages` is the configured limit. */
+export function sizeRefusal(set: WriteSet, limits: Readonly<PageLimits>, maxPages: number): string | undefined {
+  const { pageCount, spillFailure } = set;
+  const { maxWholePages, maxResidentPages, spillPages } = limits;
+  if (pageCount < Math.min(maxPages, maxWholePages, maxResidentPages, UNSPILLED_RATIO * spillPages)) return undefined;
+  const bytes = pageCount * PAGE_SIZE;
+  const refusal = (reason: string): string => `the transaction changes more than ${bytes} bytes of pages${reason}`;
+  if (pageCount >= maxPages) return refusal(' (maxTransactionBytes)');
+  if (pageCount >= maxWholePages) {
+    const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
+    return refusal(` (maxEntryBytes), and ${cause}`);
+  }
+  if (pageCount >= maxResidentPages) return refusal(` (maxTransactionBytes), and ${OLD_MEMBER}`);
+  if (spillFailure !== undefined && set.residentCount >= UNSPILLED_RATIO * spillPages) {
+    return refusal(`, and they cannot be written to disk: ${spillFailure.message}`);
+  }
+  // All these pages must also fit in the log.
+  if (pageCount % CHECK_PAGES !== 0 || set.freeDiskBytes() >= bytes + RESERVED_BYTES) return undefined;
+  return refusal(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
+}
+
+/** Converts an error of the page file to the error for a client. Returns other errors unchanged. */
+export function pageFileError(error: unknown): unknown {
+  if (!(error instanceof DamagedSlot || isFileError(error))) return error;
+  const isFull = isFileError(error) && error.code === 'ENOSPC';
+  const hint = error instanceof DamagedSlot ? '. "dqlite-node status" shows how to restore the data' : '';
+  return new SqliteError(
+    isFull ? SQLITE_FULL : SQLITE_IOERR_READ,
+    `the node's disk failed: ${messageOf(error)}${hint}`,
+  );
+}

@@ -1,0 +1,437 @@
+/**
+ * One instance of SQLite's WebAssembly module, and what its connections share: the heap, the VFS, scratch memory, and
+ * the callbacks for limits and authorization.
+ *
+ * An instance can break (design rules, "Broken WASM instances"): after a trap or a stack overflow inside WASM, its
+ * state is unknown. Then `run` throws `InstanceBroken`, and nothing may be called on the instance any more. The engine
+ * creates a new instance for the same page stores.
+ */
+
+import { TOO_SLOW } from '../../base/lib/errors.ts';
+import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
+import { watchAllocations } from './internals/allocations.ts';
+import { enlargeStack } from './internals/stack.ts';
+import { BoundedFunctions } from './bounded-functions.ts';
+import { STATUS_MEMORY_USED } from './constants.ts';
+import type { CounterOffsets } from './internals/counters.ts';
+import type { QuoteFlags } from './internals/double-quotes.ts';
+import { InstanceBroken, SqliteError } from './error.ts';
+import type { Heap } from './internals/heap.ts';
+import { StringFunctions } from './string-functions.ts';
+import { Budget } from './temp-file.ts';
+import type { ValueLayout } from './internals/value-layout.ts';
+import { Vfs, type Environment, type Moment } from './vfs.ts';
+import { Instance } from './internals/instance.ts';
+import type { Exports, Pointer } from './internals/wasm.ts';
+
+/** The maximum size of a LIKE or GLOB pattern, in bytes. SQLite's recursive matcher overflows the stack at 24 kB. */
+export const MAX_PATTERN_LENGTH = 1000;
+
+/** These virtual tables compile any text, and pragmas act while they are compiled. So no connection has them. */
+const UNWANTED_MODULES = ['bytecode', 'tables_used'];
+
+/** A connection, as its instance sees it. */
+export interface OpenConnection {
+  /** Returns the authorizer's answer. */
+  authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number;
+  /** Frees SQLite's nonessential memory. */
+  shrink(): void;
+  /** Releases everything in the page store, without a call into the broken instance. */
+  abandon(): void;
+  close(): void;
+}
+
+export interface SqliteLimits {
+  /** The maximum size of a value or a row, in bytes. */
+  readonly maxValueBytes: number;
+  /**
+   * The maximum total size of the pages that one transaction changes, in bytes. By default there is no limit, except
+   * 1 GiB while a member runs a version before 0.5.0.
+   */
+  readonly maxTransactionBytes: number;
+  /** The maximum memory that SQLite may allocate across all connections, in bytes. */
+  readonly heapBytes: number;
+  /** Limits for temporary files, in bytes: for each connection, and for all together. */
+  readonly tempBytesPerConnection: number;
+  readonly tempBytes: number;
+  /**
+   * The maximum number of table changes in one compiled statement, including those of every trigger and foreign key
+   * action that it can fire.
+   */
+  readonly maxTriggers: number;
+  /** The size of each connection's page cache, in KiB. */
+  readonly cacheKib: number;
+}
+
+/**
+ * Which operations fail once the time limit has expired. SQLite is also interrupted between instructions. `nothing` is
+ * for transactions, which an I/O or memory error could roll back. `memory`, the default, fails allocations. `pages`
+ * also fails page reads, which is the only way to stop one long instruction such as `count(*)`.
+ */
+export type LateRefusal = 'nothing' | 'memory' | 'pages';
+
+export interface TimeLimits {
+  /** How long each compilation and each step may run; 0 means no limit. */
+  readonly maxStepMs: number;
+  /** The time for the first step, if that is less. */
+  readonly grantedMs?: number | undefined;
+  /** If undefined, the enclosing setting applies. */
+  readonly refusal?: LateRefusal | undefined;
+}
+
+/** The size of the scratch memory, which is never freed. It is enough for most parameters and SQL texts. */
+const SCRATCH_SIZE = 64 * 1024;
+/** SQLite looks at the clock far more often than this, unless the process is stopped. */
+const STOPPED_MS = 200;
+/**
+ * After a denied allocation, SQLite gets a grace period to roll back or to continue without the memory. The grace
+ * period is the time limit divided by this number.
+ */
+const REPRIEVES = 4;
+/**
+ * SQLite calls the progress handler after this many instructions of its virtual machine. That costs nothing measurable.
+ */
+export const PROGRESS_OPCODES = 1000;
+
+/** The seed size of SQLite's random number generator. */
+const SEED_BYTES = 44;
+/** Random bytes are fetched in bulk, because one call takes longer than a short statement. */
+const SEEDS_BYTES = 100 * SEED_BYTES;
+
+export class Sqlite {
+  readonly instance: Instance = new Instance();
+  readonly exports: Exports;
+  readonly heap: Heap;
+  readonly vfs: Vfs;
+  readonly limits: SqliteLimits;
+  tempBudget: Budget;
+  readonly environment: Environment;
+  /** Pointers to the callbacks that each connection installs. */
+  readonly progressCallback: Pointer;
+  readonly authorizerCallback: Pointer;
+  readonly commitCallback: Pointer;
+  /** The position of the counters in a connection object, found with the first connection. */
+  counters: CounterOffsets | undefined = undefined;
+  quoteFlags: QuoteFlags | undefined = undefined;
+  /** The position of values in a result row, found with the first connection. */
+  valueLayout: ValueLayout | undefined = undefined;
+  readonly stringFunctions: StringFunctions;
+  readonly #stackTop: Pointer;
+  /** Scratch memory. Its content is valid until the next call that uses it. */
+  readonly #scratch: Pointer;
+  /** Memory for results that SQLite returns through pointers. */
+  readonly out: Pointer;
+  /** A pointer to the text `main`. */
+  readonly mainSchema: Pointer;
+  /** Pointers to the names of the virtual tables that connections must not have. */
+  readonly unwantedModules: readonly Pointer[];
+  /** An SQL function that returns NULL. */
+  readonly nullCallback: Pointer;
+  /** The connection whose statement is compiling or running. */
+  active: OpenConnection | undefined = undefined;
+  /** When the running statement must end, on the monotonic clock. */
+  deadlineMs: number = Infinity;
+  #maxStepMs = 0;
+  /** The time limit of the running compilation or step; 0 if there is none. */
+  #grantedMs = 0;
+  /** The CPU time of this thread when the current read first passed its deadline. */
+  #computedMs: number | undefined = undefined;
+  /** A client statement is compiling or running, so allocations fail after the deadline. */
+  isLimited: boolean = false;
+  /** Allocations fail after the deadline. */
+  #refusesMemory = true;
+  /** The time limit made an operation fail in the last `limited` call. SQLite may have ignored the failure. */
+  wasLate: boolean = false;
+  /** The time of the last clock check during a statement. */
+  lookedAtMs: number = 0;
+  /** When the last timed compilation or run ended. */
+  timedUntilMs: number = 0;
+  /** For tests: called at each clock check while a statement runs. */
+  onProgress: () => void = () => {};
+  #seeds: Uint8Array = new Uint8Array(0);
+  broken: unknown = undefined;
+  readonly connections: Set<OpenConnection> = new Set();
+  /** The long text that is being compiled, and the pointer to its copy in the heap. */
+  #text: Uint8Array | undefined = undefined;
+  #textPointer: Pointer = 0;
+
+  /** For callers that replace an instance later, outside the failed call. */
+  static async create(environment: Environment, limits: SqliteLimits): Promise<Sqlite> {
+    return new Sqlite(environment, limits);
+  }
+
+  constructor(environment: Environment, limits: SqliteLimits) {
+    const { instance } = this;
+    this.exports = instance.exports;
+    this.environment = environment;
+    this.limits = limits;
+    this.tempBudget = new Budget(limits.tempBytes);
+    this.heap = instance.heap;
+    watchAllocations(instance, this.heap, () => this.#mayAllocate());
+    this.vfs = new Vfs(instance, environment);
+    this.vfs.isLate = () => this.#progress() !== 0;
+    this.vfs.maxTransactionPages = Math.floor(limits.maxTransactionBytes / 4096);
+    enlargeStack(this.exports);
+    this.#stackTop = this.exports.emscripten_stack_get_current();
+    this.#scratch = this.exports.sqlite3_malloc(SCRATCH_SIZE);
+    this.out = instance.out;
+    this.mainSchema = instance.text('main');
+    this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
+    this.nullCallback = instance.install(() => {}, 'v(pip)');
+    this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
+    // SQLite may have ignored a failure that the time limit caused. Such a change must not commit.
+    this.commitCallback = instance.install((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');
+    const failed = (error: unknown): void => {
+      this.vfs.defect = error;
+    };
+    const mayGoOn = (): boolean => this.#progress() === 0;
+    const isReplayable = (): boolean => this.vfs.moment !== undefined;
+    this.stringFunctions = new StringFunctions(
+      instance,
+      limits.maxValueBytes,
+      environment,
+      failed,
+      mayGoOn,
+      isReplayable,
+    );
+    new BoundedFunctions(instance, { maxPatternLength: MAX_PATTERN_LENGTH, mayGoOn, failed }).install();
+    this.authorizerCallback = instance.install(
+      (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>
+        this.#authorize(action, first, second, schema, trigger),
+      'i(pipppp)',
+    );
+  }
+
+  /**
+   * Runs `work`, which calls into WASM. Throws InstanceBroken after a trap or a stack overflow. Other errors pass
+   * unchanged.
+   */
+  run<T>(work: () => T): T {
+    if (this.broken !== undefined) throw new InstanceBroken(this.broken);
+    // The time limit of an earlier statement no longer applies.
+    this.deadlineMs = Infinity;
+    try {
+      return work();
+    } catch (error) {
+      if (!(error instanceof RangeError || isTrap(error))) throw error;
+      this.broken = error;
+      throw new InstanceBroken(error);
+    }
+  }
+
+  /** Returns the current time and a new random seed. */
+  moment(): Moment {
+    const { environment } = this;
+    if (this.#seeds.length === 0) {
+      this.#seeds = new Uint8Array(SEEDS_BYTES);
+      environment.fillRandom(this.#seeds);
+    }
+    const seed = this.#seeds.subarray(0, SEED_BYTES);
+    this.#seeds = this.#seeds.subarray(SEED_BYTES);
+    return { wallMs: environment.wallMs(), seed };
+  }
+
+  /** Runs `work` so that SQL functions see the time and the random numbers of a moment. */
+  at<T>(moment: Moment, work: () => T): T {
+    this.vfs.moment = moment;
+    // Without arguments, this makes SQLite reseed its generator.
+    this.exports.sqlite3_randomness(0, 0);
+    try {
+      return work();
+    } finally {
+      this.vfs.moment = undefined;
+      this.exports.sqlite3_randomness(0, 0);
+    }
+  }
+
+  /** The bytes of the stack that SQLite's functions use now. */
+  get stackBytes(): number {
+    return this.#stackTop - this.exports.emscripten_stack_get_current();
+  }
+
+  /** The bytes of the heap that are in use. */
+  get usedBytes(): number {
+    this.exports.sqlite3_status64(STATUS_MEMORY_USED, this.out, this.out + 8, 0);
+    return this.heap.uint32(this.out);
+  }
+
+  /** Releases what the connections of a broken instance hold in the page stores. */
+  abandon(): void {
+    for (const connection of this.connections) connection.abandon();
+    this.connections.clear();
+    this.vfs.abandon();
+  }
+
+  /**
+   * Runs work that steps statements, under time limits. `work` receives the current time on the monotonic clock.
+   * Afterwards, `wasLate` shows whether a limit was hit. The elapsed time is added to `timed`.
+   */
+  limited<T>(
+    { maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits,
+    work: (startMs: number) => T,
+    timed?: { computedMs: number },
+  ): T {
+    const { vfs } = this;
+    const refusedMemory = this.#refusesMemory;
+    const refusedPages = vfs.stopsReads;
+    if (refusal !== undefined) {
+      this.#refusesMemory = refusal !== 'nothing';
+      vfs.stopsReads = refusal === 'pages';
+    }
+    this.#maxStepMs = maxStepMs;
+    vfs.cause = undefined;
+    this.wasLate = false;
+    const startMs = this.#grant(grantedMs);
+    // Overwriting the total keeps nested calls from counting twice.
+    const beforeMs = timed?.computedMs ?? 0;
+    try {
+      return work(startMs);
+    } finally {
+      if (timed !== undefined) timed.computedMs = beforeMs + this.elapsedMs(startMs);
+      this.#refusesMemory = refusedMemory;
+      vfs.stopsReads = refusedPages;
+    }
+  }
+
+  /** Returns the time since `startMs`. A runner's clock can step back, and is at infinity once its job is canceled. */
+  elapsedMs(startMs: number): number {
+    this.timedUntilMs = this.environment.monotonicMs();
+    const ms = this.timedUntilMs - startMs;
+    return ms > 0 && ms < Infinity ? ms : 0;
+  }
+
+  /** Runs internal work during a client's statement, without changing its deadline. */
+  aside<T>(work: () => T): T {
+    const { deadlineMs, lookedAtMs } = this;
+    const grantedMs = this.#grantedMs;
+    const computedMs = this.#computedMs;
+    try {
+      return work();
+    } finally {
+      this.deadlineMs = deadlineMs;
+      this.lookedAtMs = lookedAtMs;
+      this.#grantedMs = grantedMs;
+      this.#computedMs = computedMs;
+    }
+  }
+
+  /** Gives the next compilation or step the full `maxStepMs` again. Returns the current time on the monotonic clock. */
+  restartClock(): number {
+    return this.#grant(this.#maxStepMs);
+  }
+
+  #grant(ms: number): number {
+    this.#grantedMs = ms;
+    this.vfs.hasWaited = false;
+    this.#computedMs = undefined;
+    this.lookedAtMs = this.environment.monotonicMs();
+    this.deadlineMs = ms === 0 ? Infinity : this.lookedAtMs + ms;
+    return this.lookedAtMs;
+  }
+
+  /** Returns memory for `size` bytes, for a call that copies them at once. Then call `giveScratch`. */
+  takeScratch(size: number): Pointer {
+    if (size <= SCRATCH_SIZE) return this.#scratch;
+    const pointer = this.exports.sqlite3_malloc(size);
+    if (pointer === 0) throw new SqliteError(SQLITE_NOMEM, 'out of memory');
+    return pointer;
+  }
+
+  giveScratch(pointer: Pointer): void {
+    if (pointer !== this.#scratch) this.exports.sqlite3_free(pointer);
+  }
+
+  /**
+   * Copies a text from `offset` on, with a NUL after it, into the heap. Valid until the next use of scratch memory. A
+   * long text is kept until `dropText`, because a script is compiled statement by statement. Copying 4 MB for each
+   * statement took seven seconds.
+   */
+  takeText(text: Uint8Array, offset: number): Pointer {
+    const size = text.length - offset;
+    const isLong = text.length >= SCRATCH_SIZE;
+    if (isLong && text === this.#text) return this.#textPointer + offset;
+    this.dropText();
+    const pointer = this.takeScratch(isLong ? text.length + 1 : size + 1);
+    const { bytes } = this.heap;
+    bytes.set(isLong || offset === 0 ? text : text.subarray(offset), pointer);
+    bytes[pointer + (isLong ? text.length : size)] = 0;
+    if (!isLong) return pointer;
+    this.#text = text;
+    this.#textPointer = pointer;
+    return pointer + offset;
+  }
+
+  /** Frees the copy of a long text, when all its statements are compiled. */
+  dropText(): void {
+    if (this.#text === undefined) return;
+    this.exports.sqlite3_free(this.#textPointer);
+    this.#text = undefined;
+  }
+
+  #progress(): number {
+    try {
+      this.onProgress();
+      // SQLite calls the progress handler once more after a statement has committed. If that call interrupted it, the
+      // client would get an error for a committed change.
+      if (!this.#isLate() || this.vfs.hasPublished) return 0;
+      this.vfs.cause = TOO_SLOW;
+      this.wasLate = true;
+      return 1;
+    } catch (error) {
+      this.vfs.defect = error;
+      return 1;
+    }
+  }
+
+  #isLate(): boolean {
+    const lastMs = this.lookedAtMs;
+    this.lookedAtMs = this.environment.monotonicMs();
+    return this.lookedAtMs >= this.deadlineMs && !this.#hasWaited(this.lookedAtMs - lastMs);
+  }
+
+  /**
+   * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. A quick
+   * read is extended if the machine was busy, and other statements only if the process or machine was suspended.
+   * Time spent waiting for the disk is never excused. `pauseMs` is the time since the last clock check.
+   */
+  #hasWaited(pauseMs: number): boolean {
+    const isQuick = this.#grantedMs !== this.#maxStepMs;
+    const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= STOPPED_MS;
+    if (!mayHaveWaited || this.vfs.hasWaited || this.environment.computedMs === undefined) return false;
+    const computedMs = this.environment.computedMs();
+    // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
+    // which grants the full time limit a second time.
+    this.#computedMs ??= computedMs;
+    const restMs = this.#grantedMs - (computedMs - this.#computedMs);
+    if (restMs <= 0) return false;
+    this.deadlineMs = this.lookedAtMs + restMs;
+    return true;
+  }
+
+  /**
+   * Returns whether SQLite may allocate memory. After the time limit an allocation fails, which ends a compilation or a
+   * long function.
+   */
+  #mayAllocate(): boolean {
+    if (!this.isLimited || !this.#refusesMemory || !this.#isLate() || this.vfs.hasPublished) return true;
+    this.vfs.cause = TOO_SLOW;
+    this.wasLate = true;
+    // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
+    this.deadlineMs = this.lookedAtMs + this.#grantedMs / REPRIEVES;
+    return false;
+  }
+
+  #authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
+    try {
+      return this.active === undefined ? 0 : this.active.authorize(action, first, second, schema, trigger);
+    } catch (error) {
+      this.vfs.defect = error;
+      return 1;
+    }
+  }
+}
+
+/** TypeScript's libraries for Node do not have `WebAssembly.RuntimeError`. */
+function isTrap(error: unknown): boolean {
+  return error instanceof Error && error.name === 'RuntimeError';
+}

@@ -1,0 +1,53 @@
+/**
+ * Stand-ins for the functions that an application defines. SQLite needs them to compile a statement over a schema that
+ * calls them in a CHECK constraint, an index or a generated column.
+ */
+
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { FUNCTION_FLAGS } from './constants.ts';
+import type { Instance } from './internals/instance.ts';
+import type { Pointer } from './internals/wasm.ts';
+
+const DETERMINISTIC = 0x800;
+const ANY_ARGUMENT_COUNT = -1;
+/** SQLite's messages for a new definition and for a stored one. */
+const MISSING = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
+
+/**
+ * Runs `work`. Whenever it fails on a missing function, defines that function as `call` and runs `work` again. `work`
+ * throws SqliteError, or DqliteError with that cause.
+ */
+export function withStandIns<Result>(
+  { exports, heap }: Pick<Instance, 'exports' | 'heap'>,
+  db: Pointer,
+  call: Pointer,
+  work: () => Result,
+): Result {
+  for (const defined = new Set<string>(); ;) {
+    try {
+      return work();
+    } catch (error) {
+      const match = MISSING.exec(messageOf(error instanceof DqliteError ? error.cause : error));
+      const name = match?.[1] ?? match?.[2];
+      if (name === undefined || defined.has(name)) throw error;
+      defined.add(name);
+      const bytes = encodeUtf8(`${name}\0`);
+      const text = exports.sqlite3_malloc(bytes.length);
+      if (text === 0) throw error;
+      heap.bytes.set(bytes, text);
+      exports.sqlite3_create_function_v2(
+        db,
+        text,
+        ANY_ARGUMENT_COUNT,
+        FUNCTION_FLAGS | DETERMINISTIC,
+        0,
+        call,
+        0,
+        0,
+        0,
+      );
+      exports.sqlite3_free(text);
+    }
+  }
+}

@@ -1,0 +1,216 @@
+/** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
+
+import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
+import { FACT_MAY_WRITE, FACT_ONLY_TEMPORARY } from './authorizer.ts';
+import {
+  STMTSTATUS_AUTOINDEX,
+  STMTSTATUS_FULLSCAN_STEP,
+  STMTSTATUS_MEMUSED,
+  STMTSTATUS_REPREPARE,
+  STMTSTATUS_SORT,
+  TRANSIENT,
+} from './constants.ts';
+import type { Findings } from './findings.ts';
+import type { Pointer } from './internals/wasm.ts';
+import type { Sqlite } from './sqlite.ts';
+
+/** Memory that statements use beside their instructions, for each column of the result, and for each instruction. */
+const STATEMENT_BYTES = 1500;
+const COLUMN_BYTES = 400;
+const INSTRUCTION_BYTES = 34;
+
+/** The connection of a statement, as the statement sees it. */
+export interface StatementOwner {
+  readonly sqlite: Sqlite;
+  /** The statements that were compiled and not finalized. */
+  readonly statements: { delete(statement: object): boolean };
+  /** Makes callbacks refer to this connection. */
+  activate(): void;
+}
+
+/** What a statement has cost. The counts are those of its latest execution so far. */
+export interface StatementWork {
+  /** The time spent on compiling and running since the last report. */
+  readonly computedMs: number;
+  readonly rows: number;
+  readonly fullScanSteps: number;
+  readonly sorts: number;
+  readonly autoIndexRows: number;
+}
+
+export class CompiledStatement<Owner extends StatementOwner> {
+  readonly connection: Owner;
+  readonly pointer: Pointer;
+  /** The facts from the authorizer (FACT_*). */
+  readonly facts: number;
+  /** Whether SQLite calls the statement read-only. Some pragmas write nevertheless (design rules, "Write tickets"). */
+  readonly isReadOnly: boolean;
+  /** The statement may write to the database, and not only to temporary tables. */
+  readonly needsLock: boolean;
+  readonly parameterCount: number;
+  /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
+  readonly insertsOneRow: boolean;
+  /** See `StatementWork`. `Sqlite.limited` adds to it. */
+  computedMs = 0;
+  /** The engine caches here where the executions are counted. */
+  statistics: object | undefined = undefined;
+  #isRunning = false;
+  /** SQLite's counters may be above zero. */
+  #hasCounts = false;
+  #rows = 0;
+  #fullScanSteps = 0;
+  #sorts = 0;
+  #autoIndexRows = 0;
+
+  constructor(
+    connection: Owner,
+    pointer: Pointer,
+    { facts, insertsOneRow }: Pick<Findings, 'facts' | 'insertsOneRow'>,
+  ) {
+    const { exports } = connection.sqlite;
+    this.connection = connection;
+    this.pointer = pointer;
+    this.facts = facts;
+    this.insertsOneRow = insertsOneRow;
+    this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
+    const isOnlyTemporary = (facts & FACT_ONLY_TEMPORARY) !== 0;
+    this.needsLock = (!this.isReadOnly && !isOnlyTemporary) || (facts & FACT_MAY_WRITE) !== 0;
+    this.parameterCount = exports.sqlite3_bind_parameter_count(pointer);
+  }
+
+  /** Returns SQLITE_ROW, SQLITE_DONE or an extended error code. */
+  step(): number {
+    if (!this.#isRunning) {
+      this.#clearCounts();
+      this.#isRunning = this.#hasCounts = true;
+    }
+    this.connection.activate();
+    return this.stepAgain();
+  }
+
+  /** A faster `step` for the next row, if no other statement has run since the previous row. */
+  stepAgain(): number {
+    const { sqlite } = this.connection;
+    sqlite.vfs.hasPublished = false;
+    sqlite.isLimited = true;
+    const code = sqlite.exports.sqlite3_step(this.pointer);
+    sqlite.isLimited = false;
+    if (code === SQLITE_ROW) this.#rows++;
+    else this.#isRunning = false;
+    return code;
+  }
+
+  takeWork(): StatementWork {
+    this.#collectCounts();
+    const { computedMs } = this;
+    this.computedMs = 0;
+    return {
+      computedMs,
+      rows: this.#rows,
+      fullScanSteps: this.#fullScanSteps,
+      sorts: this.#sorts,
+      autoIndexRows: this.#autoIndexRows,
+    };
+  }
+
+  #collectCounts(): void {
+    if (!this.#hasCounts) return;
+    this.#hasCounts = this.#isRunning;
+    const { exports } = this.connection.sqlite;
+    this.#fullScanSteps += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_FULLSCAN_STEP, 1) >>> 0;
+    this.#sorts += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_SORT, 1) >>> 0;
+    this.#autoIndexRows += exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_AUTOINDEX, 1) >>> 0;
+  }
+
+  #clearCounts(): void {
+    this.#collectCounts();
+    this.#rows = this.#fullScanSteps = this.#sorts = this.#autoIndexRows = 0;
+  }
+
+  /** Ends the execution. Returns the error code of the last step; SQLITE_OK if it succeeded. */
+  reset(): number {
+    this.#isRunning = false;
+    this.connection.activate();
+    return this.connection.sqlite.exports.sqlite3_reset(this.pointer);
+  }
+
+  clearBindings(): void {
+    this.connection.sqlite.exports.sqlite3_clear_bindings(this.pointer);
+  }
+
+  /** Ends the execution. A cached statement is made ready for reuse, and any other is freed. */
+  finish(isCached: boolean): void {
+    if (!isCached) return this.finalize();
+    this.reset();
+    this.clearBindings();
+    this.#clearCounts();
+    this.computedMs = 0;
+  }
+
+  /** Binds a copy of a text or blob. Returns SQLite's result code. */
+  bindBytes(index: number, bytes: Uint8Array, isText: boolean): number {
+    const { sqlite } = this.connection;
+    // Allocate a byte even for an empty value: a null pointer would bind NULL.
+    const copy = sqlite.takeScratch(bytes.length + 1);
+    sqlite.heap.bytes.set(bytes, copy);
+    const code = isText
+      ? sqlite.exports.sqlite3_bind_text(this.pointer, index, copy, bytes.length, TRANSIENT)
+      : sqlite.exports.sqlite3_bind_blob(this.pointer, index, copy, bytes.length, TRANSIENT);
+    sqlite.giveScratch(copy);
+    return code;
+  }
+
+  finalize(): void {
+    this.connection.activate();
+    this.connection.statements.delete(this);
+    this.connection.sqlite.exports.sqlite3_finalize(this.pointer);
+  }
+
+  /**
+   * Returns the name of a parameter with its mark, such as `:name` or `?3`; undefined for a `?` or an unused number.
+   */
+  parameterName(index: number): string | undefined {
+    const { exports, heap } = this.connection.sqlite;
+    return heap.string(exports.sqlite3_bind_parameter_name(this.pointer, index));
+  }
+
+  /** Returns about how many instructions the compiled statement has, from the memory that it uses. */
+  get programSize(): number {
+    const bytes = this.connection.sqlite.exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_MEMUSED, 0);
+    return Math.max(10, Math.ceil((bytes - STATEMENT_BYTES - COLUMN_BYTES * this.columnCount) / INSTRUCTION_BYTES));
+  }
+
+  get isExplain(): boolean {
+    return this.connection.sqlite.exports.sqlite3_stmt_isexplain(this.pointer) !== 0;
+  }
+
+  /** The number of columns. After a change of the schema, it is right only when the statement has been stepped. */
+  get columnCount(): number {
+    return this.connection.sqlite.exports.sqlite3_column_count(this.pointer);
+  }
+
+  /** Changes when SQLite compiles the statement again. Then the columns may have other names and types. */
+  get generation(): number {
+    return this.connection.sqlite.exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_REPREPARE, 0);
+  }
+
+  /** Returns the name of a column as a copy. */
+  columnName(column: number): Uint8Array {
+    const { exports, heap } = this.connection.sqlite;
+    const name = exports.sqlite3_column_name(this.pointer, column);
+    if (name === 0) return new Uint8Array(0);
+    return heap.bytes.slice(name, name + heap.stringLength(name));
+  }
+
+  /** Returns the text of a column in the current row. NULL is an empty text. */
+  text(column: number): string {
+    const { exports, heap } = this.connection.sqlite;
+    return heap.string(exports.sqlite3_column_text(this.pointer, column)) ?? '';
+  }
+
+  /** Returns the declared type of a column; undefined if the column is an expression. */
+  columnDeclaredType(column: number): string | undefined {
+    const { exports, heap } = this.connection.sqlite;
+    return heap.string(exports.sqlite3_column_decltype(this.pointer, column));
+  }
+}

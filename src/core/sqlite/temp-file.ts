@@ -1,0 +1,190 @@
+/**
+ * An SQLite temporary file, used for sorting, materialized views, VACUUM and large statement journals. It is stored
+ * outside the WASM heap, which is limited and never shrinks. Budgets limit the temporary files of each connection and
+ * of the whole node. A large file spills to disk (design rules, "The page store and its VFS").
+ */
+
+import type { FileError, TemporaryFile } from '../../base/host/types.ts';
+
+const CHUNK_SIZE = 64 * 1024;
+
+/** A limit for memory and the amount in use. The memory also counts for the parent. */
+export class Budget {
+  readonly limit: number;
+  readonly #parent: Budget | undefined;
+  used = 0;
+
+  constructor(limit: number, parent?: Budget) {
+    this.limit = limit;
+    this.#parent = parent;
+  }
+
+  /** Reserves bytes. Returns false, and reserves nothing, if there are not enough. */
+  take(size: number): boolean {
+    if (this.used + size > this.limit) return false;
+    if (this.#parent !== undefined && !this.#parent.take(size)) return false;
+    this.used += size;
+    return true;
+  }
+
+  give(size: number): void {
+    this.used -= size;
+    this.#parent?.give(size);
+  }
+}
+
+/** A budget of several threads together. Each has its own place in `used`, which counts chunks. */
+export class SharedBudget extends Budget {
+  readonly #used: Int32Array;
+  readonly #place: number;
+
+  constructor(limit: number, used: Int32Array, place: number) {
+    super(limit);
+    this.#used = used;
+    this.#place = place;
+  }
+
+  override take(size: number): boolean {
+    Atomics.add(this.#used, this.#place, size / CHUNK_SIZE);
+    let chunks = 0;
+    for (let place = 0; place < this.#used.length; place++) chunks += Atomics.load(this.#used, place);
+    if (chunks * CHUNK_SIZE <= this.limit && super.take(size)) return true;
+    Atomics.sub(this.#used, this.#place, size / CHUNK_SIZE);
+    return false;
+  }
+
+  override give(size: number): void {
+    super.give(size);
+    Atomics.sub(this.#used, this.#place, size / CHUNK_SIZE);
+  }
+}
+
+/** Where a temporary file spills when it outgrows memory. */
+export interface Spill {
+  /** Only this many bytes at the start of each file stay in memory. */
+  readonly afterBytes: number;
+  /** Set if temporary tables must stay in memory, because a client can keep them for any length of time. */
+  readonly excludesTables?: boolean;
+  /** Throws FileError. */
+  open(): TemporaryFile;
+}
+
+export const isFileError = (error: unknown): error is FileError => error instanceof Error && error.name === 'FileError';
+
+/** Marks a chunk that is in the spill file, at its own offset. */
+const ON_DISK = Symbol('on disk');
+
+/** Chunks of zeros. Each open interactive transaction needs one for its journal, and allocating it would be slow. */
+const spareChunks: Uint8Array[] = [];
+const MAX_SPARE_CHUNKS = 64;
+
+/** Methods throw FileError if disk I/O fails for a chunk that has already been spilled. */
+export class TempFile {
+  readonly #budget: Budget;
+  readonly #spill: Spill | undefined;
+  readonly #chunks: (Uint8Array | typeof ON_DISK | undefined)[] = [];
+  #disk: TemporaryFile | undefined = undefined;
+  /** Why spilling a new chunk failed. All later chunks stay in memory. */
+  spillFailure: FileError | undefined = undefined;
+  size = 0;
+  /** No write has touched a byte from here on. A failed write can leave bytes beyond `size`. */
+  #zerosFrom = 0;
+  readonly isJournal: boolean;
+
+  constructor(budget: Budget, spill?: Spill, isJournal = false) {
+    this.#budget = budget;
+    this.#spill = spill;
+    this.isJournal = isJournal;
+  }
+
+  get hasSpilled(): boolean {
+    return this.#disk !== undefined;
+  }
+
+  /**
+   * Copies bytes into `target`, and zeros for those after the end of the file. Returns whether the file had all bytes.
+   */
+  read(target: Uint8Array, at: number, size: number, offset: number): boolean {
+    const available = Math.max(0, Math.min(size, this.size - offset));
+    for (let done = 0; done < available;) {
+      const within = (offset + done) % CHUNK_SIZE;
+      const piece = Math.min(available - done, CHUNK_SIZE - within);
+      const chunk = this.#chunks[Math.floor((offset + done) / CHUNK_SIZE)];
+      if (chunk === undefined) target.fill(0, at + done, at + done + piece);
+      else if (chunk === ON_DISK) this.#disk!.read(target.subarray(at + done, at + done + piece), offset + done);
+      else target.set(chunk.subarray(within, within + piece), at + done);
+      done += piece;
+    }
+    if (available < size) target.fill(0, at + available, at + size);
+    return available === size;
+  }
+
+  /** Copies bytes from `source` into the file. Returns false if neither the disk nor the budget has room. */
+  write(source: Uint8Array, at: number, size: number, offset: number): boolean {
+    this.#zerosFrom = Math.max(this.#zerosFrom, offset + size);
+    for (let done = 0; done < size;) {
+      const index = Math.floor((offset + done) / CHUNK_SIZE);
+      const within = (offset + done) % CHUNK_SIZE;
+      const piece = source.subarray(at + done, at + Math.min(size, done + CHUNK_SIZE - within));
+      const chunk = this.#chunks[index];
+      if (chunk === ON_DISK) this.#disk!.write(piece, offset + done);
+      else if (chunk !== undefined) chunk.set(piece, within);
+      else if (!this.#addChunk(index, piece, offset + done)) return false;
+      done += piece.length;
+    }
+    this.size = Math.max(this.size, offset + size);
+    return true;
+  }
+
+  /** Writes the first bytes of a new chunk. Returns false if there is no room for it. */
+  #addChunk(index: number, piece: Uint8Array, offset: number): boolean {
+    const afterBytes = this.#spill?.afterBytes ?? Infinity;
+    if (offset >= afterBytes && this.#spills(index, piece, offset)) return true;
+    if (this.#budget.take(CHUNK_SIZE)) {
+      (this.#chunks[index] = spareChunks.pop() ?? new Uint8Array(CHUNK_SIZE)).set(piece, offset % CHUNK_SIZE);
+      return true;
+    }
+    // Temporary tables can use up the budget, and must not block all writes.
+    return this.isJournal && afterBytes < this.#budget.limit && this.#spills(index, piece, offset);
+  }
+
+  /** Puts a new chunk on the disk. Returns false if that fails. */
+  #spills(index: number, piece: Uint8Array, offset: number): boolean {
+    if (this.#spill === undefined || this.spillFailure !== undefined) return false;
+    try {
+      this.#disk ??= this.#spill.open();
+      this.#disk.reserve(CHUNK_SIZE);
+      this.#disk.write(piece, offset);
+      this.#chunks[index] = ON_DISK;
+      return true;
+    } catch (error) {
+      if (!isFileError(error)) throw error;
+      this.spillFailure = error;
+      return false;
+    }
+  }
+
+  truncate(size: number): void {
+    if (size < this.size) this.#disk?.truncate(size);
+    const chunks = Math.ceil(size / CHUNK_SIZE);
+    for (let i = chunks; i < this.#chunks.length; i++) {
+      if (this.#chunks[i] instanceof Uint8Array) this.#budget.give(CHUNK_SIZE);
+    }
+    const [first] = this.#chunks;
+    if (size === 0 && first instanceof Uint8Array && spareChunks.length < MAX_SPARE_CHUNKS) {
+      spareChunks.push(first.fill(0, 0, this.#zerosFrom));
+    }
+    if (size === 0) this.#zerosFrom = 0;
+    this.#chunks.length = Math.min(this.#chunks.length, chunks);
+    const last = chunks > 0 ? this.#chunks[chunks - 1] : undefined;
+    if (size < this.size && last instanceof Uint8Array) last.fill(0, size - (chunks - 1) * CHUNK_SIZE);
+    this.size = size;
+  }
+
+  /** Never throws. */
+  close(): void {
+    this.#disk?.close();
+    this.#disk = undefined;
+    this.truncate(0);
+  }
+}

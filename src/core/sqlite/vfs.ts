@@ -1,0 +1,492 @@
+/**
+ * The VFS: implements SQLite's file callbacks on top of page stores and temporary files.
+ *
+ * SQLite runs in rollback mode with its journal in memory or in a temporary file (`synchronous=OFF`). So a database is
+ * one file, and a commit is: RESERVED lock, page writes, EXCLUSIVE lock, truncation, file control COMMIT_PHASETWO,
+ * unlock. The PHASETWO callback publishes the transaction. It is called exactly once for each commit that reached
+ * RESERVED. Each reader pins a version, so writers never wait for readers.
+ *
+ * Constraints, determined by experiment (design rules, "The page store and its VFS"):
+ * 1. xRead, xWrite, xTruncate, xFileSize and xFileControl return OK, IOERR_* or FULL. xRead may also return SHORT_READ,
+ *    and xFileControl NOTFOUND. Only xLock returns BUSY_SNAPSHOT. After any other code SQLite publishes corrupt pages.
+ * 2. A callback never throws: an exception that crosses WASM frames would leave SQLite in the middle of its work. The
+ *    callback records it as an internal error and returns an I/O error.
+ * 3. These functions are the hottest in the project: no closures, no strings, one `Number()` per BigInt.
+ */
+
+import { messageOf } from '../../base/lib/errors.ts';
+import {
+  SQLITE_BUSY_SNAPSHOT,
+  SQLITE_CANTOPEN,
+  SQLITE_FULL,
+  SQLITE_IOERR,
+  SQLITE_IOERR_FSTAT,
+  SQLITE_IOERR_LOCK,
+  SQLITE_IOERR_READ,
+  SQLITE_IOERR_SHORT_READ,
+  SQLITE_IOERR_TRUNCATE,
+  SQLITE_IOERR_UNLOCK,
+  SQLITE_IOERR_WRITE,
+  SQLITE_NOTFOUND,
+  SQLITE_OK,
+} from '../../base/lib/sqlite-codes.ts';
+import { HEADER_SIZE, PAGE_SIZE, present, sameHeader, sizeField, toStored, type WriteSet } from '../pages/index.ts';
+import {
+  DEVICE_CHARACTERISTICS,
+  FCNTL_COMMIT_PHASETWO,
+  LOCK_NONE,
+  LOCK_RESERVED,
+  LOCK_SHARED,
+  OPEN_JOURNALS,
+  OPEN_MAIN_DB,
+  OPEN_TEMP_DB,
+} from './constants.ts';
+import { SqliteError } from './error.ts';
+import type { MainFile } from './main-file.ts';
+import { readSource, type PageSource } from './page-source.ts';
+import type { ReadSet } from './read-set.ts';
+import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
+import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
+import { countTraffic, TRAFFIC } from './traffic.ts';
+import type { Heap } from './internals/heap.ts';
+import type { Instance } from './internals/instance.ts';
+import type { Pointer } from './internals/wasm.ts';
+
+/** What SQLite needs from outside, apart from files. */
+export interface Environment {
+  /** Returns this thread's CPU time. If omitted, time limits use elapsed time. */
+  computedMs?(): number;
+  /** Milliseconds since 1970, for SQL functions such as `CURRENT_TIMESTAMP`. */
+  wallMs(): number;
+  /** Milliseconds on a clock that never goes back, for time limits. */
+  monotonicMs(): number;
+  /**
+   * Returns whether `size` bytes are equal. This must be native code: a loop over a page would take longer than the
+   * rest of a callback.
+   */
+  sameBytes(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number): boolean;
+  /** Fills memory with random bytes, which seed SQLite's random numbers. */
+  fillRandom(bytes: Uint8Array): void;
+  /** If omitted, temporary files stay in memory. */
+  readonly spill?: Spill | undefined;
+  /** For historical queries: returns the content of the database whose placeholder has this schema cookie. */
+  readonly sourceOf?: ((cookie: number) => PageSource | undefined) | undefined;
+}
+
+/** The time and randomness that a replayed statement must see again. */
+export interface Moment {
+  /** Milliseconds since 1970. */
+  readonly wallMs: number;
+  /** Seeds SQLite's random numbers. */
+  readonly seed: Uint8Array;
+}
+
+/** The names of the callbacks, for tests that record them or make one fail. */
+export type CallbackName =
+  | 'access'
+  | 'open'
+  | 'close'
+  | 'read'
+  | 'write'
+  | 'truncate'
+  | 'size'
+  | 'lock'
+  | 'unlock'
+  | 'control';
+
+/**
+ * Called at the beginning of each callback. `argument` is the offset (read, write), the size (truncate), the lock level,
+ * the number of the file control, or the flags (open, access). A returned number is an error code: the callback returns
+ * it and does nothing else.
+ */
+export type Fault = (callback: CallbackName, argument: number, isMain: boolean) => number | undefined;
+
+const READS_PER_LOOK = 64;
+const VFS_NAME = 'dqlite';
+/** Milliseconds from the start of the Julian calendar to 1970. SQLite counts its time from that start. */
+const JULIAN_EPOCH_MS = 210_866_760_000_000;
+
+export class Vfs {
+  readonly #heap: Heap;
+  readonly #environment: Environment;
+  readonly #files = new Map<Pointer, MainFile | TempFile>();
+  #lastPointer: Pointer = 0;
+  #lastFile: MainFile | TempFile | undefined = undefined;
+  readonly #methods: Pointer;
+  readonly pointer: Pointer;
+  /** The file for the next xOpen of a main database. */
+  opening: MainFile | undefined = undefined;
+  /** Limits the memory of temporary files that SQLite opens from now on. */
+  budget: Budget = new Budget(0);
+  /** Limit of pages that one transaction may write. */
+  maxTransactionPages = 0;
+  /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
+  cause: string | undefined = undefined;
+  /** Overrides the time and random numbers that SQL functions see. If undefined, real values are used. */
+  moment: Moment | undefined = undefined;
+  /** Records what the running statement reads, for live queries. */
+  readSet: ReadSet | undefined = undefined;
+  /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
+  hasPublished: boolean = false;
+  /** Whether the running statement has waited for the disk. That time counts toward its limit. */
+  hasWaited: boolean = false;
+  /** An exception in a callback, which should be impossible. */
+  defect: unknown = undefined;
+  /** If set, reads and writes are counted here (`TRAFFIC`). */
+  traffic: Uint32Array | undefined = undefined;
+  /** Only for tests. */
+  fault: Fault | undefined = undefined;
+
+  constructor(instance: Instance, environment: Environment) {
+    this.#heap = instance.heap;
+    this.#environment = environment;
+    this.#methods = instance.struct('sqlite3_io_methods', {
+      iVersion: 1,
+      xClose: (file: Pointer) => this.#close(file),
+      xRead: (file: Pointer, target: Pointer, size: number, offset: bigint) => this.#read(file, target, size, offset),
+      xWrite: (file: Pointer, source: Pointer, size: number, offset: bigint) => this.#write(file, source, size, offset),
+      xTruncate: (file: Pointer, size: bigint) => this.#truncate(file, size),
+      xSync: (_file: Pointer, _flags: number) => SQLITE_OK,
+      xFileSize: (file: Pointer, out: Pointer) => this.#fileSize(file, out),
+      xLock: (file: Pointer, level: number) => this.#lock(file, level),
+      xUnlock: (file: Pointer, level: number) => this.#unlock(file, level),
+      xCheckReservedLock: (_file: Pointer, out: Pointer) => this.#heap.setUint32(out, 0),
+      xFileControl: (file: Pointer, operation: number, _argument: Pointer) => this.#control(file, operation),
+      xSectorSize: (_file: Pointer) => PAGE_SIZE,
+      xDeviceCharacteristics: (_file: Pointer) => DEVICE_CHARACTERISTICS,
+    });
+    this.pointer = instance.registerVfs(VFS_NAME, {
+      iVersion: 2,
+      xOpen: (_vfs: Pointer, name: Pointer, file: Pointer, flags: number, out: Pointer) =>
+        this.#open(name, file, flags, out),
+      xDelete: (_vfs: Pointer, _name: Pointer, _sync: number) => SQLITE_OK,
+      xAccess: (_vfs: Pointer, _name: Pointer, flags: number, out: Pointer) => this.#access(flags, out),
+      xFullPathname: (_vfs: Pointer, name: Pointer, size: number, out: Pointer) => this.#fullPathname(name, size, out),
+      xRandomness: (_vfs: Pointer, size: number, out: Pointer) => this.#randomness(size, out),
+      xSleep: (_vfs: Pointer, _microseconds: number) => 0,
+      xCurrentTimeInt64: (_vfs: Pointer, out: Pointer) => this.#currentTime(out),
+      xGetLastError: (_vfs: Pointer, _size: number, _out: Pointer) => 0,
+    });
+  }
+
+  /** Returns whether the running statement must end, and notes why. */
+  isLate: () => boolean = () => false;
+  /**
+   * Whether reading a page fails when the statement is late (`LateRefusal`).
+   */
+  stopsReads: boolean = false;
+  #reads = 0;
+
+  /** The number of open files, for tests. */
+  get openFiles(): number {
+    return this.#files.size;
+  }
+
+  #fail(error: unknown, code: number): number {
+    const failure = this.#lastFile instanceof TempFile ? error : pageFileError(error);
+    if (failure instanceof SqliteError) {
+      this.cause = failure.message;
+      return failure.code === SQLITE_FULL ? SQLITE_FULL : code;
+    }
+    if (isFileError(error)) {
+      this.cause = `a temporary file could not be used: ${error.message}`;
+      return error.code === 'ENOSPC' ? SQLITE_FULL : code;
+    }
+    this.defect = error;
+    this.cause = `internal error: ${messageOf(error)}`;
+    return code;
+  }
+
+  #file(pointer: Pointer): MainFile | TempFile {
+    if (pointer === this.#lastPointer) return this.#lastFile!;
+    this.#lastFile = this.#files.get(pointer)!;
+    this.#lastPointer = pointer;
+    return this.#lastFile;
+  }
+
+  /** Closes the temporary files of an instance that is broken, so that their disk space is freed. */
+  abandon(): void {
+    for (const file of this.#files.values()) if (file instanceof TempFile) file.close();
+  }
+
+  #open(name: Pointer, pointer: Pointer, flags: number, out: Pointer): number {
+    try {
+      const isMain = (flags & OPEN_MAIN_DB) !== 0;
+      const fault = this.fault?.('open', flags, isMain);
+      if (fault !== undefined) return fault;
+      let file: MainFile | TempFile;
+      if (isMain) {
+        // `Connection` sets `opening` before it opens its own file. Without it, a client has tried to ATTACH a named
+        // file.
+        if (this.opening === undefined || name === 0) return SQLITE_CANTOPEN;
+        file = this.opening;
+        this.opening = undefined;
+        file.isOpen = true;
+        file.source = this.#environment.sourceOf?.(file.store.schemaCookieAt(file.version));
+      } else {
+        const { spill } = this.#environment;
+        const staysInMemory = spill?.excludesTables === true && (flags & OPEN_TEMP_DB) !== 0;
+        file = new TempFile(this.budget, staysInMemory ? undefined : spill, (flags & OPEN_JOURNALS) !== 0);
+      }
+      this.#files.set(pointer, file);
+      this.#heap.setUint32(pointer, this.#methods);
+      if (out !== 0) this.#heap.setUint32(out, flags);
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_CANTOPEN);
+    }
+  }
+
+  #close(pointer: Pointer): number {
+    try {
+      const file = this.#file(pointer);
+      // SQLite ignores the result of xClose, so close the file even if a test makes this callback fail.
+      const fault = this.fault?.('close', 0, !(file instanceof TempFile));
+      this.#files.delete(pointer);
+      this.#lastPointer = 0;
+      if (file instanceof TempFile) file.close();
+      else file.drop();
+      return fault ?? SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR);
+    }
+  }
+
+  #read(pointer: Pointer, target: Pointer, size: number, offset64: bigint): number {
+    try {
+      const file = this.#file(pointer);
+      const heap = this.#heap.bytes;
+      const offset = Number(offset64);
+      const fault = this.fault?.('read', offset, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
+      // A statement that is late must still be able to roll back, if that is quick.
+      const mayStop = this.stopsReads && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
+      if (mayStop && ++this.#reads % READS_PER_LOOK === 0 && this.isLate()) return SQLITE_IOERR_READ;
+      if (file instanceof TempFile) {
+        this.hasWaited ||= file.hasSpilled;
+        return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
+      }
+      const page = Math.floor(offset / PAGE_SIZE) + 1;
+      const within = offset % PAGE_SIZE;
+      if (within + size > PAGE_SIZE) return this.#fail(new Error('read across pages'), SQLITE_IOERR_READ);
+      countTraffic(this.traffic, TRAFFIC.read, size);
+      this.readSet?.add(page);
+      const { set, store } = file;
+      const version = file.version;
+      const isWritten = set?.has(page) === true;
+      if (!isWritten && file.source !== undefined) return readSource(file.source, heap, target, size, offset);
+      if (!isWritten && page > (set === undefined ? store.sizeAt(version) : set.baseLimit)) {
+        heap.fill(0, target, target + size);
+        // A page within the size of the write set was allocated but never written: it is empty.
+        return page > (set?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
+      }
+      if (!isWritten && version > store.committed) file.sawPage(page, version);
+      const hasWaited = isWritten
+        ? set.read(page, heap, target, within, size)
+        : store.read(page, version, heap, target, within, size);
+      if (page === 1) present(heap, target, within, size, isWritten ? undefined : version, store.sizeAt(version));
+      if (!hasWaited) return SQLITE_OK;
+      this.hasWaited = true;
+      if (this.stopsReads && this.isLate()) return SQLITE_IOERR_READ;
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR_READ);
+    }
+  }
+
+  /** Whether the write of page 1 only updates its change counters. `source` points to the page. */
+  #isFirstPageSame({ store, version }: MainFile, set: WriteSet, source: Pointer): boolean {
+    const heap = this.#heap.bytes;
+    const base = store.firstPage(version);
+    return (
+      set.size === store.sizeAt(version) &&
+      sizeField(heap, source) === set.size &&
+      sameHeader(heap, source, base, 0) &&
+      this.#environment.sameBytes(heap, source + HEADER_SIZE, base, HEADER_SIZE, PAGE_SIZE - HEADER_SIZE)
+    );
+  }
+
+  #write(pointer: Pointer, source: Pointer, size: number, offset64: bigint): number {
+    try {
+      const file = this.#file(pointer);
+      const heap = this.#heap.bytes;
+      const offset = Number(offset64);
+      const fault = this.fault?.('write', offset, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
+      countTraffic(this.traffic, file instanceof TempFile ? TRAFFIC.temporary : TRAFFIC.written, size);
+      if (file instanceof TempFile) {
+        this.hasWaited ||= file.hasSpilled;
+        if (file.write(heap, source, size, offset)) return SQLITE_OK;
+        this.cause = 'temporary files have reached the size limit for this connection or for the node';
+        if (file.spillFailure !== undefined) this.cause += `, and cannot spill to disk: ${file.spillFailure.message}`;
+        return SQLITE_FULL;
+      }
+      const { set, store } = file;
+      if (size !== PAGE_SIZE || offset % PAGE_SIZE !== 0) {
+        return this.#fail(new Error(`write of ${size} bytes at ${offset}`), SQLITE_IOERR_WRITE);
+      }
+      if (set === undefined) return this.#fail(new Error('write without RESERVED'), SQLITE_IOERR_WRITE);
+      if (file.doomed) return SQLITE_OK;
+      const page = offset / PAGE_SIZE + 1;
+      if (page === 1) {
+        const refusal = file.headerRefusal(heap, source);
+        if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_IOERR_WRITE);
+        if (!store.mayHave(sizeField(heap, source))) return this.#doom(file, databasesFull(store), SQLITE_FULL);
+        if (this.#isFirstPageSame(file, set, source)) {
+          set.dropFirstPage();
+          return SQLITE_OK;
+        }
+      }
+      const refusal = set.has(page) ? undefined : sizeRefusal(set, store.limits, this.maxTransactionPages);
+      if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_FULL);
+      set.write(page, heap, source);
+      if (page === 1) toStored(set.firstPage!, 0);
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR_WRITE);
+    }
+  }
+
+  #doom(file: MainFile, cause: string, code: number): number {
+    file.doomed = true;
+    this.cause = cause;
+    return code;
+  }
+
+  #truncate(pointer: Pointer, size64: bigint): number {
+    try {
+      const file = this.#file(pointer);
+      const size = Number(size64);
+      const fault = this.fault?.('truncate', size, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
+      if (file instanceof TempFile) {
+        file.truncate(size);
+        return SQLITE_OK;
+      }
+      const { set } = file;
+      if (set === undefined) return this.#fail(new Error('truncation without RESERVED'), SQLITE_IOERR_TRUNCATE);
+      if (!file.doomed) set.truncate(size / PAGE_SIZE);
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR_TRUNCATE);
+    }
+  }
+
+  #fileSize(pointer: Pointer, out: Pointer): number {
+    try {
+      const file = this.#file(pointer);
+      const fault = this.fault?.('size', 0, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
+      const size =
+        file instanceof TempFile
+          ? file.size
+          : Math.max(file.set?.size ?? file.store.sizeAt(file.version), file.source?.pageCount() ?? 0) * PAGE_SIZE;
+      this.#heap.setUint32(out, size);
+      this.#heap.setUint32(out + 4, Math.floor(size / 4294967296));
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR_FSTAT);
+    }
+  }
+
+  #lock(pointer: Pointer, level: number): number {
+    try {
+      const file = this.#file(pointer);
+      const fault = this.fault?.('lock', level, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
+      if (file instanceof TempFile) return SQLITE_OK;
+      const { store } = file;
+      if (file.pin === undefined) {
+        file.pin = store.pin(file.version);
+        file.lock = LOCK_SHARED;
+      }
+      if (level >= LOCK_RESERVED && file.set === undefined) {
+        const mayPublish = file.ticket && file.pin.version === store.newest;
+        if (!mayPublish && !file.isPrivate) return SQLITE_BUSY_SNAPSHOT;
+        file.set = store.begin(file.pin.version);
+      }
+      file.lock = level;
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR_LOCK);
+    }
+  }
+
+  #unlock(pointer: Pointer, level: number): number {
+    try {
+      const file = this.#file(pointer);
+      const fault = this.fault?.('unlock', level, !(file instanceof TempFile));
+      if (fault !== undefined) return fault;
+      if (file instanceof TempFile) return SQLITE_OK;
+      if (level < LOCK_RESERVED) file.dropSet();
+      if (level === LOCK_NONE && file.pin !== undefined) {
+        file.store.unpin(file.pin);
+        file.pin = undefined;
+      }
+      file.lock = level;
+      return SQLITE_OK;
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR_UNLOCK);
+    }
+  }
+
+  #control(pointer: Pointer, operation: number): number {
+    try {
+      const fault = this.fault?.('control', operation, !(this.#file(pointer) instanceof TempFile));
+      if (fault !== undefined) return fault;
+      if (operation !== FCNTL_COMMIT_PHASETWO) return SQLITE_NOTFOUND;
+      const file = this.#file(pointer);
+      return file instanceof TempFile ? SQLITE_NOTFOUND : this.#publish(file);
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR);
+    }
+  }
+
+  #publish(file: MainFile): number {
+    if (file.set === undefined || file.pin === undefined) return SQLITE_NOTFOUND;
+    if (!file.ticket) throw new Error('a transaction was committed without the write permit');
+    this.hasPublished = true;
+    const defect = file.publish(file.set, file.pin);
+    if (defect === undefined) return SQLITE_NOTFOUND;
+    this.cause = defect;
+    return SQLITE_IOERR;
+  }
+
+  #access(flags: number, out: Pointer): number {
+    const fault = this.fault?.('access', flags, true);
+    if (fault !== undefined) return fault;
+    // SQLite never finds a journal to roll back: a transaction that was not published has changed nothing.
+    return this.#heap.setUint32(out, 0);
+  }
+
+  #fullPathname(name: Pointer, size: number, out: Pointer): number {
+    const heap = this.#heap.bytes;
+    const end = heap.indexOf(0, name);
+    if (end - name + 1 > size) return SQLITE_CANTOPEN;
+    heap.copyWithin(out, name, end + 1);
+    return SQLITE_OK;
+  }
+
+  #randomness(size: number, out: Pointer): number {
+    try {
+      const target = this.#heap.bytes.subarray(out, out + size);
+      if (this.moment === undefined) this.#environment.fillRandom(target);
+      else target.forEach((_, i) => (target[i] = this.moment!.seed[i % this.moment!.seed.length]!));
+      return size;
+    } catch (error) {
+      this.#fail(error, SQLITE_IOERR);
+      return 0;
+    }
+  }
+
+  #currentTime(out: Pointer): number {
+    try {
+      if (this.readSet !== undefined) this.readSet.usedClock = true;
+      const time = Math.floor(this.moment?.wallMs ?? this.#environment.wallMs()) + JULIAN_EPOCH_MS;
+      this.#heap.setUint32(out, time);
+      return this.#heap.setUint32(out + 4, Math.floor(time / 4294967296));
+    } catch (error) {
+      return this.#fail(error, SQLITE_IOERR);
+    }
+  }
+}

@@ -1,0 +1,315 @@
+/** The helper database in which the machines report their files, and record imports and deletions. */
+
+import { statSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../../recovery/index.ts';
+import { openSource } from '../../recovery/source/index.ts';
+import type { CallOptions, Client, DatabaseSummary } from '../../client/index.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { CREATE } from '../sync/cluster/pragmas.ts';
+import { targetOf, type FilesOptions } from './options.ts';
+import type { ReplicatedFile } from './patterns.ts';
+
+export const CATALOG = 'dqlite-node-register';
+const SCHEMA = [
+  'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
+  'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
+  'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
+  // The tombstones. AUTOINCREMENT gives a replaced row a new number, even if it was the last one.
+  'CREATE TABLE IF NOT EXISTS deletion (sequence INTEGER PRIMARY KEY AUTOINCREMENT, database TEXT UNIQUE, is_done INTEGER)',
+  'CREATE INDEX IF NOT EXISTS unfinished_deletion ON deletion (sequence) WHERE is_done = 0',
+];
+const LAST_DELETION = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deletion';
+const END_DELETION =
+  'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
+const NEW_DELETIONS = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
+/** SQLite's internal tables do not count, because a failed import cannot drop them. */
+const STATE = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
+  (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
+  EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version, pragma_page_count`;
+/** How long a refusing machine waits for the others, and for each statement meanwhile. */
+const REFUSAL_MS = 30_000;
+const STATEMENT_MS = 5000;
+const PAUSE_MS = 100;
+/** The import of a large file holds its lock for as long as a slow disk needs to copy the file. */
+const SLOW_BYTES_PER_MS = 30_000;
+const MIN_SCALED_LEASE_MS = 15_000;
+
+export interface ReportedFile extends ReplicatedFile {
+  readonly fingerprint: string;
+}
+
+/** A database that was created empty has no fingerprint and no source. */
+interface Import {
+  readonly fingerprint: string;
+  /** The file and its machine, for messages. */
+  readonly source: string;
+  readonly isDone: number;
+}
+
+export class Catalog {
+  readonly #options: FilesOptions;
+  readonly #client: Client;
+  readonly #existing = new Set<string>();
+  /** The last deletion that `newDeletions` has returned. */
+  #sequence: number;
+
+  static async open(options: FilesOptions): Promise<Catalog> {
+    const client = await options.connect(CATALOG);
+    try {
+      const tables = await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'deletion'");
+      if (tables.length === 0) await client.batch(SCHEMA);
+      const { sequence } = (await client.query<{ sequence: number }>(LAST_DELETION).first())!;
+      return new Catalog(options, client, sequence);
+    } catch (error) {
+      await client.close();
+      throw error;
+    }
+  }
+
+  private constructor(options: FilesOptions, client: Client, sequence: number) {
+    this.#options = options;
+    this.#sequence = sequence;
+    this.#client = client;
+  }
+
+  /** Repeats the first start if this machine's paths have changed and nothing is replicated yet: they were wrong. */
+  async resetIfMoved(): Promise<void> {
+    const { files, node } = this.#options;
+    const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';
+    const moved = await this.#client.query(sql, [this.#entries, node.address, String(files)]);
+    if (moved.length === 0 || (await this.replicated()).length > 0) return;
+    await this.#client.transaction(async transaction => {
+      await transaction.exec('DELETE FROM started WHERE entry IN (SELECT value FROM json_each(?))', [this.#entries]);
+      await transaction.exec('DELETE FROM report WHERE entries = ?', [this.#entries]);
+    });
+  }
+
+  /** Returns the entries of the list whose first start is not over. */
+  async newEntries(): Promise<string[]> {
+    const started = await this.#client.query<{ entry: string }>('SELECT entry FROM started');
+    return this.#options.files.entries.filter(entry => !started.some(row => row.entry === entry));
+  }
+
+  async markStarted(): Promise<void> {
+    await this.#client.exec('INSERT OR IGNORE INTO started SELECT value FROM json_each(?)', [this.#entries]);
+  }
+
+  /** A report counts only for machines with the same list, because it omits all other files. */
+  get #entries(): string {
+    return JSON.stringify(this.#options.files.entries);
+  }
+
+  async report(files: readonly ReportedFile[]): Promise<void> {
+    const { address } = this.#options.node;
+    await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, ?, 0, ?)', [
+      this.#entries,
+      address,
+      JSON.stringify(files),
+      String(this.#options.files),
+    ]);
+  }
+
+  /**
+   * Keeps this machine's node in the quorum until the others have refused too. Then discards the reports, so that the
+   * next start does not use them.
+   */
+  async refuse(): Promise<void> {
+    const client = this.#client;
+    const options = { timeoutMs: STATEMENT_MS };
+    const endMs = performance.now() + REFUSAL_MS;
+    try {
+      await client.exec('UPDATE report SET has_refused = 1 WHERE address = ?', [this.#options.node.address], options);
+      const sql = 'SELECT 1 FROM report WHERE entries = ? AND NOT has_refused';
+      const isOpen = async (): Promise<boolean> => (await client.query(sql, [this.#entries], options)).length > 0;
+      while (performance.now() < endMs && (await isOpen())) await sleep(PAUSE_MS);
+      await client.exec('DELETE FROM report', [], options);
+    } catch (error) {
+      // The other machines have stopped already.
+      if (!(error instanceof DqliteError)) throw error;
+    }
+  }
+
+  /** Returns the files of each machine that has reported, by its address. */
+  async reports(): Promise<Map<string, ReportedFile[]>> {
+    const sql = 'SELECT address, files FROM report WHERE entries = ? ORDER BY address';
+    const rows = await this.#client.query<{ address: string; files: string }>(sql, [this.#entries]);
+    return new Map(rows.map(({ address, files }) => [address, JSON.parse(files) as ReportedFile[]]));
+  }
+
+  token(options: CallOptions = {}): Promise<string> {
+    return this.#client.token(options);
+  }
+
+  importOf(database: string): Promise<Import | undefined> {
+    const sql = 'SELECT fingerprint, source, is_done AS isDone FROM import WHERE database = ?';
+    return this.#client.query<Import>(sql, [database]).first();
+  }
+
+  /** Whether a file with this content has been imported completely. */
+  async hasImported(database: string, fingerprint: string): Promise<boolean> {
+    let found = await this.importOf(database);
+    // Another machine may be about to record the end of its import.
+    if (found?.isDone === 0) found = await this.#client.lock(database, () => this.importOf(database));
+    return found?.isDone === 1 && found.fingerprint === fingerprint;
+  }
+
+  /** Returns the cluster's databases that belong to a replicated path which starts with `prefix`. */
+  async replicated(prefix = ''): Promise<ReplicatedFile[]> {
+    const found: ReplicatedFile[] = [];
+    for (const { name: database } of await this.#client.cluster.databases()) {
+      const file = this.#options.files.fileOf(database);
+      if (file?.startsWith(prefix) === true && (await this.exists(database))) found.push({ database, file });
+    }
+    return found;
+  }
+
+  /** Whether the database has been created or completely imported. A deletion may count only after `newDeletions`. */
+  async exists(database: string): Promise<boolean> {
+    if (this.#existing.has(database)) return true;
+    const sequence = this.#sequence;
+    const { isWritten, pages, objects, isPartial } = await this.#using(
+      database,
+      async client => (await client.query(STATE, [UNFINISHED_IMPORT]).first())!,
+    );
+    if (isWritten === 0 || isPartial === 1) return false;
+    // A deleted database keeps its schema version and one page for as long as it is open.
+    const isListed = ({ name, bytes }: DatabaseSummary): boolean => name === database && bytes > 0;
+    if (pages === 1 && !(await this.#client.cluster.databases()).some(isListed)) return false;
+    // A failed import removes its tables, but leaves a schema version.
+    if (objects === 0 && (await this.importOf(database))?.isDone === 0) return false;
+    if (sequence === this.#sequence) this.#existing.add(database);
+    return true;
+  }
+
+  /** Deletes a database, and leaves a tombstone so that no machine imports its copy (design rules, "Deleted files"). */
+  async delete(database: string): Promise<void> {
+    await this.#client.exec('INSERT OR REPLACE INTO deletion VALUES (NULL, ?, 0)', [database]);
+    this.#existing.delete(database);
+    await this.#using(database, client =>
+      client.transaction(transaction => transaction.exec('PRAGMA delete_database')),
+    );
+    await this.#client.transaction(async transaction => {
+      await transaction.exec('DELETE FROM import WHERE database = ?', [database]);
+      await transaction.exec(END_DELETION, [database]);
+    });
+  }
+
+  /** Returns the databases that any machine has deleted since the previous call. They may exist again. */
+  async newDeletions(): Promise<string[]> {
+    type Row = { database: string; sequence: number; is_done: number };
+    const rows = await this.#client.query<Row>(NEW_DELETIONS, [this.#sequence]);
+    for (const { database, sequence } of rows) {
+      this.#existing.delete(database);
+      this.#sequence = Math.max(this.#sequence, sequence);
+    }
+    const deleted: string[] = [];
+    // An unfinished deletion is in progress, has failed, or has lost its process.
+    for (const { database, is_done: isDone } of rows)
+      if (isDone === 1 || !(await this.exists(database))) deleted.push(database);
+    return deleted;
+  }
+
+  /** Returns the files whose database the application has deleted, and has not created again. */
+  async deletedAmong(files: readonly ReplicatedFile[]): Promise<ReplicatedFile[]> {
+    if (files.length === 0) return [];
+    const sql = 'SELECT key FROM json_each(?) WHERE value IN (SELECT database FROM deletion)';
+    const rows = await this.#client.query<{ key: number }>(sql, [JSON.stringify(files.map(one => one.database))]);
+    const deleted: ReplicatedFile[] = [];
+    for (const { key } of rows) if (!(await this.exists(files[key]!.database))) deleted.push(files[key]!);
+    return deleted;
+  }
+
+  /** Returns the size of a database in bytes. */
+  sizeOf(database: string): Promise<number> {
+    const sql = 'SELECT page_count * page_size AS bytes FROM pragma_page_count, pragma_page_size';
+    return this.#using(database, async client => (await client.query<{ bytes: number }>(sql).first())!.bytes);
+  }
+
+  /** Creates an empty database, unless it exists. */
+  create(database: string): Promise<void> {
+    return this.#unlessExists(database, {}, async () => {
+      const unfinished = await this.importOf(database);
+      if (unfinished?.isDone === 0) {
+        throw new DqliteError('CONFIGURATION', `the import of ${unfinished.source} did not finish`, {
+          hint: 'start the application on that machine, or load the data with "dqlite-node import --restart"',
+        });
+      }
+      // A database without a record counts as the operator's choice, which ends the wait of a later first start.
+      await this.#client.exec("INSERT OR REPLACE INTO import VALUES (?, '', '', 1)", [database]);
+      await this.#using(database, client => client.exec(CREATE));
+    });
+  }
+
+  /** Imports a file, unless its database exists. */
+  import({ database, file, fingerprint }: ReportedFile, signal?: AbortSignal): Promise<void> {
+    const { node, report } = this.#options;
+    // Counting rows and converting pages block this thread, which then cannot renew the lease.
+    const blockedMs = (statSync(file, { throwIfNoEntry: false })?.size ?? 0) / SLOW_BYTES_PER_MS;
+    const leaseMs = blockedMs > MIN_SCALED_LEASE_MS ? blockedMs : undefined;
+    return this.#unlessExists(database, { signal, leaseMs }, async lost => {
+      const files = openSource(file);
+      let source: SourceDatabase | undefined;
+      try {
+        source = await SourceDatabase.open(files);
+        const sql = 'INSERT OR REPLACE INTO import VALUES (?, ?, ?, 0)';
+        await this.#client.exec(sql, [database, fingerprint, `${file} on ${node.address}`]);
+        report(`dqlite-node is importing ${file} as the database ${database}`);
+        const { notes } = await importDatabase({
+          ...{ source, target: targetOf(this.#options, database), sourceName: path.basename(file) },
+          ...{
+            add: false,
+            restart: true,
+            replace: false,
+            keepsAutoVacuum: true,
+            temporaryDirectory: path.dirname(file),
+          },
+          isStopped: () => lost.aborted || signal?.aborted === true,
+          checkSource: () => files.check(),
+        });
+        for (const note of notes) report(`dqlite-node: ${file}: ${note}`);
+        if (source.texts('SELECT 1 FROM sqlite_schema').length === 0)
+          await this.#using(database, client => client.exec(CREATE));
+        await this.#client.exec('UPDATE import SET is_done = 1 WHERE database = ?', [database]);
+      } catch (error) {
+        if (!(error instanceof DqliteError)) throw error;
+        throw new DqliteError(error.code, `${file} cannot be imported: ${messageOf(error)}`, {
+          cause: error,
+          hint: error.hint,
+        });
+      } finally {
+        source?.close();
+        files.close();
+      }
+    });
+  }
+
+  async #unlessExists(
+    database: string,
+    options: { readonly signal?: AbortSignal | undefined; readonly leaseMs?: number | undefined },
+    work: (lost: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    if (await this.exists(database)) return;
+    const locked = async (lost: AbortSignal): Promise<void> => {
+      if (await this.exists(database)) return;
+      // A process may have died just after it deleted the database.
+      await this.#client.exec(END_DELETION, [database]);
+      await work(lost);
+    };
+    await this.#client.lock(database, locked, options);
+  }
+
+  async #using<T>(database: string, work: (client: Client) => Promise<T>): Promise<T> {
+    const client = await this.#options.connect(database);
+    try {
+      return await work(client);
+    } finally {
+      await client.close();
+    }
+  }
+
+  close(): Promise<void> {
+    return this.#client.close({ timeoutMs: 0 });
+  }
+}

@@ -1,0 +1,37 @@
+/** Detects commits to one database, so that an unchanged database is not copied again. */
+
+import type { Client, Reserved } from '../../client/index.ts';
+
+export class CommitWatch {
+  readonly #connect: () => Promise<Client>;
+  #client: Client | undefined = undefined;
+  #connection: Reserved | undefined = undefined;
+  #connections = 0;
+
+  constructor(connect: () => Promise<Client>) {
+    this.#connect = connect;
+  }
+
+  /** Returns a value that stays the same only while nothing is committed. Rejects with DqliteError. */
+  async version(): Promise<string> {
+    const isNew = this.#connection === undefined;
+    try {
+      this.#client ??= await this.#connect();
+      this.#connection ??= await this.#client.reserve();
+      const row = await this.#connection.query<{ data_version: number }>('PRAGMA data_version').first();
+      // Each connection has its own data version.
+      return `${this.#connections}:${row!.data_version}`;
+    } catch (error) {
+      await this.close();
+      if (isNew) throw error;
+      return this.version();
+    }
+  }
+
+  async close(): Promise<void> {
+    const client = this.#client;
+    this.#connections++;
+    this.#client = this.#connection = undefined;
+    await client?.close({ timeoutMs: 0 });
+  }
+}

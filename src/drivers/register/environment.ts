@@ -1,0 +1,43 @@
+/** The environment variables of the hook. */
+
+import { fileURLToPath } from 'node:url';
+import { optional, type Environment } from '../../base/lib/environment.ts';
+
+const DEFAULT_AGE_S = 60;
+const MAX_AGE_S = 7 * 24 * 3600;
+
+/** Returns the maximum age of published files in milliseconds, or undefined if they are off. Throws TypeError. */
+export function fileAgeOf(env: Environment): number | undefined {
+  const text = optional(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_AGE_S);
+  if (text === 'off') return undefined;
+  if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_S) return 1000 * Number(text);
+  throw new TypeError(`DQLITE_FILE_AGE must be "off" or a number of seconds from 1 to ${MAX_AGE_S}, not "${text}"`);
+}
+
+/** Whether deleting a replicated file deletes its database. Throws TypeError. */
+export function mayDelete(env: Environment): boolean {
+  const text = optional(env, 'DQLITE_ALLOW_DELETE') ?? '0';
+  if (text === '0' || text === '1') return text === '1';
+  throw new TypeError(`DQLITE_ALLOW_DELETE must be 0 or 1, not "${text}"`);
+}
+
+/** Returns the option for NODE_OPTIONS that loads the hook. Unlike `--import`, it reaches every worker thread. */
+export const hookOption = (): string =>
+  `--require ${JSON.stringify(fileURLToPath(new URL('./hook/index.js', import.meta.url)))}`;
+
+/** An environment without DQLITE_REPLICATE was cleared on purpose, for example for a sandbox, and stays as it is. */
+export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
+  const { NODE_OPTIONS: options = '', DQLITE_REPLICATE: databases, DQLITE_REPLICATE_SERVICE: files } = env;
+  if (!(databases || files) || options.includes(hookOption())) return env;
+  const all: NodeJS.ProcessEnv = {};
+  // oxlint-disable-next-line guard-for-in -- Node.js passes on inherited properties too
+  for (const name in env) all[name] = env[name];
+  return { ...all, NODE_OPTIONS: `${options} ${hookOption()}`.trim() };
+}
+
+/** Returns the comma-separated entries of a variable. */
+export const listOf = (env: Environment, name: string): string[] =>
+  (optional(env, name) ?? '')
+    .split(',')
+    .map(entry => entry.trim())
+    .filter(entry => entry !== '');

@@ -1,0 +1,190 @@
+/**
+ * Imports the files of paths that the latest instance has not replicated (design rules, "Importing files"). They may be
+ * on any machine, so no machine starts the application until all have offered theirs, and all have imported them.
+ */
+
+import type { Client } from '../../../client/index.ts';
+import { machinesIn } from '../voting-only.ts';
+import type { CoverageRecord } from './coverage.ts';
+import { read } from './disk.ts';
+import { coverageOf, type FileGlobs } from './globs.ts';
+import { DELETED, offerOf, Offers, type Claim, type Item, type OfferOptions, type Stored } from './offer.ts';
+import {
+  batchesOf,
+  contentsIn,
+  createTables,
+  entriesIn,
+  idOf,
+  importDeletions,
+  importEntries,
+  unlessNoTables,
+} from './store.ts';
+
+interface OfferRow {
+  readonly address: string;
+  /** JSON: the machine's claims. */
+  readonly hashes: string;
+  readonly isImported: number;
+}
+
+export interface ImportOptions {
+  readonly node: { readonly address: string; readonly join?: readonly string[] | undefined };
+  isMember(address: string): boolean;
+  readonly connect: (database: string) => Promise<Client>;
+}
+
+/** This machine's files, and their database. */
+export interface ImportSubject {
+  readonly database: string;
+  readonly client: Client;
+  readonly globs: FileGlobs;
+  readonly record: CoverageRecord;
+  /** False if the previous step found the import over. */
+  readonly wasWaiting: boolean;
+}
+
+/** Returns the globs whose files have been imported, each with the exceptions that it had then. */
+async function startedEntries(client: Client): Promise<{ entry: string; exceptions: string[] }[]> {
+  const sql = 'SELECT entry, exceptions FROM started';
+  const rows = (await unlessNoTables(client.query<{ entry: string; exceptions: string }>(sql))) ?? [];
+  return rows.map(({ entry, exceptions }) => ({ entry, exceptions: JSON.parse(exceptions) as string[] }));
+}
+
+/** A new glob needs an import, and so does the removal of an exception. */
+export async function isImported(client: Client, { entries, exceptions }: FileGlobs): Promise<boolean> {
+  const started = (await startedEntries(client)).filter(row => row.exceptions.every(one => exceptions.includes(one)));
+  return entries.every(entry => started.some(row => row.entry === entry));
+}
+
+/** Must be called before each start. Files outside the current globs can change from now on, and need a new import. */
+export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
+  const { entries = [], exceptions = [] } = globs ?? {};
+  const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
+  const parameters = [JSON.stringify(exceptions), JSON.stringify(entries)];
+  await unlessNoTables(client.batch(['DELETE FROM started', 'DELETE FROM offer', { sql, parameters }]));
+}
+
+/** Takes the import as far as possible. Returns what it is waiting for, or undefined if it is over. */
+export async function importStep(subject: ImportSubject, options: ImportOptions): Promise<string | undefined> {
+  const { database, client, globs, record } = subject;
+  const isOver = await isImported(client, globs);
+  if (isOver && !subject.wasWaiting) return undefined;
+  await createTables(client);
+  const id = (await idOf(client))!;
+  const waitsFor = isOver ? undefined : await withFormerDatabases(subject, options);
+  if (waitsFor === undefined) record.adopt(database, id, globs);
+  return waitsFor;
+}
+
+async function withFormerDatabases(subject: ImportSubject, options: ImportOptions): Promise<string | undefined> {
+  const { database, client, record } = subject;
+  const clients = new Map([[database, client]]);
+  try {
+    for (const { database: former } of record.all)
+      if (!clients.has(former)) clients.set(former, await options.connect(former));
+    return await offerAndImport(subject, clients, options);
+  } finally {
+    for (const one of clients.values()) if (one !== client) await one.close({ timeoutMs: 0 });
+  }
+}
+
+/** `clients` is by database. */
+async function offerAndImport(
+  subject: ImportSubject,
+  clients: ReadonlyMap<string, Client>,
+  options: ImportOptions,
+): Promise<string | undefined> {
+  const { client, globs } = subject;
+  const { address, join = [address] } = options.node;
+  const [entries, exceptions] = [JSON.stringify(globs.entries), JSON.stringify(globs.exceptions)];
+  const key = entries + exceptions;
+  // The other machines rely on an offer that has been imported, and it cannot be computed again.
+  const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND is_imported';
+  const own = (await client.query(done, [address, key])).length > 0 ? [] : await offer(subject, clients, address, key);
+  const sql = 'SELECT address, hashes, is_imported AS isImported FROM offer WHERE globs = ? ORDER BY address';
+  const rows = (await client.query<OfferRow>(sql, [key])).filter(row => options.isMember(row.address));
+  const offers = new Offers();
+  for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as Claim[]);
+  const machines = await machinesIn(options.connect, join);
+  const { choice } = offers;
+  if (choice !== undefined) return choice;
+  // Counting also works if the join list spells the addresses differently.
+  if (rows.length < machines.length) {
+    const silent = machines.filter(other => !rows.some(row => row.address === other));
+    return `${silent.join(', ')} to start with --replicate-files ${globs.entries.join()} and the same --local. If the directory differs between the machines, name the glob, as in state=/srv/a/*.json`;
+  }
+  if (rows.some(row => row.address === address && row.isImported === 0)) {
+    const accepted = own.filter(({ claim }) => offers.accepts(claim));
+    await importItems(client, accepted, clients, address);
+    // A return to the former name of the application needs an import too.
+    for (const [former, other] of clients)
+      if (other !== client && own.some(({ source }) => source === former)) await retireOtherGlobs(other, undefined);
+    // This machine may never see the end of the import, after which its files become outdated.
+    subject.record.adopt(subject.database, (await idOf(client))!, globs);
+    await client.exec('UPDATE offer SET is_imported = 1 WHERE address = ?', [address]);
+  }
+  const late = rows.find(row => row.isImported === 0 && row.address !== address);
+  if (late !== undefined) return `${late.address} to import its files`;
+  await client.batch([
+    { sql: 'INSERT OR IGNORE INTO started SELECT value, ? FROM json_each(?)', parameters: [exceptions, entries] },
+    'DELETE FROM offer',
+  ]);
+  return undefined;
+}
+
+async function offer(
+  subject: ImportSubject,
+  clients: ReadonlyMap<string, Client>,
+  address: string,
+  key: string,
+): Promise<Item[]> {
+  const stored = new Map<string, Stored>();
+  for (const [database, client] of clients)
+    stored.set(database, { id: await idOf(client), entries: (await unlessNoTables(entriesIn(client))) ?? new Map() });
+  const items = await offerOf({ ...subject, stored, isCovered: await coverageTest(subject) });
+  await subject.client.exec(
+    `INSERT INTO offer VALUES (?, ?, ?, 0) ON CONFLICT DO UPDATE SET globs = excluded.globs, hashes = excluded.hashes, is_imported = 0
+      WHERE globs <> excluded.globs OR hashes <> excluded.hashes`,
+    [address, key, JSON.stringify(items.map(({ claim }) => claim))],
+  );
+  return items;
+}
+
+async function coverageTest({ client, globs }: ImportSubject): Promise<OfferOptions['isCovered']> {
+  const earlier = (await startedEntries(client)).map(({ entry, exceptions }) => ({
+    entry,
+    matches: coverageOf([entry]),
+    excepts: coverageOf(exceptions),
+  }));
+  const { entries } = globs;
+  // A glob matches the names of the files behind a symbolic link, but does not cover them.
+  return (file, name, isDirectory) =>
+    earlier.some(
+      ({ entry, matches, excepts }) =>
+        (entries.includes(entry) ? globs.entriesOf(file, isDirectory).includes(entry) : matches(name, isDirectory)) &&
+        !excepts(name, isDirectory),
+    );
+}
+
+async function importItems(
+  client: Client,
+  items: readonly Item[],
+  clients: ReadonlyMap<string, Client>,
+  address: string,
+): Promise<void> {
+  const deleted = items.flatMap(({ claim: [name, hash] }) => (hash === DELETED ? name : []));
+  if (deleted.length > 0) await importDeletions(client, deleted, address);
+  const present = items.flatMap(({ entry, source }) => (entry === undefined ? [] : { entry, source }));
+  for (const batch of batchesOf(present)) {
+    const files: Parameters<typeof importEntries>[1][number][] = batch.flatMap(({ source }) =>
+      typeof source === 'object' ? (read(source) ?? []) : [],
+    );
+    for (const [database, from] of clients) {
+      const entries = batch.flatMap(({ entry, source }) => (source === database ? entry : []));
+      const hashes = entries.flatMap(({ hash }) => hash ?? []);
+      const contents = from === client || hashes.length === 0 ? undefined : await contentsIn(from, hashes);
+      files.push(...entries.map(entry => ({ entry, content: contents?.get(entry.hash!) })));
+    }
+    await importEntries(client, files, address);
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * `--replicate-files` in the supervisor (design rules, "Replicated files"). The hook reports each change here, as lines
+ * of JSON over a loopback connection, and waits for the reply.
+ */
+
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import net from 'node:net';
+import path from 'node:path';
+import { createInterface } from 'node:readline';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Client, Cluster } from '../../../client/index.ts';
+import type { Concern } from '../../../protocol/lease/index.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { isTransient } from '../first-start.ts';
+import type { CoverageRecord } from './coverage.ts';
+import { flawOf, hashOf, list } from './disk.ts';
+import { importStep, retireOtherGlobs, type ImportOptions } from './first-import.ts';
+import type { FileGlobs, GlobSettings } from './globs.ts';
+import { FileSession, flawConcerns } from './session.ts';
+import { databaseOf } from './store.ts';
+import type { Change, Hold } from './uploader.ts';
+
+/** How often a standby checks whether an import is due, and looks for files that cannot be replicated. */
+const STANDBY_MS = 5000;
+const IMPORT_POLL_MS = 200;
+/** How long a wait lasts before it is reported. */
+const QUIET_MS = 1000;
+/** The pause between polls is at least this many times their duration. */
+const REST_FACTOR = 3;
+const RETRY_MS = 50;
+const TOKEN_MS = 10_000;
+
+/** The value of DQLITE_REPLICATE_SERVICE. A connection begins with the token. */
+export interface ServiceSettings extends GlobSettings {
+  readonly port: number;
+  readonly token: string;
+}
+
+/** `begin` announces a change. `commit` completes one, and `begun` is the id of its `begin`. */
+export interface Message extends Change {
+  readonly id: number;
+  readonly step: 'begin' | 'commit';
+  readonly begun?: number | undefined;
+}
+
+export interface Reply {
+  readonly id: number;
+  readonly error?: { readonly code: string; readonly message: string };
+}
+
+export interface ServiceOptions extends ImportOptions {
+  readonly application: string;
+  readonly node: ImportOptions['node'] & { readonly directory: string };
+  readonly record: CoverageRecord;
+  readonly connect: (database: string, epoch?: string) => Promise<Client>;
+  /** Prints progress. */
+  report(text: string): void;
+  /** Called when the concerns may have changed. */
+  changed(concerns: readonly Concern[]): void;
+}
+
+export class FileService {
+  /** Whether the first import is still to come. */
+  isWaiting = true;
+  readonly #globs: FileGlobs;
+  readonly #token = randomBytes(16).toString('hex');
+  readonly #server = net.createServer({ noDelay: true }, socket => this.#authenticate(socket));
+  readonly #closing = new AbortController();
+  #options: ServiceOptions | undefined = undefined;
+  #waitsFor: string | undefined = 'the import of the files';
+  /** Defined while the application runs on this machine. */
+  #session: FileSession | undefined = undefined;
+  #wake: () => void = () => {};
+
+  /** A file that cannot be replicated may exist only on a standby, and the application then runs without it. */
+  #standbyConcerns: readonly Concern[] = [];
+
+  constructor(globs: FileGlobs) {
+    this.#globs = globs;
+  }
+
+  /** Machines that replicate the same files have the same digest. */
+  get digest(): string {
+    return hashOf(JSON.stringify([this.#globs.entries, this.#globs.exceptions])).slice(0, 16);
+  }
+
+  #changed(): void {
+    const waiting: Concern = { severity: 'obstacle', message: `waiting for ${this.#waitsFor}` };
+    this.#options!.changed(
+      this.#waitsFor === undefined ? (this.#session?.concerns ?? this.#standbyConcerns) : [waiting],
+    );
+  }
+
+  /** Resolves with the value for DQLITE_REPLICATE_SERVICE. */
+  async listen(): Promise<string> {
+    await once(this.#server.listen(0, '127.0.0.1').unref(), 'listening');
+    const { port } = this.#server.address() as net.AddressInfo;
+    const settings: ServiceSettings = { ...this.#globs.settings, port, token: this.#token };
+    return JSON.stringify(settings);
+  }
+
+  /** Takes part in each import. While the application runs here, its session watches the database. Resolves after `close`. */
+  async run(options: ServiceOptions): Promise<void> {
+    this.#options = options;
+    this.#changed();
+    const { record } = options;
+    const [database, globs] = [databaseOf(options.application), this.#globs];
+    const { signal } = this.#closing;
+    const reportMs = performance.now() + QUIET_MS;
+    let client: Client | undefined;
+    let wasWaiting = true;
+    for (let reported = this.#waitsFor; !signal.aborted;) {
+      const { active } = performance.eventLoopUtilization();
+      const woken = new Promise<void>(resolve => (this.#wake = resolve));
+      try {
+        client ??= await options.connect(database);
+        const waitsFor = await importStep({ database, client, globs, record, wasWaiting }, options);
+        wasWaiting = waitsFor !== undefined;
+        if (waitsFor === undefined) {
+          const local = [...(await list(globs)).values()];
+          this.#standbyConcerns = flawConcerns(new Map(local.map(({ file, stats }) => [file, flawOf(stats)])));
+        }
+        this.#waitsFor = waitsFor;
+      } catch (error) {
+        wasWaiting = true;
+        // The session reports its own errors.
+        if (this.#waitsFor !== undefined && !isTransient(error))
+          this.#waitsFor = `the import of the files: ${messageOf(error)}`;
+      }
+      if (this.#waitsFor === undefined) this.isWaiting = false;
+      else if (this.#waitsFor !== reported && performance.now() > reportMs && !signal.aborted)
+        options.report(`dqlite-node is waiting for ${(reported = this.#waitsFor)}`);
+      this.#changed();
+      const restMs = REST_FACTOR * (performance.eventLoopUtilization().active - active);
+      const pauseMs = Math.max(this.#waitsFor === undefined ? STANDBY_MS : IMPORT_POLL_MS, restMs);
+      const timer = setInterval(() => this.#session === undefined && this.#wake(), pauseMs);
+      await woken;
+      clearInterval(timer);
+    }
+    await client?.close({ timeoutMs: 0 });
+  }
+
+  /** Puts the files in place for an instance. Their changes are committed under its epoch until `signal` aborts. */
+  async begin(epoch: string, signal: AbortSignal): Promise<FileSession> {
+    const options = this.#options!;
+    const session = new FileSession({
+      ...{ globs: this.#globs, signal, address: options.node.address },
+      directory: path.join(options.node.directory, 'files'),
+      connect: () => options.connect(databaseOf(options.application), epoch),
+      changed: () => this.#changed(),
+    });
+    // The instance may have failed because an import is due.
+    signal.addEventListener('abort', () => this.#wake());
+    await session.open();
+    await options.record.recordBaselines(this.#globs);
+    signal.throwIfAborted();
+    this.#session = session;
+    signal.addEventListener('abort', () => {
+      this.#session = undefined;
+      this.#standbyConcerns = flawConcerns(session.uploader.flaws);
+      this.#changed();
+    });
+    this.#changed();
+    return session;
+  }
+
+  close(): void {
+    this.#closing.abort();
+    this.#server.close();
+    this.#wake();
+  }
+
+  #authenticate(socket: net.Socket): void {
+    socket.unref().on('error', () => {});
+    socket.setTimeout(TOKEN_MS, () => socket.destroy());
+    const readToken = (): void => {
+      const token = socket.read(this.#token.length) as Buffer | null;
+      if (token === null) return;
+      socket.off('readable', readToken).setTimeout(0);
+      // The time of the comparison must not reveal the token.
+      if (hashOf(token) === hashOf(this.#token)) this.#serve(socket);
+      else socket.destroy();
+    };
+    socket.on('readable', readToken);
+  }
+
+  #serve(socket: net.Socket): void {
+    const holds = new Map<number, { readonly session: FileSession; readonly hold: Hold }>();
+    const answer = async ({ id, step, begun = 0, paths, kind }: Message): Promise<Reply> => {
+      const held = holds.get(begun);
+      holds.delete(begun);
+      held?.session.uploader.release(held.hold);
+      const session = this.#session;
+      // The start of an instance may have replaced what the change has written.
+      if (session === undefined || (held !== undefined && held.session !== session))
+        return { id, error: { code: 'EROFS', message: 'the application is not running on this machine' } };
+      try {
+        if (step === 'begin') holds.set(id, { session, hold: session.uploader.hold({ paths, kind }) });
+        else await session.uploader.commit({ paths, kind }, held?.hold);
+        return { id };
+      } catch (error) {
+        return { id, error: { code: 'EIO', message: messageOf(error) } };
+      } finally {
+        if (step === 'commit') this.#changed();
+      }
+    };
+    const respond = async (line: string): Promise<void> =>
+      void socket.write(`${JSON.stringify(await answer(JSON.parse(line) as Message))}\n`);
+    createInterface({ input: socket })
+      .on('line', line => void respond(line).catch(() => socket.destroy()))
+      .on('error', () => {});
+    socket.on('close', () => {
+      for (const { session, hold } of holds.values()) session.uploader.abandon(hold);
+    });
+  }
+}
+
+export interface WithoutFilesOptions extends Pick<ServiceOptions, 'application' | 'record' | 'connect'> {
+  readonly cluster: Cluster;
+}
+
+/**
+ * Must be called before each start without `--replicate-files`. That instance can change files that the cluster has, so
+ * the next start with the option needs an import.
+ */
+export async function beginWithoutFiles(
+  { application, record, connect, cluster }: WithoutFilesOptions,
+  epoch: string | undefined,
+  signal: AbortSignal,
+): Promise<void> {
+  const database = databaseOf(application);
+  for (; ; await sleep(RETRY_MS, undefined, { signal })) {
+    try {
+      if (!(await cluster.databases()).some(({ name }) => name === database)) break;
+      const client = await connect(database, epoch);
+      await retireOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
+      break;
+    } catch (error) {
+      // A leader that cannot list its databases is older than the option.
+      if (error instanceof DqliteError && error.code === 'UNSUPPORTED') break;
+      if (!isTransient(error)) throw error;
+    }
+  }
+  await record.recordBaselines(undefined);
+}

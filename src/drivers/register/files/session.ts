@@ -1,0 +1,171 @@
+/** The replicated files during one instance of the application: their placement, the uploads, and the scan. */
+
+import fs from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Client } from '../../../client/index.ts';
+import type { Concern } from '../../../protocol/lease/index.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { isTransient } from '../first-start.ts';
+import { named } from '../instance-check.ts';
+import { MAX_FILE_BYTES, unlessMissing, type Flaw } from './disk.ts';
+import { isImported, retireOtherGlobs } from './first-import.ts';
+import type { FileGlobs } from './globs.ts';
+import { placeFiles } from './placement.ts';
+import { FileStore, FilesDiverged } from './store.ts';
+import { Uploader } from './uploader.ts';
+
+const RETRY_MS = 50;
+const SCAN_MS = 1000;
+/** The pause between scans is at least this many times their duration. */
+const REST_FACTOR = 5;
+
+const concern = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
+  items.length === 0 ? [] : [{ severity, message: `${text}: ${named(items)}` }];
+
+const FLAW_TEXTS: Readonly<Record<Flaw, string>> = {
+  size: `files over ${MAX_FILE_BYTES / 2 ** 20} MiB are not replicated. Move these away, or declare them with --local`,
+  link: "symbolic links are not replicated. Declare these with --local. For a link to a directory, add 'LINK/**' to --replicate-files or --local",
+};
+
+/** `flaws` is by path. */
+export const flawConcerns = (flaws: ReadonlyMap<string, Flaw | undefined>): Concern[] =>
+  Object.entries(FLAW_TEXTS).flatMap(([flaw, text]) =>
+    concern('problem', [...flaws.keys()].filter(file => flaws.get(file) === flaw).toSorted(), text),
+  );
+
+export interface SessionOptions {
+  readonly globs: FileGlobs;
+  readonly address: string;
+  /** In the node's data directory. */
+  readonly directory: string;
+  /** Aborted when the instance has ended. */
+  readonly signal: AbortSignal;
+  /** Returns a client with the instance's epoch. */
+  connect(): Promise<Client>;
+  /** Called when `concerns` may have changed. */
+  changed(): void;
+}
+
+export class FileSession {
+  readonly uploader: Uploader;
+  readonly #options: SessionOptions;
+  readonly #ledger: string;
+  readonly #aside: string;
+  #client: Client | undefined = undefined;
+  #store: FileStore | undefined = undefined;
+  /** After an error, the store does not know what has been committed. */
+  #isInDoubt = true;
+  #turn: Promise<unknown> = Promise.resolve();
+  #moved: readonly string[] = [];
+  #isRecordCompact = false;
+  #failure: unknown = undefined;
+
+  constructor(options: SessionOptions) {
+    this.#options = options;
+    this.#ledger = path.join(options.directory, 'committed');
+    this.#aside = path.join(options.directory, 'aside');
+    this.uploader = new Uploader(
+      options.globs,
+      work => this.#withStore(work),
+      hashes => this.#record(hashes, 'a'),
+    );
+    options.signal.addEventListener('abort', () => void this.#client?.close({ timeoutMs: 0 }));
+  }
+
+  get concerns(): Concern[] {
+    const { flaws, unmatched } = this.uploader;
+    return [
+      ...concern(
+        'problem',
+        this.#failure === undefined ? [] : [messageOf(this.#failure)],
+        'files cannot be replicated',
+      ),
+      ...flawConcerns(flaws),
+      ...concern('warning', unmatched, 'no file matches these entries of --replicate-files'),
+      ...concern('warning', this.#moved, `local files that differed from the cluster's were moved to ${this.#aside}`),
+    ];
+  }
+
+  /** Puts the cluster's files in place, and begins to scan. */
+  async open(): Promise<void> {
+    const { globs, address, signal } = this.#options;
+    const committed = new Set(unlessMissing(() => fs.readFileSync(this.#ledger, 'utf8'))?.split('\n'));
+    let wasHere: boolean | undefined;
+    await this.#withStore(async store => {
+      // An empty database would move every file aside.
+      if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
+      await retireOtherGlobs(this.#client!, globs);
+      wasHere ??= store.previous === address;
+      this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#aside });
+    });
+    // `status` must show a file over the limit as soon as the application runs.
+    await this.scan(true);
+    this.#keepScanning().catch(() => {});
+  }
+
+  /** Throws if the instance must be replaced, so that it starts with the files that the cluster has now. */
+  check(): void {
+    if (this.#failure instanceof FilesDiverged) throw this.#failure;
+  }
+
+  /** Never rejects. A failure becomes a concern. */
+  async scan(isLast: boolean): Promise<void> {
+    try {
+      await this.uploader.scan(isLast);
+      this.#failure = undefined;
+      const hashes = (): string[] => [...this.#store!.entries.values()].flatMap(({ hash }) => hash ?? []);
+      if (!this.#isRecordCompact) this.#record(hashes(), 'w');
+    } catch (error) {
+      this.#failure = error;
+    }
+    this.#options.changed();
+  }
+
+  async #keepScanning(): Promise<never> {
+    for (let pauseMs = SCAN_MS; ;) {
+      await sleep(pauseMs, undefined, { signal: this.#options.signal });
+      const { active } = performance.eventLoopUtilization();
+      await this.scan(false);
+      // Waiting for a leader is no reason to scan less often.
+      pauseMs = Math.max(SCAN_MS, REST_FACTOR * (performance.eventLoopUtilization().active - active));
+    }
+  }
+
+  /** Records contents that the cluster has, so that a later start can tell outdated files from different ones. */
+  #record(hashes: readonly string[], flag: 'a' | 'w'): void {
+    if (flag === 'a' && hashes.length === 0) return;
+    try {
+      fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
+      fs.writeFileSync(this.#ledger, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
+      this.#isRecordCompact = flag === 'w';
+    } catch {
+      // Without the record, an outdated file is moved aside instead of deleted.
+    }
+  }
+
+  #withStore<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
+    const done = this.#turn.then(() => this.#retrying(work));
+    this.#turn = done.catch(() => {});
+    return done;
+  }
+
+  /** Without a leader, this ends when the supervisor gives up its lease. */
+  async #retrying<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
+    const { address, signal } = this.#options;
+    for (; ; await sleep(RETRY_MS, undefined, { signal })) {
+      this.check();
+      try {
+        this.#client ??= await this.#options.connect();
+        if (signal.aborted) await this.#client.close({ timeoutMs: 0 });
+        if (this.#isInDoubt) this.#store = await FileStore.open(this.#client, address, this.#store);
+        this.#isInDoubt = false;
+        return await work(this.#store!);
+      } catch (error) {
+        if (error instanceof DqliteError) this.#isInDoubt = true;
+        if (error instanceof FilesDiverged) this.#failure = error;
+        if (!isTransient(error)) throw error;
+      }
+    }
+  }
+}

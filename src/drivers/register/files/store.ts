@@ -1,0 +1,198 @@
+/** The database with the files of one application (design rules, "Replicated files"). */
+
+import type { BatchStatement, Client } from '../../../client/index.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
+import type { Entry } from './disk.ts';
+
+/** The contents have their own table, so that a rename or a chmod does not write them again. */
+const SCHEMA = [
+  'CREATE TABLE IF NOT EXISTS file (name TEXT PRIMARY KEY, mode INTEGER NOT NULL, modified_ms INTEGER NOT NULL, size INTEGER NOT NULL, hash TEXT) WITHOUT ROWID',
+  'CREATE INDEX IF NOT EXISTS file_hash ON file (hash)',
+  'CREATE TABLE IF NOT EXISTS content (hash TEXT PRIMARY KEY, data BLOB NOT NULL)',
+  'CREATE TABLE IF NOT EXISTS writer (id INTEGER PRIMARY KEY, version INTEGER NOT NULL, address TEXT)',
+  'INSERT OR IGNORE INTO writer VALUES (1, 0, NULL)',
+  'CREATE TABLE IF NOT EXISTS offer (address TEXT PRIMARY KEY, globs TEXT, hashes TEXT, is_imported INTEGER)',
+  'CREATE TABLE IF NOT EXISTS started (entry TEXT, exceptions TEXT, PRIMARY KEY (entry, exceptions))',
+  'CREATE TABLE IF NOT EXISTS identity AS SELECT hex(randomblob(8)) AS id',
+];
+const ROWS = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
+/** Keeps a delayed request from changing the files after the import. */
+const IS_IMPORTING = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
+/** How much content one request carries. */
+const BATCH_BYTES = 4 * 2 ** 20;
+const BATCH_FILES = 200;
+
+export const databaseOf = (application: string): string => `dqlite-node-files-${application}`;
+
+/** The instance must be replaced, so that it starts with the files that the cluster has. */
+export class FilesDiverged extends Error {
+  constructor(reason = 'the database with the replicated files was restored or changed from outside') {
+    super(reason);
+  }
+}
+
+export async function createTables(client: Client): Promise<void> {
+  if ((await client.query("SELECT 1 FROM sqlite_schema WHERE name = 'identity'")).length === 0)
+    await client.batch(SCHEMA);
+}
+
+/** Resolves with undefined if the database is new, or has been deleted. */
+export async function unlessNoTables<T>(request: PromiseLike<T>): Promise<T | undefined> {
+  try {
+    return await request;
+  } catch (error) {
+    if (messageOf(error).includes('no such table')) return undefined;
+    throw error;
+  }
+}
+
+/** Returns what tells the database from an earlier one with its name, or undefined if it has no tables. */
+export async function idOf(client: Client): Promise<string | undefined> {
+  return (await unlessNoTables(client.query<{ id: string }>('SELECT id FROM identity').first()))?.id;
+}
+
+/** Returns the files and directories by name. */
+export async function entriesIn(client: Client): Promise<Map<string, Entry>> {
+  const entries = await client.query<Entry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
+  return new Map(entries.map(entry => [entry.name, entry]));
+}
+
+/** Returns the contents by their hash. */
+export async function contentsIn(client: Client, hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
+  const sql = 'SELECT hash, data FROM content WHERE hash IN (SELECT value FROM json_each(?))';
+  const rows = await client.query<{ hash: string; data: Uint8Array }>(sql, [JSON.stringify(hashes)]);
+  return new Map(rows.map(({ hash, data }) => [hash, data]));
+}
+
+const insertContent = (hash: string, content: Uint8Array): BatchStatement => ({
+  sql: 'INSERT OR IGNORE INTO content VALUES (?, ?)',
+  parameters: [hash, content],
+});
+
+/** Splits entries into groups that fit into one request. */
+export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<T>): Generator<T[]> {
+  let batch: T[] = [];
+  let bytes = 0;
+  for (const item of items) {
+    batch.push(item);
+    bytes += item.entry.size;
+    if (bytes < BATCH_BYTES && batch.length < BATCH_FILES) continue;
+    yield batch;
+    batch = [];
+    bytes = 0;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** Stores files during an import. If machines disagree about a mode, each permission needs all of them. */
+export async function importEntries(
+  client: Client,
+  files: readonly { readonly entry: Entry; readonly content?: Uint8Array | undefined }[],
+  address: string,
+): Promise<void> {
+  const sql = `INSERT INTO file ${ROWS} WHERE ${IS_IMPORTING}
+    ON CONFLICT DO UPDATE SET mode = iif(hash IS excluded.hash, mode & excluded.mode, excluded.mode),
+      modified_ms = excluded.modified_ms, size = excluded.size, hash = excluded.hash`;
+  await client.batch([
+    ...files.flatMap(({ entry, content }) => (content === undefined ? [] : insertContent(entry.hash!, content))),
+    { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), address] },
+  ]);
+}
+
+export async function importDeletions(client: Client, names: readonly string[], address: string): Promise<void> {
+  const sql = `DELETE FROM file WHERE name IN (SELECT value FROM json_each(?)) AND ${IS_IMPORTING}`;
+  await client.exec(sql, [JSON.stringify(names), address]);
+}
+
+/**
+ * The only writer during an epoch. Each transaction requires the version that the previous one has left, so a request
+ * with an unknown outcome cannot commit after a later one.
+ */
+export class FileStore {
+  /** What the cluster has, by name. */
+  readonly entries: Map<string, Entry>;
+  /** The address of the machine that was the writer before. */
+  readonly previous: string | null;
+  readonly #client: Client;
+  #version: number;
+  #contents: BatchStatement[] = [];
+  #contentBytes = 0;
+
+  /** `after` is the store that this one replaces after an error. Rejects with DqliteError or FilesDiverged. */
+  static async open(client: Client, address: string, after?: FileStore): Promise<FileStore> {
+    const row = await writerOf(client);
+    const { version } = row;
+    // Earlier attempts have left one of these versions.
+    if (after !== undefined && version !== after.#version && version !== after.#version + 1) throw new FilesDiverged();
+    if (after !== undefined) after.#version = version;
+    const sql = 'UPDATE writer SET version = version + 1, address = ? WHERE version = ?';
+    if ((await client.exec(sql, [address, version])).rowsAffected === 0) return FileStore.open(client, address, after);
+    if (after !== undefined) after.#version++;
+    // An interrupted upload leaves contents behind.
+    await client.exec('DELETE FROM content WHERE NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)');
+    return new FileStore(client, version + 1, row.address, await entriesIn(client));
+  }
+
+  private constructor(client: Client, version: number, previous: string | null, entries: Map<string, Entry>) {
+    this.#client = client;
+    this.#version = version;
+    this.previous = previous;
+    this.entries = entries;
+  }
+
+  /** Returns the contents by their hash. */
+  contents(hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
+    return contentsIn(this.#client, hashes);
+  }
+
+  /** Adds a content for the next `commit`. Large amounts are sent ahead, and no file refers to them until then. */
+  async stage(hash: string, content: Uint8Array): Promise<void> {
+    if (this.#contentBytes >= BATCH_BYTES || this.#contents.length >= BATCH_FILES) await this.#write([]);
+    this.#contents.push(insertContent(hash, content));
+    this.#contentBytes += content.length;
+  }
+
+  /** Stores or deletes entries in one transaction. Without changes, it confirms that the epoch is still current. */
+  async commit(changes: ReadonlyMap<string, Entry | undefined>): Promise<void> {
+    if (changes.size === 0) {
+      if ((await writerOf(this.#client)).version !== this.#version) throw new FilesDiverged();
+      return;
+    }
+    const names = [...changes.keys()];
+    const withList = (sql: string, values: readonly unknown[]): BatchStatement => ({
+      sql,
+      parameters: [JSON.stringify(values.filter(Boolean))],
+    });
+    await this.#write([
+      withList(
+        'DELETE FROM file WHERE name IN (SELECT value FROM json_each(?))',
+        names.filter(name => changes.get(name) === undefined),
+      ),
+      withList(`REPLACE INTO file ${ROWS}`, [...changes.values()]),
+      withList(
+        'DELETE FROM content WHERE hash IN (SELECT value FROM json_each(?)) AND NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)',
+        names.map(name => this.entries.get(name)?.hash),
+      ),
+    ]);
+    for (const [name, entry] of changes) {
+      if (entry === undefined) this.entries.delete(name);
+      else this.entries.set(name, entry);
+    }
+  }
+
+  async #write(statements: readonly BatchStatement[]): Promise<void> {
+    // Any other version violates NOT NULL.
+    const sql = 'UPDATE writer SET version = CASE version WHEN ? THEN version + 1 END';
+    await this.#client.batch([{ sql, parameters: [this.#version] }, ...this.#contents, ...statements]);
+    this.#version++;
+    this.#contents = [];
+    this.#contentBytes = 0;
+  }
+}
+
+async function writerOf(client: Client): Promise<{ readonly version: number; readonly address: string | null }> {
+  const sql = 'SELECT version, address FROM writer';
+  const row = await unlessNoTables(client.query<{ version: number; address: string | null }>(sql).first());
+  if (row === undefined) throw new FilesDiverged();
+  return row;
+}

@@ -1,0 +1,179 @@
+/**
+ * Imports an application's existing files once for the whole cluster. The data may be on only one machine, so on the
+ * first start with an entry of the list, no machine continues until all have reported their files.
+ */
+
+import { setTimeout as sleep } from 'node:timers/promises';
+import { findOpenFile } from '../../base/host/processes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Catalog, type ReportedFile } from './catalog.ts';
+import { CopyRecord } from './copy-record.ts';
+import { fingerprintOf } from './fingerprint.ts';
+import type { FilesOptions } from './options.ts';
+import type { ReplicatedFile } from './patterns.ts';
+import { PublishedFile } from './published-file.ts';
+import { machinesIn } from './voting-only.ts';
+
+const PAUSE_MS = 100;
+/** How long a wait lasts before it is reported. */
+const QUIET_MS = 1000;
+const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
+/** How long an application waits for another process to close a file that it wants to import. */
+const CLOSE_MS = 10_000;
+const OPEN_PAUSE_MS = 500;
+
+export const isTransient = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && TRANSIENT.includes(error.code);
+
+export interface ImportFilesOptions extends FilesOptions {
+  readonly signal?: AbortSignal;
+  /** Returns a sign that the application is still running without the cluster. It may open its files only briefly. */
+  readonly findApplication?: () => Promise<string | undefined>;
+  readonly onWait?: (what: string) => void;
+}
+
+/** Rejects if the machines have different files, or if a local file differs from the cluster's database. */
+export async function importFiles(options: ImportFilesOptions): Promise<void> {
+  let reported = '';
+  const startMs = performance.now();
+  const waitsFor = (what: string): void => {
+    if (what === reported || performance.now() - startMs < QUIET_MS) return;
+    reported = what;
+    options.onWait?.(what);
+    options.report(`dqlite-node is waiting for ${what}`);
+  };
+  for (;;) {
+    let catalog: Catalog | undefined;
+    try {
+      catalog = await Catalog.open(options);
+      await catalog.resetIfMoved();
+      for (const one of await catalog.deletedAmong(options.files.present()))
+        await new PublishedFile(options, one).discard(true);
+      const entries = await catalog.newEntries();
+      if (entries.length > 0) await startTogether(options, catalog, entries, waitsFor);
+      const files: ReplicatedFile[] = [];
+      for (const one of options.files.existing()) {
+        // A file that the application has written but never opened is a backup, not a database.
+        const isPlaced = new CopyRecord(options.node.directory, one).placedMs !== undefined;
+        if (!isPlaced || (await catalog.exists(one.database))) files.push(one);
+      }
+      await waitUntilClosed(options, files, waitsFor);
+      for (const one of files) await adopt(options, catalog, one);
+      return;
+    } catch (error) {
+      if (!isTransient(error)) throw error;
+      waitsFor(`the cluster: ${error.message}`);
+    } finally {
+      await catalog?.close();
+    }
+    await sleep(PAUSE_MS, undefined, { signal: options.signal });
+  }
+}
+
+function openFileIn(files: readonly ReplicatedFile[]): string | undefined {
+  const open = findOpenFile(files.map(({ file }) => file));
+  return open && `${open.file} is still open in another process (${open.pid})`;
+}
+
+/** The import renames the original files. A process that has one open would continue to write to it, unnoticed. */
+async function waitUntilClosed(
+  options: ImportFilesOptions,
+  files: readonly ReplicatedFile[],
+  waitsFor: (what: string) => void,
+): Promise<void> {
+  const originals = files.filter(one => new CopyRecord(options.node.directory, one).read() === undefined);
+  if (originals.length === 0) return;
+  for (;;) {
+    const user = openFileIn(originals) ?? (await options.findApplication?.());
+    if (user === undefined) return;
+    waitsFor(`the old application to stop before the import: ${user}`);
+    await sleep(OPEN_PAUSE_MS, undefined, { signal: options.signal });
+  }
+}
+
+/** Rejects if a file would be imported while another process has it open. That process may be importing it too. */
+export async function requireClosed(catalog: Catalog, one: ReplicatedFile): Promise<void> {
+  for (const endMs = performance.now() + CLOSE_MS; !(await catalog.exists(one.database)); await sleep(PAUSE_MS)) {
+    const user = openFileIn([one]);
+    if (user === undefined || (await catalog.importOf(one.database)) !== undefined) return;
+    if (performance.now() > endMs)
+      throw new DqliteError('CONFIGURATION', user, { hint: 'stop it, so that the file can be imported' });
+  }
+}
+
+/** Imports a local file if the cluster has no database for it, and otherwise checks that it has no other content. */
+export async function adopt(options: ImportFilesOptions, catalog: Catalog, one: ReplicatedFile): Promise<void> {
+  if (!(await catalog.exists(one.database))) {
+    await catalog.import({ ...one, fingerprint: await fingerprintOf(one.file) }, options.signal);
+  }
+  await new PublishedFile(options, one).verify(catalog);
+}
+
+async function startTogether(
+  options: ImportFilesOptions,
+  catalog: Catalog,
+  entries: readonly string[],
+  waitsFor: (what: string) => void,
+): Promise<void> {
+  const { address, join = [address] } = options.node;
+  const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
+  const own: ReportedFile[] = [];
+  await waitUntilClosed(options, options.files.existing().filter(isNew), waitsFor);
+  for (const one of options.files.existing().filter(isNew)) {
+    // The copies of an existing database can differ in age.
+    if (!(await catalog.exists(one.database))) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
+  }
+  await catalog.report(own);
+  /** Returns what is still missing, or undefined. */
+  const step = async (): Promise<string | undefined> => {
+    if ((await catalog.newEntries()).length === 0 || (await hasOtherOrigin(catalog, isNew))) return undefined;
+    const reports = await catalog.reports();
+    if (!reports.has(address)) await catalog.report(own);
+    const machines = await machinesIn(options.connect, join);
+    // Counting also works if the join list spells the addresses differently.
+    if (reports.size < machines.length) {
+      const silent = machines.filter(other => !reports.has(other));
+      return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files. Leave a machine that only votes out of the join list`;
+    }
+    const difference = differenceIn(reports);
+    if (difference !== undefined) {
+      await catalog.refuse();
+      throw difference;
+    }
+    await waitUntilClosed(options, own, waitsFor);
+    for (const one of own) await catalog.import(one, options.signal);
+    for (const [other, files] of reports) {
+      for (const { database, file } of files)
+        if (!(await catalog.exists(database))) return `${other} to import ${file}`;
+    }
+    return undefined;
+  };
+  for (let missing = await step(); missing !== undefined; missing = await step()) {
+    waitsFor(missing);
+    await sleep(PAUSE_MS, undefined, { signal: options.signal });
+  }
+  await catalog.markStarted();
+}
+
+/** Whether a database was imported manually or created without the hook. The operator has then chosen the data. */
+async function hasOtherOrigin(catalog: Catalog, isNew: (one: ReplicatedFile) => boolean): Promise<boolean> {
+  for (const { database } of (await catalog.replicated()).filter(isNew))
+    if ((await catalog.importOf(database)) === undefined) return true;
+  return false;
+}
+
+function differenceIn(reports: ReadonlyMap<string, readonly ReportedFile[]>): DqliteError | undefined {
+  const first = new Map<string, ReportedFile & { readonly address: string }>();
+  for (const [address, files] of reports) {
+    for (const one of files) {
+      const other = first.get(one.database) ?? { ...one, address };
+      first.set(one.database, other);
+      if (other.fingerprint === one.fingerprint) continue;
+      const message = `${other.file} on ${other.address} and ${one.file} on ${address} have different contents, so nothing was imported`;
+      return new DqliteError('CONFIGURATION', message, {
+        hint: 'keep the file on the machine with the correct data, move it elsewhere on the others, and restart all machines',
+      });
+    }
+  }
+  return undefined;
+}

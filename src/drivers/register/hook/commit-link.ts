@@ -1,0 +1,146 @@
+/** The hook's connection to the supervisor's file service. A thread owns the socket, so that synchronous calls can wait. */
+
+import net from 'node:net';
+import { createInterface } from 'node:readline';
+import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
+import type * as ClientApi from '../../../client/index.ts';
+import type * as ClientInternal from '../../../client/internal.ts';
+import type * as Host from '../../../base/host/index.ts';
+import type * as SyncOptions from '../../sync/cluster/options.ts';
+import type * as Catalog from '../catalog.ts';
+import type { Message, Reply, ServiceSettings } from '../files/service.ts';
+import { load } from './keeper.ts';
+
+const STEP_MS = 1000;
+/** How long the supervisor may be silent before the thread asks the cluster whether the instance has been replaced. */
+const SILENCE_MS = 2000;
+const THREAD_START_MS = 60_000;
+
+interface Start extends Pick<ServiceSettings, 'port' | 'token'> {
+  /** Carries messages and their replies. */
+  readonly channel: MessagePort;
+  /** Its only word is 0 until the thread has started, changes with each reply, and is -1 after the thread has ended. */
+  readonly signs: Int32Array;
+}
+
+type Request = Omit<Message, 'id'>;
+
+export class CommitLink {
+  readonly #channel: MessagePort;
+  readonly #signs = new Int32Array(new SharedArrayBuffer(4));
+  readonly #waiting = new Map<number, (reply: Reply) => void>();
+  #lastId = 0;
+
+  constructor({ port, token }: ServiceSettings) {
+    const { NodeThreads } = load('../../../base/host/index.js') as typeof Host;
+    const ended = (): void => {
+      Atomics.store(this.#signs, 0, -1);
+      for (const id of this.#waiting.keys()) this.#received(threadEnded(id));
+    };
+    const thread = new NodeThreads().start({ module: import.meta.url, hasSmallHeap: true }, { received() {}, ended });
+    const { port1, port2 } = new MessageChannel();
+    const start: Start = { port, token, channel: port2, signs: this.#signs };
+    thread.post(start, [port2]);
+    this.#channel = port1.on('message', (reply: Reply) => this.#received(reply));
+    port1.unref();
+  }
+
+  /** Blocks until the supervisor has replied. */
+  call(request: Request): Reply {
+    const id = this.#post(request);
+    for (let waitedMs = 0; ;) {
+      const seen = Atomics.load(this.#signs, 0);
+      const reply = receiveMessageOnPort(this.#channel)?.message as Reply | undefined;
+      if (reply?.id === id) return reply;
+      if (reply !== undefined) this.#received(reply);
+      else if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS)) return threadEnded(id);
+      else if (Atomics.wait(this.#signs, 0, seen, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+    }
+  }
+
+  /** Never rejects. The process stays alive until the supervisor has replied. */
+  send(request: Request): Promise<Reply> {
+    const id = this.#post(request);
+    if (Atomics.load(this.#signs, 0) < 0) return Promise.resolve(threadEnded(id));
+    this.#channel.ref();
+    return new Promise(resolve => this.#waiting.set(id, resolve));
+  }
+
+  #post(request: Request): number {
+    this.#channel.postMessage({ ...request, id: ++this.#lastId });
+    return this.#lastId;
+  }
+
+  #received(reply: Reply): void {
+    this.#waiting.get(reply.id)?.(reply);
+    this.#waiting.delete(reply.id);
+    if (this.#waiting.size === 0) this.#channel.unref();
+  }
+}
+
+const threadEnded = (id: number): Reply => ({
+  id,
+  error: { code: 'EIO', message: "dqlite-node's file thread has exited" },
+});
+
+/**
+ * Ends the process if its instance has been replaced. A thread that waits for a hung supervisor sends nothing to the
+ * leader, so it would never be rejected. Never rejects.
+ */
+async function checkFence(): Promise<void> {
+  try {
+    const fencing = (load('../../../client/internal.js') as typeof ClientInternal).fencingOptions(process.env);
+    if (fencing.epoch === undefined) return;
+    const { completed } = load('../../sync/cluster/options.js') as typeof SyncOptions;
+    const { address, join = [], secret, secretFile } = completed({}, process.env);
+    const { connect } = load('../../../client/index.js') as typeof ClientApi;
+    const { CATALOG: database } = load('../catalog.js') as typeof Catalog;
+    const client = await connect({ servers: [...join, address], database, secret, secretFile, ...fencing });
+    await client.query('SELECT 1').finally(() => client.close({ timeoutMs: 0 }));
+  } catch {
+    // Without a leader, no other instance can start.
+  }
+}
+
+function relay({ port, token, channel, signs }: Start): void {
+  const open = new Set<number>();
+  const silence = setTimeout(() => {
+    if (open.size > 0) void checkFence().then(() => silence.refresh());
+  }, SILENCE_MS);
+  const reply = (one: Reply): void => {
+    open.delete(one.id);
+    silence.refresh();
+    channel.postMessage(one);
+    Atomics.store(signs, 0, (signs[0]! % 2 ** 30) + 1);
+    Atomics.notify(signs, 0);
+  };
+  let socket: net.Socket | undefined;
+  const connect = (): net.Socket => {
+    const opened = net.connect({ host: '127.0.0.1', port, noDelay: true });
+    let reason = 'it has closed the connection';
+    createInterface({ input: opened })
+      .on('line', line => reply(JSON.parse(line) as Reply))
+      .on('error', (error: Error) => (reason = error.message));
+    opened.on('close', () => {
+      socket = undefined;
+      for (const id of open) reply({ id, error: { code: 'EIO', message: `the supervisor is unreachable: ${reason}` } });
+    });
+    opened.write(token);
+    return opened;
+  };
+  channel.on('message', (message: Message) => {
+    if (open.size === 0) silence.refresh();
+    open.add(message.id);
+    (socket ??= connect()).write(`${JSON.stringify(message)}\n`);
+  });
+}
+
+/** The entry point of the thread. */
+export function main(): (message: unknown) => void {
+  return message => {
+    const start = message as Start;
+    Atomics.store(start.signs, 0, 1);
+    process.once('exit', () => Atomics.store(start.signs, 0, -1));
+    relay(start);
+  };
+}

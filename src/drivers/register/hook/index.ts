@@ -1,0 +1,79 @@
+/**
+ * `dqlite-node/register`: redirects an application's SQLite drivers to the cluster, for the files in DQLITE_REPLICATE
+ * (docs/guides/register.md). Package managers and other tools inherit the hook, so it starts no node and loads no driver
+ * until the process uses a replicated path.
+ */
+
+import { realpathSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { isMainThread, parentPort } from 'node:worker_threads';
+import { optional } from '../../../base/lib/environment.ts';
+import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/cluster/environment.ts';
+import { fileAgeOf, listOf, mayDelete, withHook } from '../environment.ts';
+import { Evidence } from '../evidence.ts';
+import { ReplicatedFiles } from '../patterns.ts';
+import { onChildExit } from './child-exits.ts';
+import { keepHookInChildren } from './children.ts';
+import { commitFiles } from './file-commits.ts';
+import { guardFiles } from './file-guard.ts';
+import { Keeper } from './keeper.ts';
+import { redirectDrivers } from './loader.ts';
+import { guardAddons } from './native-guard.ts';
+
+/** The command line must be able to import a file that the hook rejects. */
+function isCommandLine(): boolean {
+  try {
+    return realpathSync(process.argv[1] ?? '') === fileURLToPath(new URL('../../../cli/main.js', import.meta.url));
+  } catch {
+    return false;
+  }
+}
+
+/** A package manager's hook proves nothing about the script that it starts. */
+const isPackageManager = (): boolean =>
+  /^(?:npm|npx|pnpm|yarn|corepack)(?:-cli|-[\d.]+)?(?:\.[cm]?js)?$/.test(path.basename(process.argv[1] ?? ''));
+
+function install(env: NodeJS.ProcessEnv): void {
+  if (!process.features.require_module) {
+    throw new Error(
+      `dqlite-node/register needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
+    );
+  }
+  const files = new ReplicatedFiles(listOf(env, 'DQLITE_REPLICATE'), process.cwd(), listOf(env, 'DQLITE_LOCAL'));
+  const service = optional(env, 'DQLITE_REPLICATE_SERVICE');
+  if (files.entries.length === 0 && service === undefined)
+    throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
+  if (optional(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
+    throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
+  const instance = optional(env, 'DQLITE_INSTANCE');
+  const evidence = instance === undefined ? undefined : new Evidence(instance);
+  const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
+  const keeper = new Keeper({
+    files,
+    directory,
+    evidence,
+    maxAgeMs: fileAgeOf(env),
+    mayDelete: mayDelete(env),
+    isSupervised: env['DQLITE_SUPERVISED'] === '1',
+  });
+  // Child processes need the hook too, and may run in another directory.
+  env['DQLITE_REPLICATE'] = String(files);
+  if (files.local.length > 0) env['DQLITE_LOCAL'] = files.local.join();
+  env['DQLITE_DIRECTORY'] = directory;
+  const secretFile = optional(env, 'DQLITE_SECRET_FILE');
+  if (secretFile !== undefined) env['DQLITE_SECRET_FILE'] = path.resolve(secretFile);
+  env['NODE_OPTIONS'] = withHook(env)['NODE_OPTIONS'];
+  keepHookInChildren();
+  redirectDrivers(keeper, listOf(env, 'DQLITE_SQLITE3_PACKAGES'));
+  guardAddons(keeper);
+  onChildExit(() => keeper.afterChild());
+  guardFiles(keeper);
+  if (service !== undefined) commitFiles(keeper, service);
+  syncBuiltinESMExports();
+  if (isMainThread && !isPackageManager()) evidence?.recordHook();
+}
+
+// Node.js 20 runs resolve hooks on a thread without a parent port, and loads this module there too.
+if ((isMainThread || parentPort !== null) && !isCommandLine()) install(process.env);

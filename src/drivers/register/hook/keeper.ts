@@ -1,0 +1,262 @@
+/** The hook's interface to the thread that imports and publishes files. Each call blocks until that thread is done. */
+
+import { existsSync, realpathSync, statSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import path from 'node:path';
+import { isMainThread, MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
+import type * as Host from '../../../base/host/index.ts';
+import type * as SyncNode from '../../sync/cluster/node.ts';
+import type * as SyncOptions from '../../sync/cluster/options.ts';
+import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
+import type { Evidence } from '../evidence.ts';
+import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
+import type { Answer, Call, Start } from './keeper-thread.ts';
+import { print } from './print.ts';
+
+/** Loads one of our modules on demand. The path is relative to this directory. */
+export const load: (module: string) => unknown = createRequire(import.meta.url);
+
+const STEP_MS = 1000;
+const THREAD_START_MS = 60_000;
+/** How often a process that has not used a replicated path looks for writes that bypass the hook. */
+const IDLE_CHECK_MS = 10_000;
+const MAX_UNLISTED = 100;
+/** How many files are checked after each child process. The publisher checks all of them, a little later. */
+const MAX_RECENT = 100;
+
+export interface KeeperOptions {
+  readonly files: ReplicatedFiles;
+  readonly directory: string;
+  readonly maxAgeMs: number | undefined;
+  /** Whether deleting a file deletes its database. */
+  readonly mayDelete: boolean;
+  /** Undefined without a supervisor. */
+  readonly evidence: Evidence | undefined;
+  /** Whether a supervisor runs the node, the first import and the periodic publishing. */
+  readonly isSupervised: boolean;
+}
+
+export class Keeper {
+  readonly files: ReplicatedFiles;
+  readonly mayDelete: boolean;
+  readonly #options: KeeperOptions;
+  #link: { readonly port: MessagePort; readonly signs: Int32Array } | undefined = undefined;
+  readonly #prepared = new Set<string>();
+  readonly #recent = new Map<string, ReplicatedFile>();
+  readonly #reported = new Set<string>();
+  readonly #unlisted = new Set<string>();
+  /** Whether our own code is running. Its file accesses are not intercepted. */
+  isInside = false;
+  #isStopping = false;
+
+  constructor(options: KeeperOptions) {
+    this.files = options.files;
+    this.mayDelete = options.mayDelete;
+    this.#options = options;
+    if (!isMainThread || options.isSupervised) return;
+    const timer = setInterval(
+      () => (this.#link === undefined ? this.#reportBypass() : clearInterval(timer)),
+      IDLE_CHECK_MS,
+    ).unref();
+    process.once('exit', () => this.#link === undefined && this.#reportBypass());
+  }
+
+  inside<T>(work: () => T): T {
+    const { isInside } = this;
+    this.isInside = true;
+    try {
+      return work();
+    } finally {
+      this.isInside = isInside;
+    }
+  }
+
+  /** Returns `ours` if this machine has published the file that is at the path now. */
+  stateOf(one: ReplicatedFile): CopyRecord['state'] {
+    return this.inside(() => new CopyRecord(this.#options.directory, one).state);
+  }
+
+  /** Whether the database is known to exist without asking the cluster. Any process may delete it, if that is allowed. */
+  #isPrepared(one: ReplicatedFile): boolean {
+    return !this.mayDelete && this.#prepared.has(one.database);
+  }
+
+  /** Imports or creates the database, unless it exists. Returns whether it exists now. */
+  prepare(one: ReplicatedFile, mayCreate: boolean): boolean {
+    if (this.#isPrepared(one)) return true;
+    const { exists } = this.#call({ method: 'prepare', one, mayCreate });
+    // There is no answer while the process is exiting.
+    if (exists !== true) return exists === undefined;
+    if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
+    this.#prepared.add(one.database);
+    this.#remember(one);
+    return true;
+  }
+
+  /** Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy. */
+  openedLocally(given: string): void {
+    const file = path.resolve(given);
+    if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED) return;
+    this.inside(() => {
+      if (!this.files.isUnlisted(file)) return;
+      this.#options.evidence?.recordUnlisted(file);
+      const database = existsSync(file) ? formerDatabaseAt(this.#options.directory, realpathSync(file)) : undefined;
+      const listed = database && this.files.fileOf(database);
+      if (listed) {
+        const message = `${file} is an outdated copy of the database ${database}, which is now replicated at ${listed}: correct the list of replicated files, or declare this file as local`;
+        // The application may swallow the exception.
+        print(`dqlite-node: ${message}`);
+        throw new Error(message);
+      }
+      this.#unlisted.add(file);
+      print(`dqlite-node: ${file} is not in DQLITE_REPLICATE, so it stays on this machine`);
+    });
+  }
+
+  get hasCopies(): boolean {
+    return this.#options.maxAgeMs !== undefined;
+  }
+
+  /** Whether the cluster has the database, even if there is no file at its path. */
+  hasDatabase(one: ReplicatedFile): boolean {
+    return this.#isPrepared(one) || this.#call({ method: 'exists', one }).exists === true;
+  }
+
+  /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
+  databasesBelow(directory: string): readonly ReplicatedFile[] {
+    return this.#call({ method: 'below', prefix: prefixOf(directory) }).files ?? [];
+  }
+
+  /** Deletes the database and its copy. */
+  delete(one: ReplicatedFile): void {
+    this.#call({ method: 'delete', one });
+    this.#prepared.delete(one.database);
+    this.#remember(one);
+  }
+
+  /** Imports those of the files that have taken the place of a deleted database. */
+  restore(files: readonly ReplicatedFile[]): void {
+    const placed = files.filter(one => this.stateOf(one) === 'unknown');
+    if (placed.length > 0) this.#call({ method: 'restore', files: placed });
+  }
+
+  /** Returns a file of the database's size, or undefined if the cluster does not have the database. */
+  placeholderOf(one: ReplicatedFile): string | undefined {
+    const { bytes } = this.#call({ method: 'size', one });
+    return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, one).placeholder(bytes);
+  }
+
+  /** Returns a file with the data of the copy that SQLite can only read, or undefined if there is no database. */
+  readOnlyCopyOf(one: ReplicatedFile): string | undefined {
+    if (this.stateOf(one) === 'absent') this.refresh(one);
+    else if (this.mayDelete) this.hasDatabase(one);
+    return this.stateOf(one) === 'ours' ? new CopyRecord(this.#options.directory, one).readOnlyCopy() : undefined;
+  }
+
+  /**
+   * Must be called when a child process has ended, before the application learns of it. The child may have restored a
+   * backup: that stops the application, or imports the file if the database was deleted.
+   */
+  afterChild(): void {
+    for (const one of this.#recent.values()) {
+      try {
+        if (this.stateOf(one) === 'unknown') this.#call({ method: 'prepare', one, mayCreate: false });
+      } catch (error) {
+        print(`dqlite-node cannot check ${one.file}: ${(error as Error).message}`);
+      }
+    }
+  }
+
+  #remember(one: ReplicatedFile): void {
+    this.#recent.delete(one.database);
+    this.#recent.set(one.database, one);
+    if (this.#recent.size > MAX_RECENT) this.#recent.delete(this.#recent.keys().next().value!);
+  }
+
+  /** Must be called before the application writes a file that has no database. */
+  placed(one: ReplicatedFile): void {
+    new CopyRecord(this.#options.directory, one).setPlaced(true);
+  }
+
+  /** Makes one file current, or all of them. */
+  refresh(one: ReplicatedFile | undefined): void {
+    this.#call({ method: 'refresh', one });
+  }
+
+  /** Warns about files that a driver has written without the hook noticing, such as libSQL or Prisma's engine. */
+  #reportBypass(): void {
+    try {
+      this.inside(() => {
+        for (const one of this.files.existing()) {
+          const { file } = one;
+          const isNew = (name: string): boolean =>
+            (statSync(name, { throwIfNoEntry: false })?.mtimeMs ?? 0) > performance.timeOrigin;
+          if (this.#reported.has(file) || this.stateOf(one) === 'ours' || ![file, `${file}-wal`].some(isNew)) continue;
+          this.#reported.add(file);
+          print(`dqlite-node: ${file} was written without a supported driver, so these changes are NOT replicated`);
+        }
+      });
+    } catch (error) {
+      print(`dqlite-node cannot check the replicated files: ${String(error)}`);
+    }
+  }
+
+  #call(call: Call): Answer {
+    if (this.#isStopping) return {};
+    const { port, signs } = (this.#link ??= this.inside(() => this.#start()));
+    port.postMessage(call);
+    for (let waitedMs = 0; ;) {
+      const seen = Atomics.load(signs, 0);
+      const answer = receiveMessageOnPort(port)?.message as Answer | undefined;
+      if (answer?.mustStop === true) this.#stop(answer.error!);
+      if (answer?.error !== undefined) throw Object.assign(new Error(answer.error), { code: 'EIO' });
+      if (answer !== undefined) return answer;
+      // A blocked thread gets no exit event. The other thread sets the counter to 1 at its start, and to -1 at its end.
+      if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS))
+        throw new Error("dqlite-node's file thread has exited");
+      if (Atomics.wait(signs, 0, seen, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+    }
+  }
+
+  #start(): { readonly port: MessagePort; readonly signs: Int32Array } {
+    const { files, maxAgeMs, isSupervised } = this.#options;
+    const node = (load('../../sync/cluster/options.js') as typeof SyncOptions).completed({}, process.env);
+    if (!isSupervised) (load('../../sync/cluster/node.js') as typeof SyncNode).nodeThread({});
+    const { NodeThreads } = load('../../../base/host/index.js') as typeof Host;
+    const thread = new NodeThreads().start(
+      { module: new URL('./keeper-thread.js', import.meta.url).href },
+      { received: message => this.#stop(message as string), ended: () => {} },
+    );
+    const { port1, port2 } = new MessageChannel();
+    const signs = new Int32Array(new SharedArrayBuffer(4));
+    const start: Start = {
+      patterns: String(files).split(','),
+      local: files.local,
+      node,
+      maxAgeMs,
+      isSupervised,
+      port: port2,
+      signs,
+    };
+    thread.post(start, [port2]);
+    // Nothing updates the files after this process. The node stops only after the exit handlers.
+    if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
+    return { port: port1, signs };
+  }
+
+  #refreshAtExit(): void {
+    try {
+      if (this.#prepared.size > 0) this.#call({ method: 'exit' });
+    } catch (error) {
+      print(`dqlite-node could not update the database files before exiting: ${(error as Error).message}`);
+    }
+  }
+
+  /** Exits instead of throwing, because an application that catches the error would continue with the wrong data. */
+  #stop(message: string): void {
+    this.#isStopping = true;
+    print(`dqlite-node is stopping the application: ${message}`);
+    if (!isMainThread) process.kill(process.pid, 'SIGTERM');
+    process.exit(1);
+  }
+}

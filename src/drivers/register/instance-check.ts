@@ -1,0 +1,175 @@
+/** Checks that a supervised instance of an application replicates its data (design rules, "Proof of replication"). */
+
+import fs from 'node:fs';
+import path from 'node:path';
+import {
+  environmentOf,
+  isNodeProcess,
+  listeners,
+  openFilesOf,
+  otherProcesses,
+  type Listener,
+} from '../../base/host/processes.ts';
+import type { Concern } from '../../protocol/lease/index.ts';
+import { hookOption } from './environment.ts';
+import { Evidence } from './evidence.ts';
+import { headerOf } from './fingerprint.ts';
+import type { ReplicatedFiles } from './patterns.ts';
+
+const ADVICE = 'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
+const WILDCARDS = ['0.0.0.0', '::'];
+const MAX_NAMED = 3;
+/** How often to look for databases that native code has opened, while no replicated one is in use. */
+const SEARCH_MS = 5000;
+/** How long a process that has inherited its listening socket may take to load the hook. */
+const LOAD_MS = 30_000;
+
+const quoted = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
+
+export const named = (files: readonly string[]): string =>
+  files.slice(0, MAX_NAMED).join(', ') + (files.length > MAX_NAMED ? ' and more' : '');
+
+/**
+ * Returns PATH with a `node` command in front that restores the hook, because shell scripts often replace NODE_OPTIONS.
+ * `directory` belongs to the instance.
+ */
+export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv): string | undefined {
+  const bin = path.join(directory, 'bin');
+  if (bin.includes(':') || !PATH.split(':').some(one => fs.existsSync(path.join(one, 'node')))) return undefined;
+  const option = quoted(hookOption());
+  const script = [
+    // Unlike dash, bash passes on variables with names such as "a.b". With -p, it reads no startup file.
+    fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
+    `case $NODE_OPTIONS in *${option}*) ;; *) [ -z "$DQLITE_REPLICATE$DQLITE_REPLICATE_SERVICE" ] || export NODE_OPTIONS="$NODE_OPTIONS "${option} ;; esac`,
+    'set -f; IFS=:',
+    // A version manager's shim may search PATH again, and would then come back here.
+    'rest=; for one in $PATH; do',
+    `  [ "$one" = ${quoted(bin)} ] || rest=\${rest:+$rest:}$one`,
+    'done',
+    'found=$(PATH=$rest command -v node) || { echo "node: command not found" >&2; exit 127; }',
+    'case $found in */shims/*) PATH=$rest ;; esac',
+    'exec "$found" "$@"',
+  ];
+  fs.mkdirSync(bin);
+  fs.writeFileSync(path.join(bin, 'node'), `${script.join('\n')}\n`, { mode: 0o755 });
+  return `${bin}:${PATH}`;
+}
+
+export class InstanceCheck {
+  readonly #files: ReplicatedFiles;
+  readonly #evidence: Evidence;
+  readonly #processes: () => readonly number[];
+  /** The listening sockets whose processes have passed the check. */
+  #checked = '';
+  /** For each listener that is still loading the hook, when its time is up. */
+  readonly #loading = new Map<number, number>();
+  #searchMs = 0;
+  /** What remains true of this machine after the instance, as of the last call of `concerns`. */
+  lastingConcerns: Concern[] = [];
+
+  /** `processes` returns the processes of the instance. */
+  constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
+    this.#files = files;
+    this.#evidence = new Evidence(fs.realpathSync(directory));
+    this.#processes = processes;
+  }
+
+  /** Whether connections may go to this IP address and port. Throws if a Node.js process serves them without the hook. */
+  mayServe({ host, port }: Omit<Listener, 'socket'>): boolean {
+    const all = listeners();
+    const key = all.map(({ socket }) => socket).join();
+    if (key !== this.#checked) {
+      const onPort = all.filter(one => one.port === port);
+      const exact = onPort.filter(one => one.host === host);
+      const direct = exact.length > 0 ? exact : onPort.filter(one => WILDCARDS.includes(one.host));
+      if (!this.#requireHook(otherProcesses(), direct)) return false;
+      // Behind a proxy, any listener may be the application. Once that has shown itself, the others are sidecars.
+      const mayBeAny = !this.#evidence.hasReplicated && !this.#isServedByNode(direct);
+      if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
+      this.#loading.clear();
+      this.#checked = key;
+    }
+    return this.hasHook;
+  }
+
+  get hasHook(): boolean {
+    return this.#evidence.hasHook;
+  }
+
+  /** Whether the instance has shown that the machine's paths are right. Undefined while it has opened no database. */
+  get usesListedPaths(): boolean | undefined {
+    const { hasHook, hasReplicated, unlisted } = this.#evidence;
+    if (unlisted.length > 0) return false;
+    return hasHook && (hasReplicated || this.#files.entries.length === 0) ? true : undefined;
+  }
+
+  #isServedByNode(sockets: readonly Listener[]): boolean {
+    return this.#processes().some(pid => isNodeProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
+  }
+
+  /** Returns false while a listener is still loading the hook. */
+  #requireHook(pids: readonly number[], sockets: readonly Listener[]): boolean {
+    let isLoaded = true;
+    for (const pid of pids.filter(isNodeProcess)) {
+      const open = openFilesOf(pid);
+      const listener = listenerOf(open, sockets);
+      if (listener === undefined || open.includes(this.#evidence.hookFile)) continue;
+      isLoaded = false;
+      // A process that is exiting loses its files one by one.
+      if (this.#isLoading(pid) || !isNodeProcess(pid)) continue;
+      throw new Error(
+        `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${ADVICE}`,
+      );
+    }
+    return isLoaded;
+  }
+
+  /** With socket activation, or a parent that passes on its socket, a process listens before it has run any code. */
+  #isLoading(pid: number): boolean {
+    const options = environmentOf(pid).find(entry => entry.startsWith('NODE_OPTIONS='));
+    if (options?.includes(hookOption()) !== true) return false;
+    if (!this.#loading.has(pid)) this.#loading.set(pid, performance.now() + LOAD_MS);
+    return performance.now() < this.#loading.get(pid)!;
+  }
+
+  get concerns(): Concern[] {
+    const evidence = this.#evidence;
+    if (!evidence.hasHook) {
+      return [
+        { severity: 'problem', message: `no process of the application has loaded dqlite-node's hook yet. ${ADVICE}` },
+      ];
+    }
+    const { hasReplicated } = evidence;
+    if (!hasReplicated) this.#search();
+    const { unlisted } = evidence;
+    const lasting = `its last instance here used ${named(unlisted)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
+    this.lastingConcerns = unlisted.length === 0 || hasReplicated ? [] : [{ severity: 'problem', message: lasting }];
+    if (unlisted.length === 0) return [];
+    const message = hasReplicated
+      ? `a failover loses the data in ${named(unlisted)}: add it to --replicate, or declare it with --local`
+      : `the application uses ${named(unlisted)}, which is not replicated, and does not use ${named(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
+    return [{ severity: hasReplicated ? 'warning' : 'problem', message }];
+  }
+
+  /** Finds the databases of drivers that the hook does not know. */
+  #search(): void {
+    if (performance.now() < this.#searchMs) return;
+    this.#searchMs = performance.now() + SEARCH_MS;
+    for (const file of new Set(this.#processes().flatMap(openFilesOf))) {
+      if (isDatabase(file) && this.#files.isUnlisted(file)) this.#evidence.recordUnlisted(file);
+    }
+  }
+}
+
+const listenerOf = (open: readonly string[], sockets: readonly Listener[]): Listener | undefined =>
+  sockets.find(({ socket }) => open.includes(socket));
+
+function isDatabase(file: string): boolean {
+  try {
+    // Some files of /proc block their reader, and their size is 0.
+    const stats = path.isAbsolute(file) ? fs.statSync(file) : undefined;
+    return stats?.isFile() === true && stats.size >= 512 && headerOf(file).indexOf('SQLite format 3\0') === 0;
+  } catch {
+    return false;
+  }
+}

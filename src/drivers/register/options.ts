@@ -1,0 +1,29 @@
+/** What the import and the publisher need to reach the cluster. */
+
+import type { DatabaseAddress } from '../../recovery/index.ts';
+import type { Client } from '../../client/index.ts';
+import { hostOfClient, nodeHost } from '../../base/host/index.ts';
+import type { ThreadNodeOptions } from '../sync/cluster/options.ts';
+import type { ReplicatedFiles } from './patterns.ts';
+
+export interface FilesOptions {
+  readonly files: ReplicatedFiles;
+  /** The options of this machine's node. */
+  readonly node: Pick<ThreadNodeOptions, 'address' | 'directory' | 'join' | 'secret' | 'secretFile' | 'tls'>;
+  /** The epoch of a supervised application. It fences the application's imports. */
+  readonly epoch?: string | undefined;
+  /** False if the machine keeps no copies at the paths. */
+  readonly hasCopies?: boolean;
+  /** Returns a new client, which the caller closes. */
+  readonly connect: (database: string) => Promise<Client>;
+  /** Prints progress or a warning. */
+  report(text: string): void;
+}
+
+/** Returns the target for imports and exports, which open their own connections. */
+export function targetOf(
+  { node: { address, join = [], secret, secretFile, tls }, epoch }: FilesOptions,
+  database: string,
+): DatabaseAddress {
+  return { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers: [address, ...join], database, epoch };
+}

@@ -1,0 +1,284 @@
+/**
+ * The SQLite file at a replicated path. It is a copy of the cluster's database, and is only ever replaced by a rename.
+ * A file that someone else has written is never deleted or overwritten.
+ */
+
+import { randomUUID } from 'node:crypto';
+import fs from 'node:fs';
+import path from 'node:path';
+import { exportDatabase, SourceDatabase } from '../../recovery/index.ts';
+import { openSource } from '../../recovery/source/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { parseToken } from '../../protocol/read-token.ts';
+import { importCommandOf } from '../sync/cluster/options.ts';
+import type { Catalog } from './catalog.ts';
+import { CopyRecord, statOf, syncDirectory, TEMPORARY, WRITE_VERSION, type Copy } from './copy-record.ts';
+import { fingerprintOf, headerOf } from './fingerprint.ts';
+import { targetOf, type FilesOptions } from './options.ts';
+import { hasContent, type ReplicatedFile } from './patterns.ts';
+
+/** A leader that sends nothing for this long is frozen or unreachable. */
+const STALL_MS = 15_000;
+/** A temporary file that nobody has written for this long was left by a crash. */
+const ABANDONED_MS = 600_000;
+
+/** Something other than dqlite-node has written to a replicated path. */
+export class FileChanged extends Error {
+  override readonly name = 'FileChanged';
+  readonly file: string;
+
+  constructor(file: string, message: string) {
+    super(message);
+    this.file = file;
+  }
+}
+
+/** Whether any table has a row. False if the file cannot be read. */
+async function hasRows(file: string): Promise<boolean> {
+  try {
+    const files = openSource(file);
+    const source = await SourceDatabase.open(files).catch(() => undefined);
+    try {
+      const tables = source?.texts("SELECT name FROM sqlite_schema WHERE rootpage > 0 AND type = 'table'") ?? [];
+      return tables
+        .flat()
+        .some(name => source!.texts(`SELECT 'row' FROM "${name.replaceAll('"', '""')}" LIMIT 1`).length > 0);
+    } finally {
+      source?.close();
+      files.close();
+    }
+  } catch {
+    return false;
+  }
+}
+
+function isSameOrLater(token: string, other: string): boolean {
+  const [one, two] = [parseToken(token), parseToken(other)];
+  return one !== undefined && two !== undefined && one.clusterId === two.clusterId && one.index >= two.index;
+}
+
+const asideOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
+
+/** A stub is an empty file that stands for a copy. Any write changes its modification time. */
+function isStub(file: string): boolean {
+  const stats = fs.statSync(file, { throwIfNoEntry: false });
+  return stats?.size === 0 && stats.mtimeMs === 0;
+}
+
+function removeAbandoned(directory: string): void {
+  for (const name of fs.readdirSync(directory).filter(one => one.startsWith(TEMPORARY))) {
+    const file = path.join(directory, name);
+    const writtenMs = fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? Infinity;
+    if (Date.now() - writtenMs > ABANDONED_MS) fs.rmSync(file, { force: true });
+  }
+}
+
+export class PublishedFile {
+  readonly #options: FilesOptions;
+  readonly #database: string;
+  readonly #file: string;
+  readonly record: CopyRecord;
+  /** Temporary files stay in the node's directory if possible, so that `cp -r` does not see them vanish. */
+  #temporaries: string;
+
+  constructor(options: FilesOptions, replicated: ReplicatedFile) {
+    this.#options = options;
+    this.#database = replicated.database;
+    this.#file = replicated.file;
+    this.record = new CopyRecord(options.node.directory, replicated);
+    this.#temporaries = this.record.directory;
+  }
+
+  /**
+   * Ensures that the path has our copy or no file. Sets a file aside if the cluster has its content. The database must
+   * exist. Rejects with `FileChanged` if the file has other content.
+   */
+  async verify(catalog: Catalog): Promise<void> {
+    const { record } = this;
+    if (hasContent(`${this.#file}-wal`) && !fs.existsSync(this.#file)) await this.#resumeSetAside(catalog);
+    if (record.state !== 'unknown') return;
+    const stat = statOf(this.#file);
+    const fingerprint = await fingerprintOf(this.#file).catch((error: unknown) => {
+      if (error instanceof DqliteError) return undefined;
+      throw error;
+    });
+    const published = record.read();
+    const isTouched =
+      published?.copies.some(copy => copy.fingerprint === fingerprint) === true && !hasContent(`${this.#file}-wal`);
+    // After the first copy, the original file can only have come back through a restore, which must not be ignored.
+    const isImported = async (content: string): Promise<boolean> =>
+      (published === undefined && (await catalog.hasImported(this.#database, content))) ||
+      (await this.#withExport(async (_temporary, copy) => copy.fingerprint === content));
+    // Our copies are in rollback mode. A program that switches one to WAL mode is about to write to it.
+    const isKnown =
+      fingerprint !== undefined &&
+      (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
+    // Where no copy is kept, the file is likely a template, which can have rows too.
+    const mayLoad = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
+    await record.locked(() => {
+      // Another process has dealt with the file meanwhile.
+      if (record.state !== 'unknown') return;
+      if (!isKnown || statOf(this.#file) !== stat) throw this.#changed(mayLoad);
+      if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
+      else this.#setAside(fingerprint);
+    });
+  }
+
+  #setAside(fingerprint: string): void {
+    const file = this.#file;
+    const target = asideOf(file, fingerprint);
+    this.record.setPlaced(false);
+    this.record.setMode(fs.statSync(file).mode);
+    // The journal is not hot, or the file would have no fingerprint.
+    for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
+    fs.renameSync(file, target);
+    if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${target}-wal`);
+    this.#options.report(`dqlite-node moved ${file} to ${target}. The cluster has its data, so you can delete it`);
+  }
+
+  /** A crash between the two renames leaves the write-ahead log of the imported file behind. */
+  async #resumeSetAside(catalog: Catalog): Promise<void> {
+    const file = this.#file;
+    const target = asideOf(file, (await catalog.importOf(this.#database))?.fingerprint ?? '');
+    await this.record.locked(() => {
+      const isHalfMoved = fs.existsSync(target) && !fs.existsSync(`${target}-wal`) && fs.existsSync(`${file}-wal`);
+      if (isHalfMoved && this.record.read() === undefined) fs.renameSync(`${file}-wal`, `${target}-wal`);
+    });
+  }
+
+  /** `mayLoad`: the file may be data that the operator wants instead of the database. */
+  #changed(mayLoad: boolean): FileChanged {
+    const file = this.#file;
+    const cause =
+      this.record.read() === undefined
+        ? 'It may be an old copy, for example if the data directory is new'
+        : 'It was written or replaced outside the cluster';
+    return new FileChanged(
+      file,
+      `${file} differs from the database ${this.#database}. ${cause}.\n` +
+        'To keep the database, move the file and its -wal or -journal file elsewhere. Without "dqlite-node run", restart the application then.\n' +
+        'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.' +
+        (mayLoad
+          ? `\nTo discard the database and load this file instead, first run: ${importCommandOf(this.#options.node, this.#database, file)} --replace`
+          : ''),
+    );
+  }
+
+  /** Whether the path has a copy with all commits up to a read token. */
+  includes(token: string): boolean {
+    return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);
+  }
+
+  /**
+   * Replaces the file with a new copy, unless `isDeleted` resolves with true once that is ready. `token` must have been
+   * read before this call. Rejects like `verify`.
+   */
+  async publish(token: string, atMs: number, isDeleted: () => Promise<boolean>): Promise<void> {
+    const { record } = this;
+    const directory = path.dirname(this.#file);
+    fs.mkdirSync(directory, { recursive: true });
+    const replace = (temporary: string, copy: Copy): void => {
+      // A process that began later may have finished first.
+      if (this.includes(token)) return;
+      if (record.state === 'unknown') throw this.#changed(false);
+      const previous = record.read();
+      const present = isStub(this.#file) ? undefined : fs.statSync(this.#file, { throwIfNoEntry: false });
+      const mode = present?.mode ?? record.mode;
+      if (mode !== undefined) fs.chmodSync(temporary, mode);
+      const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
+      record.markFormerPath();
+      record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
+      fs.renameSync(temporary, this.#file);
+      syncDirectory(directory);
+      record.write({ token, atMs, copies: [copy] });
+    };
+    try {
+      await this.#withExport(async (temporary, copy) => {
+        const hadRecord = this.#options.hasCopies !== false && record.read() !== undefined;
+        // A process of this machine that deletes the database after the check also removes the record.
+        const isDiscarded = (): boolean => hadRecord && record.read() === undefined;
+        if (!(await isDeleted())) await record.locked(() => isDiscarded() || replace(temporary, copy));
+      });
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'EXDEV' || this.#temporaries === directory) throw error;
+      this.#temporaries = directory;
+      await this.publish(token, atMs, isDeleted);
+    }
+  }
+
+  async #withExport<T>(use: (temporary: string, copy: Copy) => Promise<T>): Promise<T> {
+    fs.mkdirSync(this.record.directory, { recursive: true, mode: 0o700 });
+    removeAbandoned(this.#temporaries);
+    const temporary = path.join(this.#temporaries, TEMPORARY + randomUUID());
+    try {
+      await exportDatabase({
+        ...targetOf(this.#options, this.#database),
+        path: temporary,
+        force: true,
+        onProgress: () => {},
+        stallMs: STALL_MS,
+      });
+      return await use(temporary, { stat: statOf(temporary)!, fingerprint: await fingerprintOf(temporary) });
+    } finally {
+      fs.rmSync(temporary, { force: true });
+    }
+  }
+
+  /** Puts a stub at the path if it has no file, so that a directory listing shows the database. */
+  reveal(): void {
+    const file = this.#file;
+    if (fs.existsSync(file)) return;
+    try {
+      fs.mkdirSync(path.dirname(file), { recursive: true });
+      // Another process may publish a copy meanwhile, which must keep its time.
+      const descriptor = fs.openSync(file, 'wx');
+      try {
+        fs.futimesSync(descriptor, 0, 0);
+      } finally {
+        fs.closeSync(descriptor);
+      }
+    } catch {
+      // The application can run without the stub, and its directory may be read-only.
+    }
+  }
+
+  removeStub(): void {
+    if (isStub(this.#file)) fs.rmSync(this.#file, { force: true });
+  }
+
+  /** Removes our copy, which would otherwise become silently outdated. A file that matches a glob leaves a stub. */
+  async withdraw(): Promise<void> {
+    const { record } = this;
+    if (record.read() !== undefined) {
+      await record.locked(() => {
+        if (record.state === 'ours') fs.rmSync(this.#file);
+        record.remove();
+      });
+    }
+    if (!this.#options.files.isNamed(this.#file)) this.reveal();
+  }
+
+  /**
+   * Removes what is left of a deleted database. An unknown file is set aside if it may be an old copy, which it is not
+   * if it has appeared since the deletion. `isStarting`: this machine cannot tell when the file appeared.
+   */
+  async discard(isStarting = false): Promise<void> {
+    const { record } = this;
+    const file = this.#file;
+    await record.locked(() => {
+      const { state } = record;
+      const mayBeOld = record.placedMs === undefined && (isStarting || record.read() !== undefined);
+      this.removeStub();
+      if (state === 'ours') fs.rmSync(file, { force: true });
+      else if (state === 'unknown' && mayBeOld) {
+        const target = `${file}.deleted-${randomUUID().slice(0, 8)}`;
+        for (const suffix of ['-wal', '-journal', ''])
+          if (fs.existsSync(file + suffix)) fs.renameSync(file + suffix, target + suffix);
+        this.#options.report(
+          `dqlite-node moved ${file} to ${target}, because the application has deleted its database. To restore the database from this file, use "dqlite-node import"`,
+        );
+      }
+      record.remove();
+    });
+  }
+}

@@ -1,0 +1,372 @@
+/** Keeps the files at the replicated paths up to date, and notices when something else writes to them. */
+
+import { messageOf } from '../../base/lib/errors.ts';
+import { Catalog } from './catalog.ts';
+import { CommitWatch } from './commit-watch.ts';
+import { CopyRecord } from './copy-record.ts';
+import { headerOf } from './fingerprint.ts';
+import { adopt, isTransient, requireClosed } from './first-start.ts';
+import type { FilesOptions } from './options.ts';
+import { hasContent, type ReplicatedFile } from './patterns.ts';
+import { FileChanged, PublishedFile } from './published-file.ts';
+
+const CHECK_MS = 1000;
+/** The header field that changes when SQLite writes to a database, but not while the file is being copied. */
+const CHANGE_COUNTER = 24;
+/** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
+const EXIT_MS = 2000;
+/** Rounds start at least this many times their duration apart, so large databases do not keep the disk busy. */
+const REST_FACTOR = 10;
+/** How often to look for files that have appeared since the last round. */
+const SEARCH_MS = 5000;
+/** How often to look for copies to remove if publishing is off. */
+const OFF_ROUND_MS = 30_000;
+/** Each watch keeps a connection. Further databases are copied after a commit to any database. */
+const MAX_WATCHES = 256;
+
+export interface PublishOptions extends FilesOptions {
+  /** Undefined turns publishing off. Writes to the paths are still noticed. */
+  readonly maxAgeMs: number | undefined;
+  /** Called once, when something else has written to a replicated path. */
+  onChanged(error: FileChanged): void;
+}
+
+interface Entry {
+  readonly database: string;
+  readonly file: PublishedFile;
+  readonly watch: CommitWatch | undefined;
+  /** The watch's version before the latest copy. */
+  version?: string | undefined;
+  /** Whether the previous check found an unknown file. */
+  isSuspect?: boolean;
+  queue: Promise<unknown>;
+}
+
+/** Resolves once all files are current, and then keeps them within their maximum age. */
+export async function publishFiles(options: PublishOptions): Promise<FilePublisher> {
+  const publisher = await FilePublisher.open(options);
+  try {
+    await publisher.refresh();
+  } catch (error) {
+    await publisher.close();
+    throw error;
+  }
+  publisher.start();
+  return publisher;
+}
+
+export class FilePublisher {
+  /** The files that have no database. The application has written the `backups` through `node:fs`, next to a database. */
+  strays: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = { foreign: [], backups: [] };
+  readonly #options: PublishOptions;
+  readonly #catalog: Catalog;
+  readonly #entries = new Map<string, Entry>();
+  /** The change counters of files that have no database, as of the previous search. */
+  #counters = new Map<string, number>();
+  #searchMs = Date.now();
+  readonly #timers = new Map<unknown, NodeJS.Timeout>();
+  #following: Promise<unknown> = Promise.resolve();
+  #isFailing = false;
+  #isStopped = false;
+
+  static async open(options: PublishOptions): Promise<FilePublisher> {
+    return new FilePublisher(options, await Catalog.open(options));
+  }
+
+  private constructor(options: PublishOptions, catalog: Catalog) {
+    this.#options = options;
+    this.#catalog = catalog;
+  }
+
+  /** Starts the periodic work. */
+  start(): void {
+    const { maxAgeMs } = this.#options;
+    const roundMs = maxAgeMs === undefined ? OFF_ROUND_MS : maxAgeMs / 2;
+    this.#repeat(roundMs, roundMs, () => this.#round());
+    this.#repeat(SEARCH_MS, SEARCH_MS, () => this.#search());
+    this.#repeat(CHECK_MS, CHECK_MS, () => this.#check());
+  }
+
+  #repeat(delayMs: number, periodMs: number, work: () => Promise<void>): void {
+    const run = async (): Promise<void> => {
+      const startMs = performance.now();
+      const isDone = await work().then(
+        () => true,
+        (error: unknown) => this.#failed(error),
+      );
+      const tookMs = performance.now() - startMs;
+      this.#repeat(isDone ? Math.max(periodMs, REST_FACTOR * tookMs) - tookMs : periodMs, periodMs, work);
+    };
+    if (!this.#isStopped) this.#timers.set(work, setTimeout(() => void run(), delayMs).unref());
+  }
+
+  #failed(error: unknown): false {
+    if (this.#isStopped) return false;
+    if (error instanceof FileChanged) {
+      this.#stop();
+      this.#options.onChanged(error);
+    } else if (!this.#isFailing) {
+      this.#options.report(
+        `dqlite-node cannot update the database files, so they are getting older: ${messageOf(error)}`,
+      );
+    }
+    this.#isFailing = true;
+    return false;
+  }
+
+  async #round(): Promise<void> {
+    // Another process of this machine may have just published a file.
+    await this.#refreshAll((this.#options.maxAgeMs ?? 0) / 4);
+    if (this.#isFailing) this.#options.report('dqlite-node has updated the database files');
+    this.#isFailing = false;
+  }
+
+  /** Verifies a file when it is unknown twice in a row, because the application may still be copying a template. */
+  async #check(): Promise<void> {
+    for (const [database, entry] of this.#entries) {
+      const wasSuspect = entry.isSuspect;
+      entry.isSuspect = entry.file.record.state === 'unknown';
+      if (wasSuspect && entry.isSuspect) await this.#unlessDeleted(database, () => entry.file.verify(this.#catalog));
+    }
+  }
+
+  /** Forgets the databases that any process has deleted, and removes their copies. */
+  #followDeletions(): Promise<void> {
+    const work = async (): Promise<void> => {
+      for (const database of await this.#catalog.newDeletions()) {
+        const entry = this.#entries.get(database);
+        this.#entries.delete(database);
+        void entry?.queue.then(() => entry.watch?.close());
+        const file = this.#options.files.fileOf(database);
+        if (file !== undefined) await this.#discardDeleted([{ database, file }]);
+      }
+    };
+    const done = this.#following.then(work);
+    this.#following = done.catch(() => {});
+    return done;
+  }
+
+  async #discardDeleted(files: readonly ReplicatedFile[]): Promise<void> {
+    for (const one of await this.#catalog.deletedAmong(files)) await new PublishedFile(this.#options, one).discard();
+  }
+
+  /** Runs `work` on a database's file, and ignores a failure that a deletion meanwhile explains. */
+  async #unlessDeleted(database: string, work: () => Promise<void>): Promise<void> {
+    const entry = this.#entries.get(database);
+    try {
+      await work();
+    } catch (error) {
+      if (!isTransient(error)) await this.#followDeletions();
+      if (this.#entries.get(database) === entry) throw error;
+    }
+  }
+
+  /** Whether the cluster has the database now. If it was deleted, the path is left without a copy. */
+  async exists(one: ReplicatedFile): Promise<boolean> {
+    await this.#followDeletions();
+    if (await this.#catalog.exists(one.database)) return true;
+    await this.#discardDeleted([one]);
+    new PublishedFile(this.#options, one).removeStub();
+    return false;
+  }
+
+  /** Returns the cluster's databases whose paths start with `prefix`. */
+  async below(prefix: string): Promise<ReplicatedFile[]> {
+    await this.#followDeletions();
+    return this.#catalog.replicated(prefix);
+  }
+
+  /** Deletes a database, and this machine's copy. */
+  async delete(one: ReplicatedFile): Promise<void> {
+    const entry = this.#entries.get(one.database);
+    await this.#catalog.delete(one.database);
+    await this.#followDeletions();
+    // A copy in progress must not arrive after the application has put another file at the path.
+    await entry?.queue;
+  }
+
+  /** Imports the files that have taken the place of deleted databases. */
+  async restore(files: readonly ReplicatedFile[]): Promise<void> {
+    await this.#followDeletions();
+    for (const one of await this.#catalog.deletedAmong(files)) await this.prepare(one, false);
+  }
+
+  /** Gives each database a file at once, however long its copy takes. */
+  async reveal(): Promise<void> {
+    const { files, maxAgeMs } = this.#options;
+    for (const one of await this.below(''))
+      if (maxAgeMs !== undefined || !files.isNamed(one.file)) this.#entryOf(one).file.reveal();
+  }
+
+  /** Looks for changes from outside at once, and calls `onChanged`. The application must not be running on this machine. */
+  async check(): Promise<void> {
+    try {
+      for (const one of this.#options.files.existing()) {
+        // Only files that are not our copies cost a request.
+        const isOurs = new CopyRecord(this.#options.node.directory, one).state === 'ours';
+        if (!isOurs && (await this.exists(one))) await this.#entryOf(one).file.verify(this.#catalog);
+        else if (!isOurs && hasContent(one.file)) this.#checkStray(one, this.#counters.get(one.file));
+      }
+    } catch (error) {
+      if (!(error instanceof FileChanged)) throw error;
+      this.#failed(error);
+    }
+  }
+
+  /** Adds new files to the check. If a file has no database, a driver without the hook may own it. */
+  async #search(): Promise<void> {
+    const counters = new Map<string, number>();
+    const strays: ReplicatedFile[] = [];
+    const startMs = Date.now();
+    await this.#followDeletions();
+    for (const one of this.#options.files.existing()) {
+      const { database, file } = one;
+      if (await this.#catalog.exists(database)) this.#entryOf(one);
+      // A file that is being imported may have a write-ahead log.
+      if (this.#entries.has(database) || (await this.#catalog.importOf(database)) !== undefined) continue;
+      const before = this.#counters.get(file);
+      counters.set(file, this.#checkStray(one, before));
+      strays.push(one);
+      if (before !== undefined) continue;
+      this.#options.report(
+        `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
+      );
+    }
+    this.#counters = counters;
+    this.#searchMs = startMs;
+    const sorted = { foreign: [] as string[], backups: [] as string[] };
+    for (const one of strays) sorted[this.#isBackup(one) ? 'backups' : 'foreign'].push(one.file);
+    this.strays = sorted;
+  }
+
+  /** A driver such as sql.js also saves its database through `node:fs`, so that alone does not make a file a backup. */
+  #isBackup(one: ReplicatedFile): boolean {
+    const { files, node } = this.#options;
+    const isPlaced = new CopyRecord(node.directory, one).placedMs !== undefined;
+    return isPlaced && this.#entries.size > 0 && !files.isNamed(one.file);
+  }
+
+  /** Returns the change counter of a file that has no database. Throws FileChanged if SQLite is writing to it. */
+  #checkStray(one: ReplicatedFile, before: number | undefined): number {
+    const { file } = one;
+    const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
+    const { placedMs = 0 } = new CopyRecord(this.#options.node.directory, one);
+    // Each new backup has another counter.
+    const isWritten = (counter !== before && placedMs < this.#searchMs - SEARCH_MS) || hasContent(`${file}-wal`);
+    if (before === undefined || !isWritten) return counter;
+    throw new FileChanged(
+      file,
+      `${file} is being written without replication: the application does not open it with a supported driver, or ` +
+        'that process does not load dqlite-node/register (see docs/guides/register.md).\n' +
+        'Correct that and restart, which imports the file, or declare the file as local',
+    );
+  }
+
+  /** Makes all files current. */
+  refresh(): Promise<void> {
+    return this.#refreshAll(0);
+  }
+
+  /** Like `refresh`, but rejects quickly if there is no leader. */
+  async refreshAtExit(): Promise<void> {
+    if (this.#options.maxAgeMs === undefined) return;
+    await this.#catalog.token({ timeoutMs: EXIT_MS });
+    await this.refresh();
+  }
+
+  async #refreshAll(allowedMs: number): Promise<void> {
+    let failure: { readonly error: unknown } | undefined;
+    const replicated = await this.below('');
+    // A deletion before this process started is not among the new ones.
+    await this.#discardDeleted(this.#options.files.present().filter(({ database }) => !this.#entries.has(database)));
+    for (const one of replicated) {
+      // One failing file must not let the others get old.
+      await this.#refresh(one, allowedMs).catch((error: unknown) => {
+        if (error instanceof FileChanged) throw error;
+        failure ??= { error };
+      });
+    }
+    if (failure !== undefined) throw failure.error;
+  }
+
+  /** Makes one file current, if the cluster has its database. If publishing is off, the next round removes the copy. */
+  async refreshFile(one: ReplicatedFile): Promise<void> {
+    if (await this.exists(one)) await this.#refresh(one, 0, true);
+  }
+
+  /** Returns the size of a file's database in bytes, or undefined if the cluster does not have it. */
+  async sizeOf(one: ReplicatedFile): Promise<number | undefined> {
+    return (await this.exists(one)) ? this.#catalog.sizeOf(one.database) : undefined;
+  }
+
+  /** Must be called before the application opens a file. Imports a file that the application has put there. */
+  async prepare(one: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
+    // The copy of a deleted database must not be imported.
+    await this.exists(one);
+    if (hasContent(one.file) || hasContent(`${one.file}-wal`)) {
+      await requireClosed(this.#catalog, one);
+      await adopt(this.#options, this.#catalog, one);
+    } else if (mayCreate) await this.#catalog.create(one.database);
+    if (!(await this.#catalog.exists(one.database))) return false;
+    if (this.#entryOf(one).file.record.state === 'absent') await this.#refresh(one, 0);
+    return true;
+  }
+
+  #entryOf(replicated: ReplicatedFile): Entry {
+    const { database } = replicated;
+    const options = this.#options;
+    const entry = this.#entries.get(database) ?? {
+      database,
+      file: new PublishedFile(options, replicated),
+      watch: this.#entries.size < MAX_WATCHES ? new CommitWatch(() => options.connect(database)) : undefined,
+      queue: Promise.resolve(),
+    };
+    this.#entries.set(database, entry);
+    return entry;
+  }
+
+  /** A copy that was current at most `allowedMs` ago is kept. */
+  #refresh(one: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
+    const entry = this.#entryOf(one);
+    const done = entry.queue.then(async () => {
+      const isCurrent = (): boolean => this.#entries.get(one.database) === entry;
+      if (isCurrent()) await this.#unlessDeleted(one.database, () => this.#update(entry, allowedMs, isWanted));
+      // A copy that began before a deletion can arrive after it, and must be removed or replaced.
+      if (!isCurrent() && !this.#isStopped && (await this.exists(one))) await this.#refresh(one, 0, isWanted);
+    });
+    entry.queue = done.catch(() => {});
+    return done;
+  }
+
+  async #update(entry: Entry, allowedMs: number, isWanted: boolean): Promise<void> {
+    if (this.#isStopped) return;
+    const { file, watch } = entry;
+    if (this.#options.maxAgeMs === undefined && !isWanted) return file.withdraw();
+    await file.verify(this.#catalog);
+    const atMs = Date.now();
+    const isPresent = file.record.state === 'ours';
+    const ageMs = atMs - (file.record.read()?.atMs ?? 0);
+    if (isPresent && ageMs >= 0 && ageMs < allowedMs) return;
+    // Both are read before the copy, so a commit during the copy causes another one.
+    const version = await watch?.version();
+    if (isPresent && version !== undefined && version === entry.version) return;
+    const token = await this.#catalog.token();
+    const isDeleted = async (): Promise<boolean> => {
+      await this.#followDeletions();
+      return this.#entries.get(entry.database) !== entry;
+    };
+    if (!file.includes(token)) await file.publish(token, atMs, isDeleted);
+    entry.version = version;
+  }
+
+  #stop(): void {
+    this.#isStopped = true;
+    for (const timer of this.#timers.values()) clearTimeout(timer);
+  }
+
+  async close(): Promise<void> {
+    this.#stop();
+    for (const { queue, watch } of this.#entries.values()) await queue.then(() => watch?.close());
+    await this.#catalog.close();
+  }
+}

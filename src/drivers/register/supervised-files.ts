@@ -1,0 +1,238 @@
+/**
+ * The replicated files of a machine under `dqlite-node run`: the first import, the copies, and the response to a write
+ * that bypasses the cluster (design rules, "Proof of replication").
+ */
+
+import { existsSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Concern } from '../../protocol/lease/index.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { Catalog } from './catalog.ts';
+import { importFiles, isTransient, type ImportFilesOptions } from './first-start.ts';
+import { named } from './instance-check.ts';
+import { MachineTable, type MachineRow } from './machines.ts';
+import { ReplicatedFiles } from './patterns.ts';
+import { FileChanged } from './published-file.ts';
+import { publishFiles, type FilePublisher } from './publisher.ts';
+
+const RETRY_MS = 100;
+/** How often a machine looks for the suspensions of others. It also looks before each start. */
+const POLL_MS = 1000;
+const SHARING_MS = 10_000;
+/** Comparing a changed file with the database copies the database, so attempts are this many durations apart. */
+const REST_FACTOR = 20;
+
+export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait'> {
+  readonly application: string;
+  readonly maxAgeMs: number | undefined;
+  /** The suspension of a machine ends when it is removed from the cluster. */
+  isMember(address: string): boolean;
+  /** Called when `concerns` may have changed. */
+  changed(): void;
+  /** Called when the files are in order, at the earliest after the first import. */
+  onReady(): void;
+}
+
+export class SupervisedFiles {
+  /** Undefined until the files are in order, and after a change from outside. */
+  publisher: FilePublisher | undefined = undefined;
+  /** Whether the first import is still to come. */
+  isWaiting = true;
+  readonly #options: SupervisedOptions;
+  readonly #closing = new AbortController();
+  #table: MachineTable | undefined = undefined;
+  #others: readonly MachineRow[] = [];
+  #waitsFor = 'the check of its files';
+  #change: FileChanged | undefined = undefined;
+  /** Whether the application may have written since the files were last checked. */
+  #hasRun = false;
+  /** Why this machine suspends the application, and what the cluster has stored about that. */
+  #suspension: string | null = null;
+  #stored: string | null = null;
+  #storing: Promise<unknown> = Promise.resolve();
+  #sharing: Concern[] = [];
+  #sharingMs = 0;
+
+  constructor(options: SupervisedOptions) {
+    this.#options = options;
+  }
+
+  get concerns(): Concern[] {
+    const obstacle = this.#obstacle;
+    if (obstacle !== undefined) return [obstacle];
+    const { foreign, backups } = this.publisher!.strays;
+    const concernOf = (severity: Concern['severity'], files: readonly string[]): Concern[] => {
+      const message = `${named(files)} matches --replicate, but is not replicated, because the application has not opened it with a supported driver. If it is a backup, declare it with --local`;
+      return files.length === 0 ? [] : [{ severity, message }];
+    };
+    return [
+      ...concernOf(this.#hasRun ? 'problem' : 'warning', foreign),
+      ...concernOf('warning', backups),
+      ...this.#sharing,
+    ];
+  }
+
+  get #obstacle(): Concern | undefined {
+    const obstacle = (message: string): Concern => ({ severity: 'obstacle', message });
+    if (this.#suspension !== null) return obstacle(`suspended on all machines: ${this.#suspension}`);
+    if (this.#change !== undefined) return obstacle(`withdrawn: ${this.#change.message}`);
+    const other = this.#others.find(row => row.application === this.#options.application && row.suspension !== null);
+    if (other !== undefined) return obstacle(`suspended by ${other.address}: ${other.suspension!.split('\n', 1)[0]}`);
+    return this.publisher === undefined ? obstacle(`waiting for ${this.#waitsFor}`) : undefined;
+  }
+
+  /** Runs until `close`. Rejects if the files cannot be imported at the first start. */
+  async run(): Promise<void> {
+    const { signal } = this.#closing;
+    try {
+      const table = (this.#table = await this.#retrying(() =>
+        MachineTable.open(this.#options, this.#options.application),
+      ));
+      const own = (await this.#retrying(() => table.rows())).find(row => row.address === this.#options.node.address);
+      this.#suspension = this.#stored = own?.suspension ?? null;
+      await Promise.all([this.#keepPublishing(), this.#keepPolling()]);
+    } catch (error) {
+      if (!signal.aborted) throw error;
+    }
+  }
+
+  async #retrying<T>(work: () => Promise<T>): Promise<T> {
+    for (;;) {
+      try {
+        return await work();
+      } catch (error) {
+        if (!isTransient(error)) throw error;
+        await this.#sleep(RETRY_MS);
+      }
+    }
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return sleep(ms, undefined, { signal: this.#closing.signal });
+  }
+
+  async #keepPublishing(): Promise<never> {
+    for (let nextMs = 0; ; await this.#sleep(POLL_MS)) {
+      const startMs = performance.now();
+      if (this.publisher !== undefined || (startMs < nextMs && existsSync(this.#change?.file ?? ''))) continue;
+      try {
+        await this.#retrying(() => this.#open());
+      } catch (error) {
+        if (error instanceof FileChanged) this.#fileChanged(error);
+        // The cluster may need this node's vote by now.
+        else if (this.isWaiting || this.#closing.signal.aborted) throw error;
+        else this.#waitsFor = `the database files: ${messageOf(error)}`;
+        nextMs = startMs + REST_FACTOR * (performance.now() - startMs);
+      }
+      this.isWaiting = false;
+      this.#options.changed();
+    }
+  }
+
+  async #open(): Promise<void> {
+    const options = this.#options;
+    const change = this.#change;
+    // Importing a file that was written without the hook would resume the application that did it.
+    if (change !== undefined && existsSync(change.file)) {
+      const database = options.files.databaseOf(change.file)!;
+      if (!(await this.#withCatalog(catalog => catalog.exists(database)))) return;
+    }
+    const onWait = (what: string): void => {
+      this.#waitsFor = what;
+      options.changed();
+    };
+    await importFiles({ ...options, signal: this.#closing.signal, onWait });
+    options.onReady();
+    const publisher = await publishFiles({ ...options, onChanged: error => this.#fileChanged(error) });
+    if (this.#closing.signal.aborted) return publisher.close();
+    this.publisher = publisher;
+    this.#change = undefined;
+    this.#suspension = null;
+    // Other machines would otherwise grant a lease that nobody can use.
+    await this.#synchronize().catch(() => {});
+  }
+
+  #fileChanged(change: FileChanged): void {
+    void this.publisher?.close().catch(() => {});
+    this.publisher = undefined;
+    this.#change = change;
+    if (this.#hasRun) this.#suspension = change.message;
+    this.#options.changed();
+  }
+
+  async #keepPolling(): Promise<never> {
+    for (; ; await this.#sleep(POLL_MS)) {
+      // Without a leader, nobody can start the application.
+      await this.#synchronize().catch(() => {});
+      await this.#findSharing().catch(() => {});
+      this.#options.changed();
+    }
+  }
+
+  /** Stores this machine's suspension, and reads those of the others. */
+  #synchronize(): Promise<void> {
+    const work = async (): Promise<void> => {
+      const suspension = this.#suspension;
+      if (suspension !== this.#stored) await this.#table!.setSuspension(suspension);
+      const { node } = this.#options;
+      const rows = await this.#table!.rows();
+      this.#stored = rows.find(({ address }) => address === node.address)?.suspension ?? null;
+      this.#others = rows.filter(({ address }) => address !== node.address && this.#options.isMember(address));
+    };
+    const done = this.#storing.then(work);
+    this.#storing = done.catch(() => {});
+    return done;
+  }
+
+  async #findSharing(): Promise<void> {
+    const others = this.#others.filter(({ application }) => application !== this.#options.application);
+    if (others.length === 0) this.#sharing = [];
+    if (others.length === 0 || performance.now() < this.#sharingMs) return;
+    const startMs = performance.now();
+    const replicated = await this.#withCatalog(catalog => catalog.replicated());
+    if (replicated.length > 0)
+      this.#sharingMs = startMs + Math.max(SHARING_MS, REST_FACTOR * (performance.now() - startMs));
+    const messages = others.flatMap(({ application, paths }) => {
+      const files = new ReplicatedFiles(paths.split(',').filter(Boolean));
+      const shared = replicated.map(({ database }) => database).filter(database => files.fileOf(database));
+      return shared.length === 0
+        ? []
+        : `the application "${application}" uses the database ${named(shared)} too. To keep their data apart, name the entries, as in --replicate blog=data/app.db`;
+    });
+    this.#sharing = [...new Set(messages)].map(message => ({ severity: 'warning', message }));
+  }
+
+  async #withCatalog<T>(work: (catalog: Catalog) => Promise<T>): Promise<T> {
+    const catalog = await Catalog.open(this.#options);
+    return work(catalog).finally(() => catalog.close());
+  }
+
+  /** Must be called before each start. If there is an obstacle, it is reported before this resolves. */
+  async beforeStart(): Promise<void> {
+    await this.#retrying(async () => Promise.all([this.publisher?.check(), this.#synchronize()]));
+    this.#options.changed();
+  }
+
+  /** Must be called before each start, so that the application finds its databases in their directories. */
+  reveal(): Promise<void> {
+    return this.#retrying(async () => this.publisher?.reveal());
+  }
+
+  /** Must be called when the command of the application is run. */
+  started(): void {
+    this.#hasRun = true;
+  }
+
+  /** Must be called after the application has ended, and before its lease is released, so that no other machine starts it. */
+  async ended(): Promise<void> {
+    await this.publisher?.check();
+    this.#hasRun = false;
+    if (this.#suspension !== this.#stored) await this.#synchronize();
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort();
+    await this.publisher?.close();
+    await this.#table?.close();
+  }
+}

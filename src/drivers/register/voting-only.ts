@@ -1,0 +1,51 @@
+/**
+ * The machines of the join list that only vote, so that no import waits for their files (design rules, "Importing files").
+ */
+
+import type { Client } from '../../client/index.ts';
+import { nodeHost } from '../../base/host/index.ts';
+import { CATALOG } from './catalog.ts';
+import type { FilesOptions } from './options.ts';
+
+type Connect = FilesOptions['connect'];
+
+export interface VotingOnly {
+  /** The address in the join list. */
+  readonly listed: string;
+  /** The address in the cluster's configuration. */
+  readonly address: string;
+}
+
+async function using<T>(connect: Connect, work: (client: Client) => Promise<T>): Promise<T> {
+  const client = await connect(CATALOG);
+  return work(client).finally(() => client.close({ timeoutMs: 0 }));
+}
+
+const exists = async (client: Client, table: string): Promise<boolean> =>
+  (await client.query('SELECT 1 FROM sqlite_schema WHERE name = ?', [table])).length > 0;
+
+/** Must be called only for a new cluster. In an older one, a node may be about to be switched to `run`, with its data. */
+export async function recordVotingOnly(connect: Connect, voters: readonly VotingOnly[]): Promise<void> {
+  if (voters.length === 0) return;
+  const sql = 'INSERT OR REPLACE INTO voting_only VALUES (?, ?)';
+  const inserts = voters.map(({ listed, address }) => ({ sql, parameters: [listed, address] }));
+  await using(connect, client =>
+    client.batch(['CREATE TABLE IF NOT EXISTS voting_only (listed TEXT PRIMARY KEY, address TEXT)', ...inserts]),
+  );
+}
+
+/** Returns one address for each machine that may have files. A DNS name can stand for several. */
+export async function machinesIn(connect: Connect, join: readonly string[]): Promise<string[]> {
+  const machines = new Set<string>();
+  for (const entry of join) {
+    const others = ((await nodeHost().serversAt(entry)) ?? []).filter(server => server !== entry);
+    for (const server of others.length > 0 ? others : [entry]) machines.add(server);
+  }
+  // A machine that has ever run a supervisor may have files.
+  const sql = 'SELECT listed FROM voting_only WHERE address NOT IN (SELECT address FROM machine)';
+  const voters = await using(connect, async client =>
+    (await exists(client, 'voting_only')) && (await exists(client, 'machine')) ? client.query<VotingOnly>(sql) : [],
+  );
+  for (const { listed } of voters) machines.delete(listed);
+  return [...machines];
+}

@@ -1,0 +1,263 @@
+/** A database with better-sqlite3's interface. */
+
+import { inspect } from 'node:util';
+import type { Row } from '../../../client/index.ts';
+import type { Definition, SqlValue } from '../connection.ts';
+import type { ClusterOptions } from '../cluster/options.ts';
+import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
+import type { LockSignal } from '../lock-signal.ts';
+import { narrowed } from '../change-watcher.ts';
+import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
+import { openConnection } from '../open.ts';
+import { backUp, type BackupOptions, type BackupProgress } from './backup.ts';
+import { aggregateOf, functionOf, tableOf } from './definitions.ts';
+import { SqliteError, translated, translatedError } from './error.ts';
+import { attachedName, booleanOption, optionsOf } from './options.ts';
+import { checkIdle, checkMayChange, checkNoIterators, checkOpen, checkReady, whileBusy, type State } from './state.ts';
+import { INTERNAL, Statement, type Use } from './statement.ts';
+import { transactional, type TransactionFunction } from './transaction.ts';
+
+const DEFAULT_TIMEOUT_MS = 5000;
+const MAX_TIMEOUT_MS = 2 ** 31 - 1;
+
+export interface DatabaseOptions extends ClusterOptions {
+  readonly readonly?: boolean;
+  /** Throws if the database does not exist in the cluster. */
+  readonly fileMustExist?: boolean;
+  /**
+   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. The wait for a
+   * leader is always at least 5,000 ms.
+   */
+  readonly timeout?: number;
+  /** Called with each statement before it runs. */
+  readonly verbose?: ((sql: string) => void) | null;
+}
+
+export interface PragmaOptions {
+  /** Whether to return the first value of the first row. */
+  readonly simple?: boolean;
+}
+
+/** `Buffer` if the application has Node's type declarations. */
+type OwnBuffer = typeof globalThis extends { Buffer: { from(text: string): infer Bytes } } ? Bytes : Uint8Array;
+
+interface OwnDefinition extends DefinitionOptions {
+  readonly safeIntegers?: boolean | undefined;
+}
+
+const isMemory = (name: string): boolean => name === '' || name === ':memory:';
+
+function timeoutOf(timeout: unknown): number {
+  if (!Number.isInteger(timeout) || (timeout as number) < 0)
+    throw new TypeError('timeout must be a number of milliseconds');
+  if ((timeout as number) > MAX_TIMEOUT_MS) throw new RangeError(`timeout must be at most ${MAX_TIMEOUT_MS}`);
+  return timeout as number;
+}
+
+/** `Parameters` is a tuple of positional parameters, or an object of named ones. */
+export type StatementOf<Parameters extends unknown[] | {}, Result> = Parameters extends unknown[]
+  ? Statement<Parameters, Result, Database>
+  : Statement<[Parameters], Result, Database>;
+
+export class Database {
+  static SqliteError: typeof SqliteError = SqliteError;
+  declare readonly name: string;
+  declare readonly memory: boolean;
+  declare readonly readonly: boolean;
+  declare readonly open: boolean;
+  declare readonly inTransaction: boolean;
+  readonly #state: State;
+
+  /** `name` is a path whose base name is the database name in the cluster, `:memory:`, or a SQLite file's contents. */
+  constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
+    const content = name instanceof Uint8Array ? name : undefined;
+    const given = content === undefined ? (name ?? '') : ':memory:';
+    if (typeof given !== 'string') throw new TypeError('the first argument must be a database name');
+    const checked = optionsOf(options);
+    if ('readOnly' in checked) throw new TypeError('the option is spelled "readonly"');
+    if ('memory' in checked) throw new TypeError('the "memory" option is not supported: use the name ":memory:"');
+    const file = given.trim();
+    const memory = isMemory(file);
+    const readonly = booleanOption(checked, 'readonly');
+    const mustExist = booleanOption(checked, 'fileMustExist');
+    const { timeout, verbose = null } = checked;
+    if (readonly && memory && content === undefined) throw new TypeError('a new in-memory database cannot be readonly');
+    const timeoutMs = 'timeout' in checked ? timeoutOf(timeout) : DEFAULT_TIMEOUT_MS;
+    if (verbose !== null && typeof verbose !== 'function')
+      throw new TypeError('the "verbose" option must be a function');
+    const connection = translated(() =>
+      openConnection(
+        file,
+        { content, isReadOnly: readonly, timeoutMs },
+        { ...(checked as ClusterOptions), isReadOnly: readonly, mustExist, timeoutMs },
+      ),
+    );
+    const state: State = {
+      connection,
+      log: (verbose as ((sql: string) => void) | null) ?? undefined,
+      ...{ isOpen: true, isBusy: false, iterators: 0, isUnsafe: false, bigints: false },
+    };
+    this.#state = state;
+    const read = (get: () => unknown): PropertyDescriptor => ({ get, enumerable: true });
+    Object.defineProperties(this, {
+      name: read(() => given),
+      open: read(() => state.isOpen),
+      inTransaction: read(() => state.isOpen && connection.inTransaction),
+      readonly: read(() => readonly),
+      memory: read(() => memory),
+    });
+  }
+
+  /** Prepares a statement. The type arguments describe its parameters and rows: `prepare<[number], User>(sql)`. */
+  prepare<Parameters extends unknown[] | {} = unknown[], Result = unknown>(
+    source: string,
+  ): StatementOf<Parameters, Result>;
+  /** This overload exists for `ReturnType<Database['prepare']>`, which uses the last signature. */
+  prepare(source: string): StatementOf<unknown[], unknown>;
+  prepare(source: string): StatementOf<unknown[], unknown> {
+    return this.#prepare(source, 'run');
+  }
+
+  #prepare(source: string, use: Use): StatementOf<unknown[], unknown> {
+    if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
+    return new Statement(INTERNAL, this.#state, this, source, use);
+  }
+
+  /** Runs all statements in a SQL string. */
+  exec(source: string): this {
+    if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
+    const state = this.#state;
+    checkReady(state);
+    checkMayChange(state);
+    whileBusy(state, () => state.connection.exec(source, state.log));
+    return this;
+  }
+
+  transaction<F extends (...values: never[]) => unknown>(work: F): TransactionFunction<F, this> {
+    checkOpen(this.#state);
+    return transactional(this, sql => void this.exec(sql), work);
+  }
+
+  /**
+   * Runs `work` under a distributed lock and returns its result. Waits for the lock without a timeout. If `work`
+   * returns a promise, the lock is held until it settles. If `work` declares a parameter, it receives a signal that it
+   * can poll to detect the loss of the lock.
+   */
+  lock<T>(name: string, work: (signal: LockSignal) => T): T;
+  lock<T>(name: string, work: () => T): T;
+  lock<T>(name: string, work: (signal: LockSignal) => T): T {
+    if (typeof name !== 'string' || name === '') throw new TypeError('lock() requires a name');
+    if (typeof work !== 'function') throw new TypeError('lock() requires a function');
+    checkReady(this.#state);
+    // Pass the signal only if `work` declares it, so that it does not override a default as in `migrate(dir = 'sql')`.
+    return translated(() => this.#state.connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
+  }
+
+  /**
+   * Emits a `change` event with the rows that each commit changes, on any instance. The feed has started when this
+   * method returns, and its events arrive through the event loop.
+   */
+  changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
+    const state = this.#state;
+    checkReady(state);
+    const value = (stored: SqlValue): unknown => {
+      if (stored instanceof Uint8Array) return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
+      return state.bigints ? stored : narrowed(stored);
+    };
+    return translated(() => state.connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
+  }
+
+  pragma(source: string, options?: PragmaOptions): unknown {
+    if (typeof source !== 'string') throw new TypeError('the PRAGMA must be a string');
+    const isSimple = booleanOption(optionsOf(options), 'simple');
+    const statement = this.#prepare(`PRAGMA ${source}`, 'pragma');
+    return isSimple ? statement.pluck().get() : statement.all();
+  }
+
+  /** Returns the EXPLAIN output for a statement. Its parameters do not need values. */
+  explain(source: string): Record<string, unknown>[] {
+    if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
+    return this.#prepare(`EXPLAIN ${source}`, 'explain').all() as Record<string, unknown>[];
+  }
+
+  function(name: string, call: ProgramFunction): this;
+  function(name: string, options: OwnDefinition, call: ProgramFunction): this;
+  function(name: string, ...given: unknown[]): this;
+  function(name: string, ...given: unknown[]): this {
+    return this.#define(functionOf(name, given, this.#state.bigints));
+  }
+
+  aggregate(name: string, options: OwnDefinition & ProgramAggregate): this {
+    return this.#define(aggregateOf(name, options, this.#state.bigints));
+  }
+
+  table(name: string, definition: object): this {
+    return this.#define(tableOf(name, definition, this.#state.bigints));
+  }
+
+  #define(definition: Definition): this {
+    const state = this.#state;
+    checkReady(state);
+    checkNoIterators(state);
+    whileBusy(state, () => state.connection.define(definition));
+    return this;
+  }
+
+  /** Returns the database as the contents of a SQLite file, in a Buffer. */
+  serialize(options?: { readonly attached?: string }): OwnBuffer {
+    const attached = attachedName(options);
+    const state = this.#state;
+    checkReady(state);
+    checkNoIterators(state);
+    const bytes = translated(() => state.connection.serialize(attached));
+    return Buffer.from(bytes.buffer as ArrayBuffer, bytes.byteOffset, bytes.length);
+  }
+
+  /**
+   * Writes the database to a file without blocking writers. `progress` is called before each step, and returns the
+   * number of pages to copy in that step.
+   */
+  async backup(file: string, options?: BackupOptions): Promise<BackupProgress> {
+    return backUp(this.#state, file, options);
+  }
+
+  loadExtension(_file: string): never {
+    throw new TypeError('extensions cannot be loaded: SQLite runs as WebAssembly');
+  }
+
+  defaultSafeIntegers(on: boolean = true): this {
+    if (typeof on !== 'boolean') throw new TypeError('the argument must be a boolean');
+    this.#state.bigints = on;
+    return this;
+  }
+
+  /** Allows writes during iteration. For in-memory databases, it also allows writes to SQLite's internal tables. */
+  unsafeMode(on: boolean = true): this {
+    if (typeof on !== 'boolean') throw new TypeError('the argument must be a boolean');
+    this.#state.isUnsafe = on;
+    this.#state.connection.setDefensive(!on);
+    return this;
+  }
+
+  close(): this {
+    const state = this.#state;
+    if (!state.isOpen) return this;
+    checkIdle(state);
+    checkNoIterators(state);
+    state.isOpen = false;
+    state.connection.close();
+    return this;
+  }
+}
+
+/** Provides the class name in the output of `inspect`. */
+function Inspected(): void {}
+Object.defineProperty(Inspected, 'name', { value: 'Database' });
+
+Object.defineProperty(Database.prototype, inspect.custom, {
+  value(this: Database) {
+    const { name, open, inTransaction, readonly, memory } = this;
+    const shown = Object.create({ constructor: Inspected }) as object;
+    return Object.assign(shown, { name, open, inTransaction, readonly, memory });
+  },
+});

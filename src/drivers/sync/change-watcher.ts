@@ -1,0 +1,66 @@
+/** The change feed of a synchronous database. The node's thread runs the feed (`thread/feed.ts`). */
+
+import { EventEmitter } from 'node:events';
+import type { MessagePort } from 'node:worker_threads';
+import type { Row, RowChange, Value } from '../../client/index.ts';
+import { feedOptionsDefect } from '../../protocol/feed-position.ts';
+import type { FeedMessage } from './cluster/messages.ts';
+import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
+import { SqlFailure, type SqlValue, type WatchFormat } from './connection.ts';
+
+/** Throws TypeError. */
+export function checkWatchOptions(options: WatchOptions): void {
+  if (typeof options !== 'object' || options === null || Array.isArray(options))
+    throw new TypeError("changes() takes an options object, such as { tables: ['item'] }");
+  const unknown = Object.keys(options).find(name => !['tables', 'after', 'initial'].includes(name));
+  const defect =
+    unknown === undefined
+      ? feedOptionsDefect(options)
+      : `unknown option "${unknown}": valid options are tables, after, initial`;
+  if (defect !== undefined) throw new TypeError(`changes(): ${defect}`);
+}
+
+export class Watcher extends EventEmitter implements ChangeWatcher {
+  readonly #port: MessagePort;
+  readonly #format: WatchFormat;
+  readonly #closed: () => void;
+  #isClosed = false;
+
+  constructor(port: MessagePort, format: WatchFormat, closed: () => void) {
+    super();
+    this.#port = port;
+    this.#format = format;
+    this.#closed = closed;
+    port.on('message', (message: FeedMessage) => this.#received(message));
+  }
+
+  #received(message: FeedMessage): void {
+    if (this.#isClosed) return;
+    if ('failed' in message) {
+      const { message: text, code, sqliteCode } = message.failed;
+      this.close();
+      this.emit('error', this.#format.error(new SqlFailure(text, code, sqliteCode)));
+      return;
+    }
+    this.#port.postMessage('taken');
+    const { event } = message;
+    this.emit('change', { ...event, changes: event.changes.map(change => this.#converted(change)) });
+  }
+
+  #converted({ table, kind, key, before, after }: RowChange): object {
+    const value = (stored: Value): unknown => this.#format.value(stored as SqlValue);
+    const row = (stored: Row | undefined): object | undefined =>
+      stored && Object.fromEntries(Object.entries(stored).map(([name, one]) => [name, value(one)]));
+    return { table, kind, key: key.map(value), before: row(before), after: row(after) };
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#port.close();
+    this.#closed();
+  }
+}
+
+/** Returns a number if it represents the integer exactly. */
+export const narrowed = (value: SqlValue): SqlValue =>
+  typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;

@@ -1,0 +1,163 @@
+/** The messages between the application and the node's thread. The synchronous driver blocks until each response arrives. */
+
+import type { MessagePort } from 'node:worker_threads';
+import type { ChangeEvent } from '../../../client/index.ts';
+import type { ShippedPages, OwnTransaction } from '../../../client/internal.ts';
+import type { HeldVersion } from '../../../core/in-process/index.ts';
+import type { Changes, Rows, SqlValue } from '../connection.ts';
+import type { Expiry } from '../lock-signal.ts';
+import type { WatchOptions } from '../watch-types.ts';
+import type { ThreadNodeOptions } from './options.ts';
+
+/** Indexes into the shared `signs` array. The first slot counts responses. */
+export const ANSWERS = 0;
+/** Incremented periodically while the node's thread is alive. */
+export const PULSE = 1;
+/** Set to 1 when the node's thread has exited. */
+export const ENDED = 2;
+/** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
+export const WORK = 3;
+/** The id of the handle whose statement last incremented `WORK`. */
+export const WORKER = 4;
+
+export interface Start {
+  readonly kind: 'start';
+  readonly options: ThreadNodeOptions;
+  readonly answers: MessagePort;
+  readonly signs: Int32Array;
+}
+
+export interface Opening {
+  readonly database: string;
+  /** How long a statement waits for a lock. The wait for a leader is always at least 5 s. */
+  readonly timeoutMs: number;
+  readonly isReadOnly: boolean;
+  /** The handle serves the API of the `sqlite3` package, so the leader runs all its statements. */
+  readonly isAsync?: boolean;
+}
+
+export interface Begun extends HeldVersion {
+  readonly counters: OwnTransaction['counters'];
+}
+
+/** A table, index, trigger or view. */
+export interface SchemaObject {
+  readonly sql: string;
+  readonly isTemporary: boolean;
+}
+
+/** Selects the columns of `SchemaObject`. */
+export const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
+  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
+
+export interface Batch {
+  readonly rows: SqlValue[][];
+  readonly isLast: boolean;
+}
+
+export interface FirstBatch extends Batch {
+  readonly cursor: number;
+  readonly names: readonly string[];
+}
+
+/** The requests that the application can send, and their results. `id` identifies an open handle. */
+export interface Calls {
+  start(): void;
+  open(opening: Opening): number;
+  schema(id: number): SchemaObject[];
+  run(id: number, sql: string, values: readonly SqlValue[]): Changes;
+  rows(id: number, sql: string, values: readonly SqlValue[], limit: number): Rows;
+  /** Starts reading rows in batches. Several cursors can be open at once. */
+  iterate(id: number, sql: string, values: readonly SqlValue[]): FirstBatch;
+  more(id: number, cursor: number): Batch;
+  stop(id: number, cursor: number): void;
+  script(id: number, sql: string): void;
+  /** Makes a replica available in this process, so that statements can call user functions. */
+  ensureReplica(id: number): void;
+  /** Waits until the replica has everything committed so far. If that fails, the replica counts as behind. */
+  refresh(id: number): void;
+  setLockTimeout(id: number, timeoutMs: number): void;
+  /**
+   * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
+   * but the leader must run its statements. If the replica is known to be stalled, the call waits for it only when
+   * `needsReplica` is set.
+   */
+  begin(id: number, needsReplica: boolean): Begun | undefined;
+  /** Commits a transaction that ran in the application's thread. */
+  commit(id: number, shipped: ShippedPages): void;
+  /**
+   * Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK.
+   */
+  rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
+  /** Blocks other writers and waits until the local replica has caught up. */
+  blockWriters(id: number): void;
+  unblockWriters(id: number): void;
+  /** Acquires a distributed lock. */
+  lock(id: number, name: string, expiry: Expiry): void;
+  unlock(id: number, name: string): void;
+  /** Returns a database as a SQLite file, without uncommitted changes. */
+  file(id: number, database: string): Uint8Array;
+  /** Starts a change feed, whose events arrive at `port` as `FeedMessage`. The application acknowledges each one. */
+  watch(id: number, options: WatchOptions, port: MessagePort): void;
+  /** Writes the committed database to a new file. */
+  export(id: number, path: string): void;
+  close(id: number): void;
+  /** Transfers leadership, then stops the node. */
+  end(): void;
+}
+
+export interface Request {
+  readonly kind: 'call';
+  readonly method: keyof Calls;
+  readonly values: readonly unknown[];
+  /** Set if the application does not block. The response is then an ordinary message with the same number. */
+  readonly number?: number;
+}
+
+export interface Response {
+  readonly number: number;
+  readonly answer: Answer;
+}
+
+/** Gives the application's thread direct read access to a database. This message has no response. */
+export interface Share {
+  readonly kind: 'share';
+  readonly database: string;
+  readonly port: MessagePort;
+}
+
+/**
+ * Signals that the application has finished starting up and returned to its event loop. This message has no response.
+ */
+export interface Started {
+  readonly kind: 'started';
+}
+
+/** The error from a failed call. */
+export interface Failed {
+  readonly message: string;
+  readonly code: string;
+  readonly sqliteCode: number | undefined;
+  readonly committed: boolean | 'unknown' | undefined;
+  readonly isWithoutLeader: boolean;
+}
+
+/** A message that the application's thread prints while it is blocked. */
+export interface Notice {
+  readonly notice: string;
+}
+
+export interface Answer {
+  readonly value: unknown;
+  readonly failed: Failed | undefined;
+  /** Whether the handle has an open transaction. */
+  readonly inTransaction: boolean;
+  /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
+  readonly isBehind: boolean;
+  /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
+  readonly isLeaderOld: boolean;
+  /** Whether the call may have committed something. */
+  readonly hasCommitted?: boolean;
+}
+
+export type FeedMessage = { readonly event: ChangeEvent } | { readonly failed: Failed };

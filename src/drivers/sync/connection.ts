@@ -1,0 +1,183 @@
+/**
+ * The synchronous connection behind both APIs, better-sqlite3 and node:sqlite. It has two implementations: one for
+ * databases in this thread's memory (`plain`), and one for replicated databases (`cluster`).
+ */
+
+import { writeFile } from 'node:fs/promises';
+import { quoteName } from '../../base/sql/quote.ts';
+import { sqliteCodeName } from '../../base/lib/errors.ts';
+import type { LockSignal } from './lock-signal.ts';
+import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
+
+export type SqlValue = null | number | bigint | string | Uint8Array;
+
+/** The origin of a result column. */
+export interface ColumnOrigin {
+  readonly name: string;
+  readonly column: string | null;
+  readonly table: string | null;
+  readonly database: string | null;
+  /** The declared type. */
+  readonly type: string | null;
+}
+
+export interface Compiled {
+  readonly sql: string;
+  /** Whether the statement is read-only. As in SQLite, this includes BEGIN and COMMIT. */
+  readonly isReadOnly: boolean;
+  readonly returnsRows: boolean;
+  /** The parameter names, including their prefixes, in index order. */
+  readonly parameters: readonly (string | undefined)[];
+  /** Returns the columns according to the current schema. */
+  columns(): readonly ColumnOrigin[];
+  /** Returns the SQL with its parameters replaced by values. */
+  expanded(values: readonly SqlValue[]): string;
+}
+
+export interface Rows {
+  readonly names: readonly string[];
+  readonly rows: SqlValue[][];
+}
+
+/** An exception thrown by a user function. */
+export interface Thrown {
+  readonly error: unknown;
+}
+
+/** The rows that a read produced before it finished or failed. */
+export interface PartialRows extends Rows {
+  readonly thrown?: Thrown | undefined;
+}
+
+export interface Changes {
+  /** The number of rows that this statement changed. */
+  readonly changes: number;
+  /** The number of rows that the last INSERT, UPDATE or DELETE changed. */
+  readonly latestChanges: number;
+  readonly lastInsertRowid: bigint;
+}
+
+/** Returns rows one at a time. */
+export interface Cursor {
+  /** Available after the first call to `next`. */
+  readonly names: readonly string[];
+  /** Returns undefined after the last row. */
+  next(): SqlValue[] | undefined;
+  close(): void;
+}
+
+export interface FunctionOptions {
+  readonly name: string;
+  /** -1 means any number of arguments. */
+  readonly argumentCount: number;
+  readonly isDeterministic: boolean;
+  readonly isDirectOnly: boolean;
+  /** Whether integers arrive as bigints. */
+  readonly bigints: boolean;
+  /** The start of the error message for a result that SQLite cannot store. */
+  readonly returned: string;
+}
+
+export interface UserFunction extends FunctionOptions {
+  readonly call: (...values: SqlValue[]) => unknown;
+}
+
+export interface UserAggregate extends FunctionOptions {
+  start(): unknown;
+  step(state: unknown, ...values: SqlValue[]): unknown;
+  readonly inverse: ((state: unknown, ...values: SqlValue[]) => unknown) | undefined;
+  result(state: unknown): unknown;
+}
+
+/** A virtual table whose rows come from a generator. */
+export interface TableDefinition {
+  readonly columns: readonly string[];
+  /** Hidden columns, which receive the arguments of a call such as `table(1, 2)`. */
+  readonly parameters: readonly string[];
+  readonly isDirectOnly: boolean;
+  readonly bigints: boolean;
+  /** Each row contains the column values but not the parameters. */
+  rows(...values: SqlValue[]): Iterator<readonly unknown[]>;
+}
+
+/** A virtual table module. */
+export interface UserModule {
+  readonly name: string;
+  /** Whether the table exists implicitly and cannot be created with CREATE VIRTUAL TABLE. */
+  readonly isEponymous: boolean;
+  make(...names: string[]): TableDefinition;
+}
+
+export type Definition = UserFunction | UserAggregate | UserModule;
+
+/**
+ * Integers are returned as numbers if they fit exactly, and as bigints otherwise. With `bigints`, they are always
+ * bigints. Methods throw SqlFailure, or rethrow a user function's exception.
+ */
+export interface SyncConnection {
+  readonly inTransaction: boolean;
+  /** Throws RangeError unless `sql` is exactly one statement. */
+  compile(sql: string): Compiled;
+  run(statement: Compiled, values: readonly SqlValue[]): Changes;
+  /** Returns up to `limit` rows. */
+  rows(statement: Compiled, values: readonly SqlValue[], bigints: boolean, limit: number): Rows;
+  cursor(statement: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor;
+  /** Runs all statements in `sql`. Calls `log` before each one. */
+  exec(sql: string, log?: (sql: string) => void): void;
+  define(definition: Definition): void;
+  /** Returns the database as a file. */
+  serialize(schema: string): Uint8Array;
+  /** Runs `work` under a distributed lock. */
+  locked<T>(name: string, work: (signal: LockSignal) => T): T;
+  /** Returns once the feed has started. */
+  watch(options: WatchOptions, format: WatchFormat): ChangeWatcher;
+  /** In defensive mode, statements cannot write to SQLite's internal tables. */
+  setDefensive(isOn: boolean): void;
+  close(): void;
+}
+
+/** How an API presents the values and errors of a change feed. */
+export interface WatchFormat {
+  readonly value: (value: SqlValue) => unknown;
+  readonly error: (failure: SqlFailure) => unknown;
+}
+
+/** Writes a database to a file. Resolves with the number of pages. */
+export async function writeBackup(connection: SyncConnection, schema: string, file: string): Promise<number> {
+  const bytes = connection.serialize(schema);
+  await writeFile(file, bytes);
+  if (bytes.length < 18) return 0;
+  const pageSize = new DataView(bytes.buffer, bytes.byteOffset).getUint16(16);
+  return bytes.length / (pageSize === 1 ? 65_536 : pageSize);
+}
+
+export function pageCountOf(connection: SyncConnection, schema: string): number {
+  const statement = connection.compile(`PRAGMA ${quoteName(schema)}.page_count`);
+  return connection.rows(statement, [], false, 1).rows[0]![0] as number;
+}
+
+/** An error from SQLite or from the cluster. */
+export class SqlFailure extends Error {
+  /** The extended result code, or undefined if SQLite has no code for this error. */
+  readonly sqliteCode: number | undefined;
+  /** The name of the result code, or `DQLITE_OUTCOME_UNKNOWN`. */
+  readonly code: string;
+  readonly committed: boolean | 'unknown' | undefined;
+
+  constructor(message: string, code: string, sqliteCode: number | undefined, committed?: boolean | 'unknown') {
+    super(message);
+    this.code = code;
+    this.sqliteCode = sqliteCode;
+    this.committed = committed;
+  }
+}
+
+/** Returns an error with one of SQLite's extended result codes. */
+export const sqliteFailure = (code: number, message: string, committed?: boolean): SqlFailure =>
+  new SqlFailure(message, sqliteCodeName(code) ?? `UNKNOWN_SQLITE_ERROR_${code}`, code, committed);
+
+export const isPromise = (result: unknown): boolean =>
+  typeof (result as { readonly then?: unknown } | null | undefined)?.then === 'function';
+
+export const NO_STATEMENT = 'the SQL string contains no statement';
+export const SEVERAL_STATEMENTS = 'the SQL string contains more than one statement: use exec() to run several';

@@ -1,0 +1,243 @@
+/** The API of the `libsql` package for replicated paths. `@libsql/client` uses it for `file:` URLs. */
+
+import { SQLITE_ERROR, SQLITE_READONLY } from '../../../base/lib/sqlite-codes.ts';
+import { transactional } from '../better-sqlite3/transaction.ts';
+import {
+  SqlFailure,
+  sqliteFailure,
+  type ColumnOrigin,
+  type Compiled,
+  type SqlValue,
+  type SyncConnection,
+} from '../connection.ts';
+import { openConnection } from '../open.ts';
+
+/** Only libSQL has this statement. An optimistic transaction is like it: it has a snapshot and takes no lock. */
+const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
+
+/** Explains the failure of a statement. A match alone rejects nothing. */
+const LIBSQL_ONLY =
+  /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|REGEXP|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
+
+/** Runs `work`, which compiles `sql`. */
+function explained<T>(sql: string, work: () => T): T {
+  try {
+    return work();
+  } catch (error) {
+    const isUnknown =
+      error instanceof SqlFailure &&
+      /syntax error|no such function|no such table: vector|unknown table option/.test(error.message);
+    const feature = isUnknown ? LIBSQL_ONLY.exec(sql)?.[0] : undefined;
+    if (!isUnknown || feature === undefined) throw error;
+    throw sqliteFailure(SQLITE_ERROR, `${error.message}. ${unsupported(`libSQL's ${feature}`).message}`);
+  }
+}
+
+export type ErrorClass = new (message: string, code: string, rawCode: number | undefined) => Error;
+
+export interface Options {
+  readonly database: string;
+  /** The package's own class, because its callers test for it. */
+  readonly SqliteError: ErrorClass;
+  readonly timeout?: number | undefined;
+  readonly syncUrl?: string | undefined;
+  readonly encryptionKey?: string | undefined;
+}
+
+interface State {
+  readonly connection: SyncConnection;
+  /** Runs `work` on an open database, and converts its errors. */
+  call<T>(work: () => T): T;
+  bigints: boolean;
+  /** Whether the latest transaction began with READONLY. */
+  isReadOnly: boolean;
+}
+
+const unsupported = (feature: string): Error =>
+  new Error(
+    `${feature} is not supported for a database that dqlite-node replicates: declare the file as local to use it`,
+  );
+
+function valueOf(value: unknown): SqlValue {
+  if (value === null || value === undefined) return null;
+  if (typeof value === 'number' || typeof value === 'string') return value;
+  if (typeof value === 'bigint' && BigInt.asIntN(64, value) === value) return value;
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
+  throw new TypeError('SQLite3 can only bind numbers, strings, bigints, buffers, and null');
+}
+
+class Statement {
+  readonly #state: State;
+  readonly #compiled: Compiled;
+  readonly #beginsReadOnly: boolean;
+  #bigints: boolean;
+  #isRaw = false;
+  #isPlucked = false;
+
+  constructor(state: State, sql: string) {
+    this.#state = state;
+    this.#beginsReadOnly = BEGIN_READONLY.test(sql);
+    this.#compiled = state.call(() =>
+      explained(sql, () => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql)),
+    );
+    this.#bigints = state.bigints;
+  }
+
+  get reader(): boolean {
+    return this.#compiled.returnsRows;
+  }
+
+  raw(on = true): this {
+    if (!this.reader) throw new TypeError('The raw() method is only for statements that return data');
+    this.#isRaw = on;
+    return this;
+  }
+
+  pluck(on = true): this {
+    this.#isPlucked = on;
+    return this;
+  }
+
+  safeIntegers(on = true): this {
+    this.#bigints = on;
+    return this;
+  }
+
+  columns(): ColumnOrigin[] {
+    return this.#state.call(() => [...this.#compiled.columns()]);
+  }
+
+  /** As in libSQL, a list also binds named parameters, and a parameter without a value is NULL. */
+  #execute<T>(given: readonly unknown[], work: (values: SqlValue[]) => T): T {
+    const state = this.#state;
+    const [first] = given;
+    const isNamed =
+      given.length === 1 &&
+      typeof first === 'object' &&
+      first !== null &&
+      !Array.isArray(first) &&
+      !ArrayBuffer.isView(first);
+    const list = given.flat();
+    const values = this.#compiled.parameters.map((name, i) =>
+      valueOf(isNamed ? name && Object.getOwnPropertyDescriptor(first, name.slice(1))?.value : list[i]),
+    );
+    return state.call(() => {
+      if (state.isReadOnly && !this.#compiled.isReadOnly)
+        throw sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');
+      return work(values);
+    });
+  }
+
+  run(...given: unknown[]): { changes: number; lastInsertRowid: number | bigint } {
+    const state = this.#state;
+    return this.#execute(given, values => {
+      if (this.#beginsReadOnly) {
+        state.connection.exec('BEGIN CONCURRENT');
+        state.isReadOnly = true;
+        return { changes: 0, lastInsertRowid: 0 };
+      }
+      const { changes, lastInsertRowid } = state.connection.run(this.#compiled, values);
+      return { changes, lastInsertRowid: this.#bigints ? lastInsertRowid : Number(lastInsertRowid) };
+    });
+  }
+
+  get(...given: unknown[]): unknown {
+    return this.#rows(given, 1)[0];
+  }
+
+  all(...given: unknown[]): unknown[] {
+    const rows = this.#rows(given, Infinity);
+    return this.#isPlucked ? rows.map(row => Object.values(row)[0] as unknown) : rows;
+  }
+
+  iterate(...given: unknown[]): IterableIterator<unknown> {
+    return this.#rows(given, Infinity).values();
+  }
+
+  #rows(given: readonly unknown[], limit: number): object[] {
+    if (!this.reader) {
+      this.run(...given);
+      return [];
+    }
+    const { connection } = this.#state;
+    const { names, rows } = this.#execute(given, values =>
+      connection.rows(this.#compiled, values, this.#bigints, limit),
+    );
+    const convert = (value: SqlValue): unknown => {
+      if (typeof value === 'bigint' && !this.#bigints) return Number(value);
+      // The client returns the whole ArrayBuffer, so each value needs its own.
+      return value instanceof Uint8Array ? Buffer.from(new Uint8Array(value).buffer) : value;
+    };
+    return rows.map(row =>
+      this.#isRaw ? row.map(convert) : Object.fromEntries(names.map((name, i) => [name, convert(row[i]!)])),
+    );
+  }
+}
+
+export class Database {
+  open = true;
+  readonly memory = false;
+  readonly readonly = false;
+  readonly name = '';
+  readonly #state: State;
+
+  constructor(file: string, { database, SqliteError, timeout = 0, syncUrl, encryptionKey }: Options) {
+    if (syncUrl) throw unsupported('syncUrl');
+    if (encryptionKey) throw unsupported('encryptionKey');
+    const translated = <T>(work: () => T): T => {
+      try {
+        return work();
+      } catch (error) {
+        throw error instanceof SqlFailure ? new SqliteError(error.message, error.code, error.sqliteCode) : error;
+      }
+    };
+    const opening = { database, isPublished: true, isReadOnly: false, mustExist: false, timeoutMs: timeout };
+    const connection = translated(() => openConnection(file, {}, opening));
+    const call = <T>(work: () => T): T => {
+      if (!this.open) throw new TypeError('The database connection is not open');
+      this.#state.isReadOnly &&= connection.inTransaction;
+      return translated(work);
+    };
+    this.#state = { connection, call, bigints: false, isReadOnly: false };
+    // The real class has this property on its instances.
+    Object.defineProperty(this, 'inTransaction', { get: () => this.open && connection.inTransaction });
+  }
+
+  declare readonly inTransaction: boolean;
+
+  prepare(sql: string): Statement {
+    return new Statement(this.#state, sql);
+  }
+
+  exec(sql: string): void {
+    const state = this.#state;
+    if (BEGIN_READONLY.test(sql)) this.prepare(sql).run();
+    else state.call(() => explained(sql, () => state.connection.exec(sql)));
+  }
+
+  pragma(source: string, options?: { readonly simple?: boolean }): unknown {
+    const statement = this.prepare(`PRAGMA ${source}`);
+    return options?.simple === true ? statement.get() : statement.all();
+  }
+
+  transaction(work: (...values: never[]) => unknown): unknown {
+    return transactional(this, sql => this.exec(sql), work);
+  }
+
+  defaultSafeIntegers(on = true): this {
+    this.#state.bigints = on;
+    return this;
+  }
+
+  close(): void {
+    if (this.open) this.#state.connection.close();
+    this.open = false;
+  }
+}
+
+for (const name of ['sync', 'syncUntil', 'maxWriteReplicationIndex', 'authorizer', 'loadExtension', 'interrupt']) {
+  const value = (): never => {
+    throw unsupported(`${name}()`);
+  };
+  Object.defineProperty(Database.prototype, name, { value, writable: true, configurable: true });
+}

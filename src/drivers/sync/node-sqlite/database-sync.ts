@@ -1,0 +1,238 @@
+/** A database with the interface of node:sqlite. */
+
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { Row } from '../../../client/index.ts';
+import { nextTurn } from '../../../base/host/index.ts';
+import type { ClusterOptions } from '../cluster/options.ts';
+import { statementsOf } from '../cluster/script.ts';
+import { NO_STATEMENT, pageCountOf, writeBackup, type SqlValue, type SyncConnection } from '../connection.ts';
+import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../definition-types.ts';
+import { locationOf } from '../location.ts';
+import { narrowed } from '../change-watcher.ts';
+import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
+import { openConnection } from '../open.ts';
+import { aggregateOf, functionOf } from './definitions.ts';
+import { codedError, translated, translatedError, wrongState, wrongType } from './errors.ts';
+import { INTERNAL, StatementSync, type StatementOptions } from './statement-sync.ts';
+import { TagStore } from './tag-store.ts';
+
+const DEFAULT_TIMEOUT_MS = 5000;
+
+export interface DatabaseSyncOptions extends ClusterOptions, StatementOptions {
+  /** Whether the constructor opens the database. Default true. */
+  readonly open?: boolean;
+  readonly readOnly?: boolean;
+  /**
+   * How long a statement waits for the write lock, in milliseconds. 0 means no wait. Default 5,000. The wait for a
+   * leader is always at least 5,000 ms.
+   */
+  readonly timeout?: number;
+  /** Default true. */
+  readonly enableForeignKeyConstraints?: boolean;
+  /** Applies only to in-memory databases. */
+  readonly enableDoubleQuotedStringLiterals?: boolean;
+  /** Whether writes to SQLite's internal tables are blocked. Default true. */
+  readonly defensive?: boolean;
+  /** SQLite's run-time limits, such as `length`. Supported only for in-memory databases. */
+  readonly limits?: Readonly<Record<string, number | undefined>>;
+}
+
+interface OwnDefinition extends DefinitionOptions {
+  readonly useBigIntArguments?: boolean | undefined;
+}
+
+function nameOf(location: unknown): string {
+  if (typeof location === 'string' && !location.includes('\0')) return location;
+  if (location instanceof Uint8Array && !location.includes(0)) return Buffer.from(location).toString();
+  if (location instanceof URL) return fileURLToPath(location);
+  throw wrongType('the first argument must be a database name: a string, a Uint8Array or a file URL');
+}
+
+/** Lets `backup`, which is not a method, reach the private connection. */
+const connections = new WeakMap<object, () => SyncConnection>();
+
+export class DatabaseSync {
+  readonly #location: string;
+  readonly #options: DatabaseSyncOptions;
+  #connection: SyncConnection | undefined = undefined;
+  /** The absolute path of the copy that the register hook keeps. */
+  #file: string | null = null;
+
+  /** `location` is `:memory:`, or a path whose base name is the database name in the cluster. */
+  constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
+    // A URL can have parameters, such as `mode=ro`.
+    this.#location = location instanceof URL && location.search !== '' ? location.href : nameOf(location);
+    if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
+    if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();
+    this.#options = options;
+    // Libraries recognize node:sqlite by this property.
+    Object.defineProperty(this, Symbol.for('sqlite-type'), { value: 'node:sqlite' });
+    connections.set(this, () => this.#opened());
+    if (options.open !== false) this.open();
+  }
+
+  get isOpen(): boolean {
+    return this.#connection !== undefined;
+  }
+
+  get isTransaction(): boolean {
+    return this.#opened().inTransaction;
+  }
+
+  #opened(): SyncConnection {
+    if (this.#connection === undefined) throw wrongState('the database is not open');
+    return this.#connection;
+  }
+
+  open(): void {
+    if (this.#connection !== undefined) throw wrongState('the database is already open');
+    const { readOnly = false, timeout = DEFAULT_TIMEOUT_MS, defensive = true, limits } = this.#options;
+    const { enableForeignKeyConstraints: foreignKeys = true, enableDoubleQuotedStringLiterals } = this.#options;
+    if (limits !== undefined && translated(() => locationOf(this.#location)).file !== undefined) {
+      throw missing('the "limits" option', 'a cluster uses the limits configured on its nodes');
+    }
+    if (!Number.isInteger(timeout)) throw wrongType('the "timeout" option must be an integer number of milliseconds');
+    const doubleQuotedStrings = enableDoubleQuotedStringLiterals === true;
+    this.#connection = translated(() =>
+      openConnection(
+        this.#location,
+        { doubleQuotedStrings, limits },
+        { ...this.#options, isReadOnly: readOnly, mustExist: false, timeoutMs: Math.max(timeout, 0) },
+      ),
+    );
+    if (this.#options.isPublished === true) this.#file = path.resolve(locationOf(this.#location).file!);
+    if (!foreignKeys) this.exec('PRAGMA foreign_keys = OFF');
+    if (!defensive) this.#connection.setDefensive(false);
+  }
+
+  close(): void {
+    this.#opened().close();
+    this.#connection = undefined;
+  }
+
+  [Symbol.dispose](): void {
+    if (this.isOpen) this.close();
+  }
+
+  exec(sql: string): void {
+    const connection = this.#opened();
+    if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
+    translated(() => connection.exec(sql));
+  }
+
+  /**
+   * Emits a `change` event with the rows that each commit changes, on any instance. The feed has started when this
+   * method returns, and its events arrive through the event loop.
+   */
+  changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
+    const connection = this.#opened();
+    const value = (stored: SqlValue): unknown => (this.#options.readBigInts === true ? stored : narrowed(stored));
+    return translated(() => connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
+  }
+
+  /** If `sql` contains several statements, only the first is prepared. */
+  prepare(sql: string, options: StatementOptions = {}): StatementSync {
+    const connection = this.#opened();
+    if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
+    const first = statementsOf(sql)[0]?.text;
+    if (first === undefined) throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', NO_STATEMENT);
+    const compiled = translated(() => connection.compile(first));
+    const isCurrent = (): SyncConnection => {
+      if (this.#opened() !== connection) throw wrongState('the database was closed after the statement was prepared');
+      return connection;
+    };
+    return new StatementSync(INTERNAL, isCurrent, compiled, { ...this.#options, ...options });
+  }
+
+  /** Creates a statement cache for tagged templates: `` store.get`SELECT * FROM user WHERE id = ${id}` ``. */
+  createTagStore(capacity: number = 1000): TagStore {
+    this.#opened();
+    return new TagStore(this, capacity);
+  }
+
+  function(name: string, call: ProgramFunction): void;
+  function(name: string, options: OwnDefinition, call: ProgramFunction): void;
+  function(name: string, ...given: unknown[]): void;
+  function(name: string, ...given: unknown[]): void {
+    translated(() => this.#opened().define(functionOf(name, given)));
+  }
+
+  aggregate(name: string, options: OwnDefinition & ProgramAggregate): void {
+    translated(() => this.#opened().define(aggregateOf(name, options)));
+  }
+
+  /** Returns null, because databases have no file. With `dqlite-node/register`, returns the replicated path. */
+  location(schema: string = 'main'): string | null {
+    this.#opened();
+    return schema === 'main' ? this.#file : null;
+  }
+
+  serialize(schema: string = 'main'): Uint8Array {
+    const connection = this.#opened();
+    return translated(() => connection.serialize(schema));
+  }
+
+  enableDefensive(on: boolean): void {
+    this.#opened().setDefensive(on);
+  }
+
+  enableLoadExtension(on: boolean): void {
+    if (on) throw noExtensions();
+  }
+
+  loadExtension(_file: string): never {
+    throw noExtensions();
+  }
+
+  setAuthorizer(_callback: unknown): never {
+    throw missing('setAuthorizer()', 'statements run on the leader, which cannot call back into this application');
+  }
+
+  deserialize(_content: unknown): never {
+    throw missing('deserialize()', 'load the file with "dqlite-node import"');
+  }
+
+  createSession(_options?: unknown): never {
+    throw missing('createSession()', 'the driver does not support changesets');
+  }
+
+  applyChangeset(_changes: unknown): never {
+    throw missing('applyChangeset()', 'the driver does not support changesets');
+  }
+}
+
+const missing = (name: string, reason: string): Error =>
+  codedError(Error, 'ERR_METHOD_NOT_IMPLEMENTED', `${name} is not supported: ${reason}`);
+
+const noExtensions = (): Error => missing('loading extensions', 'SQLite runs as WebAssembly');
+
+/** Writes a database to a file without blocking writers. Resolves with the number of pages. */
+export async function backup(
+  source: DatabaseSync,
+  file: string | Uint8Array | URL,
+  options: {
+    readonly source?: string;
+    /** The number of pages between calls of `progress`. Default 100. */
+    readonly rate?: number;
+    /** Cancels the backup if it throws. The file is written after the last call. */
+    readonly progress?: (state: { readonly totalPages: number; readonly remainingPages: number }) => void;
+  } = {},
+): Promise<number> {
+  const connection = connections.get(source);
+  if (connection === undefined) throw wrongType('the first argument must be a DatabaseSync');
+  const { source: schema = 'main', rate = 100, progress } = options;
+  const target = path.resolve(nameOf(file));
+  try {
+    if (typeof progress === 'function' && rate >= 1) {
+      const totalPages = pageCountOf(connection(), schema);
+      for (let remainingPages = totalPages - rate; remainingPages > 0; remainingPages -= rate) {
+        await nextTurn();
+        progress({ totalPages, remainingPages });
+      }
+    }
+    return await writeBackup(connection(), schema, target);
+  } catch (error) {
+    throw translatedError(error);
+  }
+}

@@ -1,0 +1,89 @@
+/** Validates the arguments of `function` and `aggregate`. */
+
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import {
+  sqliteFailure,
+  type FunctionOptions,
+  type SqlValue,
+  type UserAggregate,
+  type UserFunction,
+} from '../connection.ts';
+import { codedError, wrongType } from './errors.ts';
+
+type Call = UserFunction['call'];
+type Options = Readonly<Record<string, unknown>>;
+
+function flag(options: Options, name: string): boolean {
+  const value = options[name] ?? false;
+  if (typeof value !== 'boolean') throw wrongType(`the "${name}" option must be a boolean`);
+  return value;
+}
+
+function optionsFor(name: unknown, options: unknown, count: () => number): FunctionOptions {
+  if (typeof name !== 'string') throw wrongType('the function name must be a string');
+  if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
+  const checked = options as Options;
+  return {
+    name,
+    argumentCount: flag(checked, 'varargs') ? -1 : count(),
+    isDeterministic: flag(checked, 'deterministic'),
+    isDirectOnly: flag(checked, 'directOnly'),
+    bigints: flag(checked, 'useBigIntArguments'),
+    returned: `the function ${name}() returned`,
+  };
+}
+
+/** Without `useBigIntArguments`, integers outside the safe range are rejected. */
+function checkArguments(values: readonly unknown[], { bigints, name }: FunctionOptions): void {
+  const large = bigints ? undefined : values.find(value => typeof value === 'bigint');
+  if (large === undefined) return;
+  const message = `an argument of ${name}() is ${String(large)}, which does not fit in a number: use useBigIntArguments`;
+  throw codedError(RangeError, 'ERR_OUT_OF_RANGE', message);
+}
+
+function checkResult(value: unknown, { returned }: FunctionOptions): unknown {
+  if (value === null || ['undefined', 'number', 'string', 'bigint'].includes(typeof value)) return value;
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  const what = value instanceof Promise ? 'a promise' : `a ${typeof value}`;
+  throw sqliteFailure(SQLITE_ERROR, `${returned} ${what}, which SQLite cannot store`);
+}
+
+export function functionOf(name: unknown, given: readonly unknown[]): UserFunction {
+  const [options, call] = given.length > 1 ? given : [{}, given[0]];
+  if (typeof call !== 'function') throw wrongType('the last argument of function() must be a function');
+  const checked = optionsFor(name, options, () => call.length);
+  return {
+    ...checked,
+    call: (...values) => {
+      checkArguments(values, checked);
+      return checkResult((call as Call)(...values), checked);
+    },
+  };
+}
+
+export function aggregateOf(name: unknown, given: unknown): UserAggregate {
+  if (typeof given !== 'object' || given === null) throw wrongType('options must be an object');
+  const { start, step, result, inverse } = given as Options;
+  if (start === undefined) throw wrongType('an aggregate requires the "start" option');
+  if (typeof step !== 'function') throw wrongType('the "step" option must be a function');
+  for (const [option, value] of Object.entries({ result, inverse })) {
+    if (value !== undefined && typeof value !== 'function')
+      throw wrongType(`the "${option}" option must be a function`);
+  }
+  // The first argument is the accumulator.
+  const options = optionsFor(name, given, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);
+  const call =
+    (method: unknown) =>
+    (state: unknown, ...values: SqlValue[]) => {
+      checkArguments(values, options);
+      return (method as (state: unknown, ...values: SqlValue[]) => unknown)(state, ...values);
+    };
+  return {
+    ...options,
+    start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
+    step: call(step),
+    inverse: inverse === undefined ? undefined : call(inverse),
+    result: value =>
+      checkResult(result === undefined ? value : (result as (value: unknown) => unknown)(value), options),
+  };
+}

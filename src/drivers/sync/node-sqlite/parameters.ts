@@ -1,0 +1,77 @@
+/** Puts the arguments of a statement into the order of its parameters, as node:sqlite does. */
+
+import { isAnyArrayBuffer } from 'node:util/types';
+import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
+import { sqliteFailure, type SqlValue } from '../connection.ts';
+import { codedError, wrongState, wrongType } from './errors.ts';
+
+interface NamingRules {
+  /** Whether `{ a: 1 }` stands for `:a`, `@a` and `$a`. */
+  readonly allowBareNamedParameters?: boolean;
+  readonly allowUnknownNamedParameters?: boolean;
+}
+
+function parameterValue(value: unknown, position: string): SqlValue {
+  if (value === null || value === undefined) return null;
+  if (typeof value === 'boolean') return value ? 1n : 0n;
+  if (typeof value === 'number' || typeof value === 'string') return value;
+  if (typeof value === 'bigint') {
+    if (BigInt.asIntN(64, value) === value) return value;
+    throw codedError(
+      TypeError,
+      'ERR_INVALID_ARG_VALUE',
+      `the bigint for parameter ${position} does not fit in 64 bits`,
+    );
+  }
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
+  if (isAnyArrayBuffer(value)) return new Uint8Array(value).slice();
+  throw wrongType(`the value of parameter ${position} has a type that SQLite cannot store`);
+}
+
+const isNamed = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !ArrayBuffer.isView(value) && !isAnyArrayBuffer(value);
+
+/** Whether a parameter is named, unlike `?` and `?2`. */
+const isName = (name: string | undefined): boolean => name !== undefined && !name.startsWith('?');
+
+/** Parameters without a value are NULL. */
+export function orderParameters(
+  names: readonly (string | undefined)[],
+  given: readonly unknown[],
+  { allowBareNamedParameters: allowsBare = true, allowUnknownNamedParameters: allowsUnknown }: NamingRules,
+): SqlValue[] {
+  const values: SqlValue[] = names.map(() => null);
+  const [first] = given;
+  const rest = isNamed(first) ? given.slice(1) : given;
+  if (isNamed(first)) {
+    if (allowsBare) checkBare(names);
+    for (const [name, value] of Object.entries(first)) {
+      const positions = positionsOf(names, name, allowsBare);
+      if (positions.length === 0 && !allowsUnknown) throw wrongState(`the statement has no parameter "${name}"`);
+      for (const position of positions) values[position] = parameterValue(value, name);
+    }
+  }
+  let position = 0;
+  for (const [i, value] of rest.entries()) {
+    while (isName(names[position])) position++;
+    const checked = parameterValue(value, String(i + 1));
+    if (position >= names.length) throw sqliteFailure(SQLITE_RANGE, 'column index out of range');
+    values[position++] = checked;
+  }
+  return values;
+}
+
+function positionsOf(names: readonly (string | undefined)[], name: string, allowsBare: boolean): number[] {
+  const exact = names.indexOf(name);
+  if (exact !== -1) return [exact];
+  if (!allowsBare) return [];
+  return names.flatMap((marked, i) => (marked?.slice(1) === name ? [i] : []));
+}
+
+/** Without their prefixes, `:a` and `@a` would be ambiguous. */
+function checkBare(names: readonly (string | undefined)[]): void {
+  const marked = names.filter(name => name !== undefined);
+  const twin = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);
+  if (twin === undefined) return;
+  throw wrongState(`"${twin.slice(1)}" matches two parameters: use setAllowBareNamedParameters(false)`);
+}

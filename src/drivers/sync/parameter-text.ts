@@ -1,0 +1,44 @@
+/** Finds the parameters in a SQL string. SQLite can report them only for a statement that compiles. */
+
+import { tokensOf } from '../../base/sql/tokens.ts';
+import type { SqlValue } from './connection.ts';
+
+/** Parameter names, including their prefixes, in index order. Undefined for `?`. */
+type Names = readonly (string | undefined)[];
+
+export function parametersOf(sql: string): Names {
+  const names: (string | undefined)[] = [];
+  for (const { kind, start, end } of tokensOf(sql)) {
+    if (kind !== 'variable') continue;
+    const token = sql.slice(start, end);
+    if (token === '?') names.push(undefined);
+    else if (token.startsWith('?')) names[Math.min(Number(token.slice(1)), MAX_PARAMETERS) - 1] ??= token;
+    else if (!names.includes(token)) names.push(token);
+  }
+  return Array.from(names);
+}
+
+/** SQLite rejects a higher parameter number when the statement runs. */
+const MAX_PARAMETERS = 32_766;
+
+/** Returns the statement with a literal in place of each parameter. */
+export function withValues(
+  sql: string,
+  names: Names,
+  values: readonly SqlValue[],
+  literal: (value: SqlValue) => string,
+): string {
+  if (values.length === 0) return sql;
+  let shown = '';
+  let position = 0;
+  let last = 0;
+  for (const { kind, start, end } of tokensOf(sql)) {
+    if (kind !== 'variable') continue;
+    const token = sql.slice(start, end);
+    const index = token === '?' ? last + 1 : names.indexOf(token) + 1 || Number(token.slice(1));
+    last = Math.max(last, index);
+    shown += sql.slice(position, start) + literal(values[index - 1] ?? null);
+    position = end;
+  }
+  return shown + sql.slice(position);
+}

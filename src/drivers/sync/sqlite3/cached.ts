@@ -1,0 +1,29 @@
+/** `cached` of the `sqlite3` package. */
+
+import path from 'node:path';
+import { nextTick } from '../../../base/host/index.ts';
+import type { Database } from './database.ts';
+
+export interface Cached {
+  /** Returns the same database for the same path. */
+  Database(filename: string, ...rest: unknown[]): Database;
+  objects: Record<string, Database>;
+}
+
+export function cacheOf(databaseClass: () => typeof Database): Cached {
+  // Applications call this with and without `new`.
+  function cachedDatabase(filename: string, ...rest: unknown[]): Database {
+    const create = (name: string): Database => new (databaseClass())(name, ...(rest as []));
+    if (filename === '' || filename === ':memory:') return create(filename);
+    const file = path.resolve(filename);
+    const database = cached.objects[file];
+    if (database === undefined) return (cached.objects[file] = create(file));
+    const callback = rest.find(value => typeof value === 'function') as ((error: null) => void) | undefined;
+    const opened = (): void => callback?.call(database, null);
+    if (database.open) nextTick(opened);
+    else database.once('open', opened);
+    return database;
+  }
+  const cached: Cached = { Database: cachedDatabase, objects: {} };
+  return cached;
+}

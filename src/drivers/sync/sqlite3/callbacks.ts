@@ -1,0 +1,80 @@
+/** Errors and callbacks in the form of the `sqlite3` package. */
+
+import { AsyncResource } from 'node:async_hooks';
+import type { EventEmitter } from 'node:events';
+import { nextTick } from '../../../base/host/index.ts';
+import { messageOf, sqliteCodeName } from '../../../base/lib/errors.ts';
+import { SQLITE_IOERR, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
+import { SqlFailure } from '../connection.ts';
+
+export interface Sqlite3Error extends Error {
+  /** The primary result code. */
+  readonly errno: number;
+  /** Its name, or `DQLITE_OUTCOME_UNKNOWN` if a write may or may not have been committed. */
+  readonly code: string;
+}
+
+export type Callback = (...values: never[]) => unknown;
+
+let isVerbose = false;
+
+/** From now on, the stack of an error includes the call that caused it. */
+export function beVerbose(): void {
+  isVerbose = true;
+}
+
+/** ORMs match the primary code, and the same code at the start of the message. */
+function errorOf(error: unknown): Sqlite3Error {
+  const failure = error instanceof SqlFailure ? error : undefined;
+  const errno = failure === undefined ? SQLITE_MISUSE : (failure.sqliteCode ?? SQLITE_IOERR) & 0xff;
+  const code = failure !== undefined && failure.sqliteCode === undefined ? failure.code : sqliteCodeName(errno)!;
+  return Object.assign(new Error(`${code}: ${messageOf(error)}`), { errno, code });
+}
+
+/** An exception in the application's code is uncaught, as in any other callback, and does not stop the driver. */
+export function isolated(work: () => unknown): void {
+  try {
+    work();
+  } catch (error) {
+    nextTick(() => {
+      throw error;
+    });
+  }
+}
+
+/** Delivers the outcome of one call, in the asynchronous context of its caller. */
+export class Reply {
+  readonly #target: EventEmitter;
+  readonly #callback: Callback | undefined;
+  readonly #context = new AsyncResource('sqlite3');
+  readonly #origin: Error | undefined;
+
+  /** `call` describes the call in verbose mode. */
+  constructor(target: EventEmitter, callback: unknown, call: () => string) {
+    if (callback !== undefined && typeof callback !== 'function')
+      throw new TypeError('the callback must be a function');
+    this.#target = target;
+    this.#callback = callback as Callback | undefined;
+    this.#origin = isVerbose ? Object.assign(new Error(call()), { name: '--> in' }) : undefined;
+  }
+
+  call(...values: unknown[]): void {
+    const callback = this.#callback as ((...values: unknown[]) => unknown) | undefined;
+    if (callback !== undefined) isolated(() => this.#context.runInAsyncScope(callback, this.#target, ...values));
+  }
+
+  /** Without a callback, the target emits the error. */
+  fail(cause: unknown): void {
+    const error = errorOf(cause);
+    const origin = this.#origin;
+    if (origin !== undefined)
+      error.stack += `\n--> in ${origin.message}\n${origin.stack!.replace(/^[^]*?\n(?= +at )/, '')}`;
+    if (this.#callback !== undefined) this.call(error);
+    else isolated(() => this.#target.emit('error', error));
+  }
+}
+
+/** Separates a trailing callback from the other arguments. */
+export function splitCallback(values: readonly unknown[]): [values: readonly unknown[], callback: unknown] {
+  return typeof values.at(-1) === 'function' ? [values.slice(0, -1), values.at(-1)] : [values, undefined];
+}

@@ -1,0 +1,56 @@
+/** SQLite's constants under the names that the `sqlite3` package exports. */
+
+export {
+  SQLITE_OK as OK,
+  SQLITE_ERROR as ERROR,
+  SQLITE_INTERNAL as INTERNAL,
+  SQLITE_PERM as PERM,
+  SQLITE_ABORT as ABORT,
+  SQLITE_BUSY as BUSY,
+  SQLITE_LOCKED as LOCKED,
+  SQLITE_NOMEM as NOMEM,
+  SQLITE_READONLY as READONLY,
+  SQLITE_INTERRUPT as INTERRUPT,
+  SQLITE_IOERR as IOERR,
+  SQLITE_CORRUPT as CORRUPT,
+  SQLITE_NOTFOUND as NOTFOUND,
+  SQLITE_FULL as FULL,
+  SQLITE_CANTOPEN as CANTOPEN,
+  SQLITE_PROTOCOL as PROTOCOL,
+  SQLITE_EMPTY as EMPTY,
+  SQLITE_SCHEMA as SCHEMA,
+  SQLITE_TOOBIG as TOOBIG,
+  SQLITE_CONSTRAINT as CONSTRAINT,
+  SQLITE_MISMATCH as MISMATCH,
+  SQLITE_MISUSE as MISUSE,
+  SQLITE_NOLFS as NOLFS,
+  SQLITE_AUTH as AUTH,
+  SQLITE_FORMAT as FORMAT,
+  SQLITE_RANGE as RANGE,
+  SQLITE_NOTADB as NOTADB,
+} from '../../../base/lib/sqlite-codes.ts';
+
+export const OPEN_READONLY = 0x1;
+export const OPEN_READWRITE = 0x2;
+export const OPEN_CREATE = 0x4;
+export const OPEN_URI = 0x40;
+export const OPEN_FULLMUTEX = 0x10000;
+export const OPEN_SHAREDCACHE = 0x20000;
+export const OPEN_PRIVATECACHE = 0x40000;
+
+export const LIMIT_LENGTH = 0;
+export const LIMIT_SQL_LENGTH = 1;
+export const LIMIT_COLUMN = 2;
+export const LIMIT_EXPR_DEPTH = 3;
+export const LIMIT_COMPOUND_SELECT = 4;
+export const LIMIT_VDBE_OP = 5;
+export const LIMIT_FUNCTION_ARG = 6;
+export const LIMIT_ATTACHED = 7;
+export const LIMIT_LIKE_PATTERN_LENGTH = 8;
+export const LIMIT_VARIABLE_NUMBER = 9;
+export const LIMIT_TRIGGER_DEPTH = 10;
+export const LIMIT_WORKER_THREADS = 11;
+
+export const VERSION = '3.54.1';
+export const VERSION_NUMBER = 3_054_001;
+export const SOURCE_ID = '2026-10-16 14:45:20 555e07ef33f69a0957d24d8e555b702464a131d6f1607f4c3c1e4551e8e6ca76';

@@ -1,0 +1,223 @@
+/** `Database` of the `sqlite3` package. */
+
+import { EventEmitter } from 'node:events';
+import { inspect } from 'node:util';
+import { realClock } from '../../../base/host/index.ts';
+import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import type { ClusterOptions } from '../cluster/options.ts';
+import { statementsOf } from '../cluster/script.ts';
+import { sqliteFailure } from '../connection.ts';
+import { Backup } from './backup.ts';
+import { isolated, Reply, splitCallback, type Callback } from './callbacks.ts';
+import type { AsyncConnection } from './connection.ts';
+import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE } from './constants.ts';
+import { open } from './open.ts';
+import { INTERNALS, type Internals } from './owner.ts';
+import { CallScheduler } from './scheduler.ts';
+import { Statement } from './statement.ts';
+
+export interface DatabaseOptions extends Omit<ClusterOptions, 'reads'> {
+  /** The `OPEN_*` flags. By default, the database is writable and is created if it is missing. */
+  readonly mode?: number;
+}
+
+type Done = (error: Error | null) => void;
+type RunCallback = (this: Statement<Database>, error: Error | null) => void;
+type ResultCallback<T> = (this: Statement<Database>, error: Error | null, result: T) => void;
+
+const DEFAULT_MODE = OPEN_READWRITE | OPEN_CREATE | OPEN_FULLMUTEX;
+
+function errorsTo(callback: unknown): Callback | undefined {
+  if (callback === undefined) return undefined;
+  return function (this: unknown, error: Error | null): void {
+    if (error !== null) (callback as Done).call(this, error);
+  };
+}
+
+export class Database extends EventEmitter {
+  declare readonly filename: string;
+  declare readonly mode: number;
+  readonly #internals: Internals = { scheduler: new CallScheduler(), interrupts: 0 };
+
+  constructor(filename: string, callback?: Done);
+  constructor(filename: string, mode?: number | DatabaseOptions, callback?: Done);
+  constructor(filename: string, ...rest: unknown[]) {
+    super();
+    if (typeof filename !== 'string') throw new TypeError('String expected');
+    const [first] = rest;
+    const given = typeof first === 'number' ? { mode: first } : typeof first === 'object' ? first : undefined;
+    const { mode = DEFAULT_MODE, ...options } = (given ?? {}) as DatabaseOptions;
+    Object.defineProperties(this, { filename: { value: filename }, mode: { value: mode } });
+    const callback = rest.find(value => typeof value === 'function');
+    const reply = new Reply(this, callback, () => `new Database(${inspect(filename)})`);
+    const { scheduler } = this.#internals;
+    const announce = (): void => {
+      reply.call(null);
+      isolated(() => this.emit('open'));
+    };
+    void open(filename, mode, options).then(
+      connection => scheduler.setConnection(connection, announce),
+      // The calls on a database that cannot be opened never run, so the application gets one error.
+      (error: unknown) => realClock.defer(() => reply.fail(error)),
+    );
+    this.on('newListener', event => {
+      if (event === 'change') throw new TypeError('the change event is not supported: see docs/guides/changes.md');
+    });
+  }
+
+  /** @internal */
+  get [INTERNALS](): Internals {
+    return this.#internals;
+  }
+
+  get open(): boolean {
+    return this.#internals.scheduler.isOpen;
+  }
+
+  /** The call has ended when its callback runs, so the callback's statements start before a waiting `close`. */
+  #exclusive(
+    call: string,
+    callback: unknown,
+    work: (connection: AsyncConnection) => Promise<void>,
+    succeed = (reply: Reply): void => reply.call(null),
+  ): this {
+    const reply = new Reply(this, callback, () => `Database#${call}`);
+    const { scheduler } = this.#internals;
+    scheduler.submit({
+      isExclusive: true,
+      start: connection =>
+        scheduler.track(
+          work(connection).then(
+            () => () => succeed(reply),
+            (error: unknown) => () => reply.fail(error),
+          ),
+        ),
+      refuse: error => reply.fail(error),
+    });
+    return this;
+  }
+
+  #runOnce(method: 'run' | 'get' | 'all' | 'each' | 'map', sql: string, values: readonly unknown[]): this {
+    const callback = errorsTo(splitCallback(values)[1]);
+    // `each` reports a compilation error to its second callback, and any other error to its first.
+    new Statement(this, sql, callback, method === 'each' ? undefined : method)[method](...values).finalize();
+    return this;
+  }
+
+  run(sql: string, callback?: RunCallback): this;
+  run(sql: string, parameters: unknown, callback?: RunCallback): this;
+  run(sql: string, ...values: unknown[]): this;
+  run(sql: string, ...values: unknown[]): this {
+    return this.#runOnce('run', sql, values);
+  }
+
+  get<Row>(sql: string, callback?: ResultCallback<Row | undefined>): this;
+  get<Row>(sql: string, parameters: unknown, callback?: ResultCallback<Row | undefined>): this;
+  get(sql: string, ...values: unknown[]): this;
+  get(sql: string, ...values: unknown[]): this {
+    return this.#runOnce('get', sql, values);
+  }
+
+  all<Row>(sql: string, callback?: ResultCallback<Row[]>): this;
+  all<Row>(sql: string, parameters: unknown, callback?: ResultCallback<Row[]>): this;
+  all(sql: string, ...values: unknown[]): this;
+  all(sql: string, ...values: unknown[]): this {
+    return this.#runOnce('all', sql, values);
+  }
+
+  each<Row>(sql: string, callback?: ResultCallback<Row>, complete?: ResultCallback<number>): this;
+  each<Row>(sql: string, parameters: unknown, callback?: ResultCallback<Row>, complete?: ResultCallback<number>): this;
+  each(sql: string, ...values: unknown[]): this;
+  each(sql: string, ...values: unknown[]): this {
+    return this.#runOnce('each', sql, values);
+  }
+
+  map(sql: string, ...values: unknown[]): this {
+    return this.#runOnce('map', sql, values);
+  }
+
+  prepare(sql: string, callback?: RunCallback): Statement<this>;
+  prepare(sql: string, ...values: unknown[]): Statement<this>;
+  prepare(sql: string, ...values: unknown[]): Statement<this> {
+    // On success, `bind` calls the callback.
+    const statement = new Statement(this, sql, errorsTo(splitCallback(values)[1]));
+    return values.length > 0 ? statement.bind(...values) : statement;
+  }
+
+  exec(sql: string, callback?: Done): this {
+    if (typeof sql !== 'string') throw new TypeError('Argument 0 must be a string');
+    return this.#exclusive('exec', callback, async connection => {
+      const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
+      for (const { text } of isObserved ? statementsOf(sql) : [{ text: sql }]) {
+        isolated(() => this.emit('trace', text));
+        const startMs = realClock.monotonicMs();
+        await connection.exec(text);
+        isolated(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
+      }
+    });
+  }
+
+  /** Statements that were not finalized do not keep the database open. */
+  close(callback?: Done): this {
+    const succeed = (reply: Reply): void =>
+      this.#internals.scheduler.setConnection('closed', () => {
+        reply.call(null);
+        isolated(() => this.emit('close'));
+      });
+    return this.#exclusive('close', callback, connection => connection.close(), succeed);
+  }
+
+  /** Calls back when all earlier calls have finished. */
+  wait(callback?: (error: null) => void): this {
+    return this.#exclusive('wait', callback, () => Promise.resolve());
+  }
+
+  serialize(work?: (this: this) => void): this {
+    return this.#inMode(true, work);
+  }
+
+  parallelize(work?: (this: this) => void): this {
+    return this.#inMode(false, work);
+  }
+
+  /** Without `work`, the mode stays in effect. */
+  #inMode(isSerial: boolean, work: ((this: this) => void) | undefined): this {
+    const { scheduler } = this.#internals;
+    const before = scheduler.isSerial;
+    scheduler.isSerial = isSerial;
+    try {
+      work?.call(this);
+    } finally {
+      if (work !== undefined) scheduler.isSerial = before;
+    }
+    return this;
+  }
+
+  /** Only `busyTimeout` has an effect. The node's options set the limits. */
+  configure(option: 'busyTimeout' | 'limit' | 'trace' | 'profile', value: number | boolean, _limit?: number): this {
+    if (!['busyTimeout', 'limit', 'trace', 'profile'].includes(option))
+      throw new TypeError(`${option} is not a valid configuration option`);
+    if (option !== 'busyTimeout') return this;
+    if (typeof value !== 'number') throw new TypeError('Value must be an integer');
+    return this.#exclusive('configure', undefined, connection => connection.exec(`PRAGMA busy_timeout = ${value | 0}`));
+  }
+
+  /** Stops the `each` calls that are running. */
+  interrupt(): this {
+    if (!this.open) throw new Error('Database is not open');
+    this.#internals.interrupts++;
+    return this;
+  }
+
+  loadExtension(file: string, callback?: Done): this {
+    const failure = sqliteFailure(SQLITE_ERROR, `cannot load ${file}: native extensions are not supported`);
+    return this.#exclusive('loadExtension', callback, () => Promise.reject(failure));
+  }
+
+  backup(file: string, callback?: Done): Backup;
+  backup(file: string, target: string, source: string, isToFile: boolean, callback?: Done): Backup;
+  backup(file: string, ...rest: unknown[]): Backup {
+    if (rest.length <= 1) return new Backup(this, file, 'main', 'main', true, rest[0] as Done | undefined);
+    return new Backup(this, file, ...(rest as [string, string, boolean, Done?]));
+  }
+}

@@ -1,0 +1,97 @@
+/**
+ * Orders the calls on one database. An exclusive call starts when no other is running, and holds back later ones. All
+ * other calls start at once, so a statement that a callback starts still runs before a `close` that is already waiting.
+ */
+
+import { nextTick } from '../../../base/host/index.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import type { SqlFailure } from '../connection.ts';
+import { closed, type AsyncConnection } from './connection.ts';
+
+interface Call {
+  readonly isExclusive: boolean;
+  start(connection: AsyncConnection): void;
+  refuse(error: SqlFailure): void;
+}
+
+export class CallScheduler {
+  /** Whether new calls are exclusive, as in `serialize`. */
+  isSerial = false;
+  #connection: AsyncConnection | 'opening' | 'closed' = 'opening';
+  readonly #waiting = new Queue<Call>();
+  #running = 0;
+  #isRunningExclusive = false;
+  /** Whether the running call did not wait, and is exclusive only because of `serialize`. */
+  #isRunningFirstSerial = false;
+  #isInCallback = false;
+
+  get isOpen(): boolean {
+    return typeof this.#connection !== 'string';
+  }
+
+  /** Runs `announce` before the calls that have been waiting for the connection. */
+  setConnection(connection: AsyncConnection | 'closed', announce: () => void): void {
+    this.#connection = connection;
+    announce();
+    this.#advance();
+  }
+
+  submit(call: Call): void {
+    const connection = this.#connection;
+    const isExclusive = call.isExclusive || this.isSerial;
+    // The `sqlite3` package does not lock the database for a serialized statement that did not have to wait.
+    const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
+    // As in the `sqlite3` package, the statements of the running call's callback must not end up behind a `close`.
+    if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
+    if (connection === 'closed') nextTick(() => call.refuse(closed()));
+    else if (connection !== 'opening' && isNested) call.start(connection);
+    else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
+    else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);
+  }
+
+  /** Wraps the callback of a statement, so that `submit` recognizes the calls that it makes. */
+  callbackOf(callback: unknown): unknown {
+    if (typeof callback !== 'function') return callback;
+    const run = (target: unknown, values: unknown[]): void => {
+      this.#isInCallback = true;
+      try {
+        Reflect.apply(callback, target, values);
+      } finally {
+        this.#isInCallback = false;
+      }
+    };
+    return function (this: unknown, ...values: unknown[]): void {
+      run(this, values);
+    };
+  }
+
+  /** Counts `work` as running. It must not reject. If it returns a function, that runs before the waiting calls. */
+  track(work: Promise<(() => void) | void>): void {
+    this.#running++;
+    void work.then(finished => {
+      this.#running--;
+      finished?.();
+      this.#advance();
+    });
+  }
+
+  #mustWait(isExclusive: boolean): boolean {
+    return this.#running > 0 && (isExclusive || this.#isRunningExclusive);
+  }
+
+  #start(call: Call, connection: AsyncConnection, isFirstSerial = false): void {
+    this.#isRunningExclusive = call.isExclusive;
+    this.#isRunningFirstSerial = isFirstSerial;
+    call.start(connection);
+  }
+
+  #advance(): void {
+    for (let call = this.#waiting.peek(); call !== undefined; call = this.#waiting.peek()) {
+      const connection = this.#connection;
+      if (connection === 'opening' || (connection !== 'closed' && this.#mustWait(call.isExclusive))) return;
+      this.#waiting.shift();
+      if (connection === 'closed') call.refuse(closed('Database handle'));
+      else this.#start(call, connection);
+    }
+  }
+}

@@ -1,0 +1,234 @@
+/** `Statement` of the `sqlite3` package. Its calls run in the order in which they were made. */
+
+import { EventEmitter } from 'node:events';
+import { inspect } from 'node:util';
+import { realClock } from '../../../base/host/index.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import { SQLITE_INTERRUPT, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
+import { statementsOf, type Piece } from '../cluster/script.ts';
+import { sqliteFailure, type SqlValue } from '../connection.ts';
+import { parametersOf, withValues } from '../parameter-text.ts';
+import { isolated, Reply, splitCallback, type Callback } from './callbacks.ts';
+import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
+import { INTERNALS, type Owner } from './owner.ts';
+import { bind, bindingsOf, literalOf, rowOf, type Bindings } from './values.ts';
+
+type Row = Record<string, unknown>;
+/** Resolves with the callback's arguments, or with undefined if it has called the callback itself. */
+type Work = (connection: AsyncConnection, reply: Reply) => Promise<unknown[] | undefined>;
+
+const finalized = (): Error => sqliteFailure(SQLITE_MISUSE, 'Statement is already finalized');
+
+export class Statement<Database extends Owner = Owner> extends EventEmitter {
+  declare readonly sql: string;
+  /** The connection's `last_insert_rowid()` and `changes()` after `run`. */
+  declare lastID: number;
+  declare changes: number;
+  readonly #database: Database;
+  readonly #shortcut: string | undefined;
+  /** The first statement of the SQL. The rest is ignored. */
+  readonly #piece: Piece | undefined;
+  readonly #parameters: readonly (string | undefined)[];
+  readonly #calls = new Queue<readonly [Reply, Work]>();
+  #connection: AsyncConnection | undefined = undefined;
+  #state: 'preparing' | 'idle' | 'busy' | 'failed' = 'preparing';
+  #isFinalized = false;
+  #values: SqlValue[];
+  /** The result that `get` is stepping through. */
+  #cursor: AsyncCursor | 'done' | undefined = undefined;
+
+  /** `shortcut` is the method of `Database` that runs the statement once. It saves the round trip of a compilation. */
+  constructor(database: Database, sql: string, callback?: Callback, shortcut?: string) {
+    super();
+    if (database?.[INTERNALS] === undefined) throw new TypeError('Database object expected');
+    if (typeof sql !== 'string') throw new TypeError('SQL query expected');
+    Object.defineProperty(this, 'sql', { value: sql, enumerable: true });
+    this.#database = database;
+    this.#shortcut = shortcut;
+    [this.#piece] = statementsOf(sql);
+    this.#parameters = parametersOf(this.#piece?.text ?? '');
+    this.#values = bind(this.#parameters, []);
+    const reply = this.#reply(callback, () => `Database#prepare(${inspect(sql)})`);
+    const { scheduler } = database[INTERNALS];
+    scheduler.submit({
+      isExclusive: false,
+      start: connection => scheduler.track(this.#prepare(connection, reply)),
+      refuse: error => {
+        this.#state = 'failed';
+        (callback === undefined ? new Reply(database, undefined, () => sql) : reply).fail(error);
+      },
+    });
+  }
+
+  async #prepare(connection: AsyncConnection, reply: Reply): Promise<void> {
+    try {
+      if (this.#shortcut === undefined) await (this.#piece && connection.check(this.#piece));
+    } catch (error) {
+      // The calls on a statement that does not compile never run.
+      this.#state = 'failed';
+      return reply.fail(error);
+    }
+    if (this.#shortcut === undefined) reply.call(null);
+    this.#connection = connection;
+    this.#state = 'idle';
+    this.#advance();
+  }
+
+  #reply(callback: unknown, call: () => string): Reply {
+    return new Reply(this, this.#database[INTERNALS].scheduler.callbackOf(callback), call);
+  }
+
+  #enqueue(method: string, callback: unknown, work: Work): this {
+    const owner = this.#shortcut === undefined ? 'Statement' : 'Database';
+    const reply = this.#reply(callback, () => `${owner}#${method}(${inspect(this.sql)})`);
+    if (this.#state !== 'failed') this.#calls.push([reply, work]);
+    this.#advance();
+    return this;
+  }
+
+  #advance(): void {
+    const call = this.#state === 'idle' ? this.#calls.shift() : undefined;
+    if (call === undefined) return;
+    this.#state = 'busy';
+    this.#database[INTERNALS].scheduler.track(this.#perform(...call));
+  }
+
+  async #perform(reply: Reply, work: Work): Promise<void> {
+    try {
+      const values = await (this.#isFinalized ? Promise.reject(finalized()) : work(this.#connection!, reply));
+      if (values !== undefined) reply.call(...values);
+    } catch (error) {
+      this.#rewind();
+      reply.fail(error);
+    }
+    this.#state = 'idle';
+    this.#advance();
+  }
+
+  #rewind(): void {
+    if (typeof this.#cursor === 'object') this.#cursor.close();
+    this.#cursor = undefined;
+  }
+
+  /** A call without parameters keeps the earlier ones. */
+  #bind(bindings: Bindings): void {
+    if (bindings.length === 0) return;
+    this.#rewind();
+    this.#values = bind(this.#parameters, bindings);
+  }
+
+  /** Queues a call whose arguments are parameters and a callback. */
+  #withParameters(method: string, values: readonly unknown[], work: Work): this {
+    const [parameters, callback] = splitCallback(values);
+    const bindings = bindingsOf(parameters);
+    return this.#enqueue(method, callback, async (connection, reply) => {
+      if (!this.#database[INTERNALS].scheduler.isOpen) throw closed();
+      this.#bind(bindings);
+      return work(connection, reply);
+    });
+  }
+
+  /** Runs the statement from its beginning. Resolves with undefined if the SQL has no statement. */
+  async #execute<T>(work: (piece: Piece, values: readonly SqlValue[]) => Promise<T>): Promise<T | undefined> {
+    this.#rewind();
+    const [database, piece] = [this.#database, this.#piece];
+    if (piece === undefined) return undefined;
+    if (database.listenerCount('trace') > 0)
+      isolated(() => database.emit('trace', withValues(piece.text, this.#parameters, this.#values, literalOf)));
+    const startMs = realClock.monotonicMs();
+    const result = await work(piece, this.#values);
+    isolated(() => database.emit('profile', piece.text, Math.round(realClock.monotonicMs() - startMs)));
+    return result;
+  }
+
+  async #nextRow(connection: AsyncConnection): Promise<Row | undefined> {
+    this.#cursor ??= (await this.#execute((piece, values) => connection.cursor(piece, values))) ?? 'done';
+    const cursor = this.#cursor;
+    if (cursor === 'done') return undefined;
+    const values = await cursor.next();
+    if (values !== undefined) return rowOf(cursor.names, values);
+    cursor.close();
+    this.#cursor = 'done';
+    return undefined;
+  }
+
+  bind(...values: unknown[]): this {
+    return this.#withParameters('bind', values, async () => [null]);
+  }
+
+  reset(callback?: (error: null) => void): this {
+    return this.#enqueue('reset', callback, async () => {
+      this.#rewind();
+      return [null];
+    });
+  }
+
+  finalize(callback?: (error?: Error) => void): Database {
+    this.#enqueue('finalize', callback, async () => {
+      this.#rewind();
+      this.#isFinalized = true;
+      return [];
+    });
+    return this.#database;
+  }
+
+  run(...values: unknown[]): this {
+    return this.#withParameters('run', values, async connection => {
+      const result = await this.#execute((piece, bound) => connection.run(piece, bound));
+      this.lastID = Number(result?.lastInsertRowid ?? 0);
+      this.changes = result?.latestChanges ?? 0;
+      return [null];
+    });
+  }
+
+  /** Without parameters, each call returns the next row. */
+  get(...values: unknown[]): this {
+    return this.#withParameters('get', values, async connection => {
+      const row = await this.#nextRow(connection);
+      return row === undefined ? [null] : [null, row];
+    });
+  }
+
+  all(...values: unknown[]): this {
+    return this.#withParameters('all', values, async connection => {
+      const result = await this.#execute((piece, bound) => connection.rows(piece, bound));
+      return [null, result?.rows.map(row => rowOf(result.names, row)) ?? []];
+    });
+  }
+
+  /** A second callback gets the number of rows at the end. */
+  each(...values: unknown[]): this {
+    const hasComplete = typeof values.at(-1) === 'function' && typeof values.at(-2) === 'function';
+    const complete = this.#reply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
+    return this.#withParameters('each', values, async (connection, reply) => {
+      const internals = this.#database[INTERNALS];
+      const { interrupts } = internals;
+      let count = 0;
+      try {
+        this.#rewind();
+        for (let row; (row = await this.#nextRow(connection)) !== undefined; count++) {
+          if (internals.interrupts !== interrupts) throw sqliteFailure(SQLITE_INTERRUPT, 'interrupted');
+          reply.call(null, row);
+        }
+      } catch (error) {
+        this.#rewind();
+        reply.fail(error);
+      }
+      complete.call(null, count);
+      return undefined;
+    });
+  }
+
+  /** Like `all`, but returns an object keyed by the first column. Its values are the rows, or the second of two columns. */
+  map(...values: unknown[]): this {
+    const callback = values.pop() as (error: Error | null, result?: Row) => void;
+    return this.all(...values, (error: Error | null, rows: Row[]) => {
+      if (error !== null) return callback(error);
+      const entries = rows.map(row => {
+        const columns = Object.values(row);
+        return [columns[0], columns.length > 2 ? row : columns[1]];
+      });
+      return callback(null, Object.fromEntries(entries) as Row);
+    });
+  }
+}

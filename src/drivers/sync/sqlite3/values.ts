@@ -1,0 +1,66 @@
+/** Converts parameters and rows as the `sqlite3` package does. */
+
+import { types } from 'node:util';
+import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../../base/sql/quote.ts';
+import { sqliteFailure, type SqlValue } from '../connection.ts';
+
+/** Parameters by position, from 1, or by name. An undefined value binds nothing. */
+export type Bindings = readonly (readonly [parameter: number | string, value: SqlValue | undefined])[];
+
+function storedValue(value: unknown): SqlValue | undefined {
+  if (value === null || typeof value === 'string' || typeof value === 'bigint') return value;
+  if (typeof value === 'number') return value === (value | 0) ? BigInt(value) : value;
+  if (typeof value === 'boolean') return BigInt(value);
+  if (types.isDate(value)) return value.getTime();
+  if (types.isRegExp(value)) return String(value);
+  // The application may reuse its buffer before the statement runs.
+  if (ArrayBuffer.isView(value))
+    return new Uint8Array(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
+  return typeof value === 'object' || typeof value === 'function' ? '[object Object]' : undefined;
+}
+
+const isValue = (value: unknown): boolean =>
+  typeof value !== 'object' ||
+  value === null ||
+  types.isDate(value) ||
+  types.isRegExp(value) ||
+  ArrayBuffer.isView(value);
+
+/** The arguments are values, one array of values, or one object with names or positions as its keys. */
+export function bindingsOf(values: readonly unknown[]): Bindings {
+  const [first] = values;
+  if (isValue(first) || Array.isArray(first))
+    return Array.from(Array.isArray(first) ? first : values, (value, i) => [i + 1, storedValue(value)]);
+  return Object.entries(first as object).map(([key, value]) => [
+    /^\d+$/.test(key) ? Number(key) : key,
+    storedValue(value),
+  ]);
+}
+
+/** Returns a value for each of the statement's parameters. Missing ones are NULL. Throws SqlFailure. */
+export function bind(names: readonly (string | undefined)[], bindings: Bindings): SqlValue[] {
+  const values = names.map((): SqlValue => null);
+  for (const [parameter, value] of bindings) {
+    if (value === undefined) continue;
+    const index = typeof parameter === 'number' ? parameter - 1 : names.indexOf(parameter);
+    if (index < 0 || index >= values.length) throw sqliteFailure(SQLITE_RANGE, 'column index out of range');
+    values[index] = value;
+  }
+  return values;
+}
+
+const bufferOf = ({ buffer, byteOffset, length }: Uint8Array): Buffer => Buffer.from(buffer, byteOffset, length);
+
+export function rowOf(names: readonly string[], values: readonly SqlValue[]): Record<string, unknown> {
+  const row: Record<string, unknown> = {};
+  for (const [i, value] of values.entries()) {
+    row[names[i]!] = typeof value === 'bigint' ? Number(value) : value instanceof Uint8Array ? bufferOf(value) : value;
+  }
+  return row;
+}
+
+export function literalOf(value: SqlValue): string {
+  if (value instanceof Uint8Array) return `x'${bufferOf(value).toString('hex')}'`;
+  return typeof value === 'string' ? quoteText(value) : String(value ?? 'NULL');
+}

@@ -1,0 +1,252 @@
+/**
+ * Manages the databases that a synchronous application has opened, and handles its calls. This class owns neither a
+ * thread nor a node, so the simulator can run it too.
+ */
+
+import type { Client, ConnectOptions } from '../../../client/index.ts';
+import { sleep } from '../../../client/internal.ts';
+import type { MessagePort } from '../../../base/host/mailbox.ts';
+import type { Node } from '../../../node/index.ts';
+import type { Answer, Begun, Failed, Opening, Request } from '../cluster/messages.ts';
+import type { WatchOptions } from '../watch-types.ts';
+import { Copies, type CopiesAccess } from './copies.ts';
+import { failedOf } from './failures.ts';
+import { startFeed } from './feed.ts';
+import type { LinkHost } from './leader-link.ts';
+import type { Held, OwnCopy } from './local-replica.ts';
+import { DriverSession } from './session.ts';
+import { START_MS } from './start.ts';
+
+const PAUSE_MS = 50;
+/** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
+const LEADER_MS = 5000;
+/** An application with a shorter timeout expects lock errors and handles them itself. */
+const PATIENT_MS = 5000;
+/** The minimum time that a call waits for the replica, regardless of its `timeout`. */
+const CATCH_UP_MS = 1000;
+/** A change feed that finds no node for this long emits an error, which may end the application. */
+const FEED_LEADER_MS = 30_000;
+
+/** Access to this machine's node, from a primary or a secondary process. */
+export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cacheBytes'> {
+  /** Returns undefined if the node runs in another process or thread. */
+  node(): Node | undefined;
+  /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
+  takeOver(): Promise<boolean>;
+  /** Keeps calling `takeOver` while no leader responds. Returns a function that stops the attempts. */
+  takeOverIfLost(): () => void;
+  connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
+  /** Streams a database from the leader to a new file. Simulated processes have no files. */
+  export?(database: string, path: string): Promise<unknown>;
+  /** Prints why a call is waiting. */
+  report(text: string): void;
+}
+
+interface Opened {
+  readonly session: DriverSession;
+  readonly database: string;
+  readonly isAsync: boolean;
+  /** The version that is pinned for the application's transaction. */
+  held: Held | undefined;
+}
+
+export class Databases {
+  readonly #access: NodeAccess;
+  readonly #clock: NodeAccess['clock'];
+  readonly #opened = new Map<number, Opened>();
+  readonly #copies: Copies;
+  #lastId = 0;
+  #isStarting = true;
+
+  constructor(access: NodeAccess) {
+    this.#access = access;
+    this.#clock = access.clock;
+    this.#copies = new Copies(access, () => void access.takeOver());
+  }
+
+  /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
+  started(): void {
+    this.#isStarting = false;
+    for (const { session } of this.#opened.values()) session.minWaitMs = 0;
+  }
+
+  /** Tells the leader that the application's transaction is still active. */
+  keepAlive(id: number): void {
+    const opened = this.#opened.get(id);
+    // If this fails, the application gets an error at COMMIT.
+    if (opened?.held !== undefined) opened.session.keepAlive().catch(() => {});
+  }
+
+  /** Closes the port if this process has no replica. The application then sends its reads to the leader. */
+  share(database: string, port: MessagePort): void {
+    const copy = this.#copyOf(database);
+    if (copy === undefined) port.close();
+    else copy.share(database, port);
+  }
+
+  /** The node can start long after the databases were opened, if the process that ran it exits. */
+  #copyOf(database: string): OwnCopy | undefined {
+    const node = this.#access.node();
+    if (node !== undefined) this.#copies.nodeIsHere(node, database);
+    return this.#copies.of(database);
+  }
+
+  /** Handles any call except `start` and `end`. Never rejects. */
+  call({ method, values }: Pick<Request, 'method' | 'values'>): Promise<Answer> {
+    if (method === 'open') return this.answer(() => this.#open(values[0] as Opening));
+    const [id, ...rest] = values as [number, ...never[]];
+    const opened = this.#opened.get(id)!;
+    const { session, database } = opened;
+    // No read follows, so the replica does not need to catch up.
+    if (method === 'close') return this.answer(() => this.#close(id, opened));
+    if (this.#access.node() === undefined && !opened.isAsync) this.#copies.used(database);
+    return this.answer(() => {
+      if (method === 'begin') return this.#begin(opened, rest[0]!);
+      if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
+      if (method === 'watch') return this.#watch(opened, rest[0]!, rest[1]!);
+      if (method === 'ensureReplica') return this.#ensureReplica(opened);
+      if (method === 'refresh') return this.#refresh(database);
+      if (method === 'export') return this.#access.export!(database, rest[0]!);
+      if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
+      if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
+      return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
+    }, opened);
+  }
+
+  /** Runs `work` and wraps its result or error in a response. Never rejects. */
+  async answer(work: () => Promise<unknown>, opened?: Opened): Promise<Answer> {
+    const access = this.#access;
+    const startMs = this.#clock.monotonicMs();
+    const session = opened?.session;
+    const stop = access.node() === undefined ? access.takeOverIfLost() : undefined;
+    let value: unknown;
+    let failed: Failed | undefined;
+    try {
+      value = await work();
+    } catch (error) {
+      failed = failedOf(error, session?.outcome);
+      // The process that ran the node may have exited, and no other process may have taken over yet.
+      const isRepeatable = failed.code === 'SQLITE_BUSY' && failed.isWithoutLeader && access.node() === undefined;
+      if (isRepeatable && (await access.takeOver())) return this.answer(work, opened);
+    } finally {
+      stop?.();
+    }
+    if (opened === undefined) return { value, failed, inTransaction: false, isBehind: true, isLeaderOld: false };
+    const { inTransaction, isLeaderOld } = opened.session;
+    const hasCommitted = opened.session.hasWritten && !inTransaction;
+    if (!inTransaction) this.#unpin(opened);
+    const copy = this.#copyOf(opened.database);
+    if (copy !== undefined && !inTransaction) await this.#catchUp(opened.session, copy, startMs);
+    opened.session.index = undefined;
+    return { value, failed, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld, hasCommitted };
+  }
+
+  async #refresh(database: string): Promise<void> {
+    const copy = this.#copyOf(database);
+    const caughtUp = copy?.catchUp(this.#clock.monotonicMs() + CATCH_UP_MS, undefined);
+    // The leader serves reads while the replica is being transferred or is stalled.
+    if (copy?.member !== undefined && !(await copy.isStalled())) await caughtUp;
+  }
+
+  /** Waits for the replica to apply the writes of the call that began at `startMs`. */
+  async #catchUp(session: DriverSession, copy: OwnCopy, startMs: number): Promise<void> {
+    const { hasWritten } = session;
+    session.hasWritten = false;
+    if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
+    const isPrimary = this.#access.node() !== undefined;
+    // The leader serves reads while the replica is behind, so a second timeout would only delay the application.
+    if (isPrimary && copy.isBehind && !session.isBlockingWriters && (await copy.isStalled())) return;
+    const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
+    const caughtUp = copy.catchUp(endMs, session.index);
+    // A mirror catches up in the background. Meanwhile, reads go to the leader.
+    if (isPrimary || session.isBlockingWriters) await caughtUp;
+  }
+
+  #endOfWait({ timeoutMs }: DriverSession): number {
+    return this.#clock.monotonicMs() + Math.max(timeoutMs, LEADER_MS);
+  }
+
+  /** Takes the write lock, waits for the replica to catch up, and pins its version for the transaction. */
+  async #begin(opened: Opened, needsReplica: boolean): Promise<Begun | undefined> {
+    const { session, database } = opened;
+    const endMs = this.#endOfWait(session);
+    const copy = this.#copyOf(database);
+    const begun = await session.begin(copy?.member);
+    if (begun === undefined || copy === undefined) return undefined;
+    if (copy.isBehind && !needsReplica && (await copy.isStalled())) return undefined;
+    await copy.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
+    opened.held = copy.isBehind ? undefined : copy.hold(database);
+    return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
+  }
+
+  async #ensureReplica({ database, session }: Opened): Promise<void> {
+    if (this.#access.node() !== undefined) return;
+    const endMs = this.#endOfWait(session);
+    const isDone = async (): Promise<boolean> =>
+      (await this.#copies.need(database, endMs)) || this.#copies.of(database) !== undefined;
+    // The process that ran the node may have exited. If so, this process or another one takes over.
+    while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
+      await sleep(this.#clock, PAUSE_MS);
+    }
+    const waitMs = Math.max(session.timeoutMs, CATCH_UP_MS);
+    await this.#copyOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
+    session.hasWritten = false;
+  }
+
+  /** The feed has its own client, because `setLockTimeout` replaces that of the session. */
+  async #watch(
+    { database, session }: Opened,
+    options: WatchOptions,
+    port: Parameters<typeof startFeed>[2],
+  ): Promise<void> {
+    const client = await this.#clientOf({ database, isAsync: false }, Math.max(session.timeoutMs, FEED_LEADER_MS));
+    const reach = async (index: number): Promise<unknown> => this.#copies.of(database)?.reach(index, CATCH_UP_MS);
+    await startFeed(client, options, port, reach);
+  }
+
+  #unpin(opened: Opened): void {
+    opened.held?.release();
+    opened.held = undefined;
+  }
+
+  async #open({ database, timeoutMs, isReadOnly, isAsync = false }: Opening): Promise<number> {
+    const client = await this.#clientOf({ database, isAsync }, timeoutMs);
+    // An asynchronous application can have several open transactions, and one may wait for another.
+    const keepsBegin = isReadOnly || isAsync;
+    const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
+    session.leaderMs = LEADER_MS;
+    if (this.#isStarting && timeoutMs >= PATIENT_MS) session.minWaitMs = START_MS;
+    this.#opened.set(++this.#lastId, { session, database, isAsync, held: undefined });
+    return this.#lastId;
+  }
+
+  #clientOf({ database, isAsync }: Pick<Opened, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
+    const acquireTimeoutMs = Math.max(timeoutMs, LEADER_MS);
+    return this.#access.connect(database, {
+      acquireTimeoutMs,
+      lockTimeoutMs: timeoutMs,
+      integers: 'bigint',
+      maxConnections: 2,
+      multiplex: false,
+      doubleQuotedStrings: isAsync,
+    });
+  }
+
+  async #setLockTimeout(opened: Opened, timeoutMs: number): Promise<void> {
+    const { session } = opened;
+    if (timeoutMs < PATIENT_MS) session.minWaitMs = 0;
+    await session.use(await this.#clientOf(opened, timeoutMs), timeoutMs);
+  }
+
+  async #close(id: number, opened: Opened): Promise<void> {
+    this.#opened.delete(id);
+    this.#unpin(opened);
+    const { database, session } = opened;
+    if (![...this.#opened.values()].some(other => other.database === database)) this.#copies.unused(database);
+    await session.close();
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.#copies.close(), ...[...this.#opened.values()].map(({ session }) => session.close())]);
+  }
+}

@@ -1,0 +1,54 @@
+/** Converts the client's errors to the errors that the application sees. */
+
+import { DqliteError, messageOf, sqliteCodeName } from '../../../base/lib/errors.ts';
+import {
+  SQLITE_ABORT_ROLLBACK,
+  SQLITE_BUSY,
+  SQLITE_CANTOPEN,
+  SQLITE_ERROR,
+  SQLITE_MISUSE,
+} from '../../../base/lib/sqlite-codes.ts';
+import type { Failed } from '../cluster/messages.ts';
+
+/** `outcome` is what the session knows about the transaction. It takes precedence over the error's `committed`. */
+export function failedOf(error: unknown, outcome: 'rolled back' | undefined): Failed {
+  if (!(error instanceof DqliteError)) {
+    const message = messageOf(error);
+    return { message, code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined, isWithoutLeader: false };
+  }
+  const advice = adviceOf(error, outcome);
+  const sqliteCode = sqliteCodeOf(error, outcome);
+  const name = sqliteCode === undefined ? undefined : sqliteCodeName(sqliteCode);
+  return {
+    message: advice === undefined ? error.message : `${error.message}: ${advice}`,
+    code: name ?? (error.code === 'SQLITE' ? 'SQLITE_ERROR' : 'DQLITE_OUTCOME_UNKNOWN'),
+    sqliteCode,
+    committed: outcome === 'rolled back' ? false : error.committed,
+    isWithoutLeader: error.code === 'NO_LEADER',
+  };
+}
+
+/**
+ * Applications retry after SQLITE_BUSY, so a write fails with that code only if it definitely had no effect and did not
+ * abort a transaction.
+ */
+function sqliteCodeOf(
+  { code, sqliteCode, committed }: DqliteError,
+  outcome: 'rolled back' | undefined,
+): number | undefined {
+  if (code === 'SQLITE') return sqliteCode;
+  if (code === 'USAGE' || code === 'CONFIGURATION' || code === 'LIMIT' || code === 'UNSUPPORTED') return SQLITE_MISUSE;
+  if (outcome === 'rolled back') return SQLITE_ABORT_ROLLBACK;
+  if (committed === 'unknown') return undefined;
+  // With SQLITE_BUSY, applications would retry forever.
+  return code === 'IO' || code === 'DAMAGED' ? SQLITE_CANTOPEN : SQLITE_BUSY;
+}
+
+/** The client's hints for SQL errors refer to its own API, so they are replaced. */
+function adviceOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' | undefined): string | undefined {
+  if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
+    return 'the transaction was not committed. Retry it from the beginning';
+  }
+  if (code !== 'SQLITE') return hint;
+  return sqliteCode === SQLITE_BUSY ? 'run the statement again, or open the database with a longer timeout' : undefined;
+}

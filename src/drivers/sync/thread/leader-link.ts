@@ -1,0 +1,216 @@
+/**
+ * An open database's connection to the leader. The connection is replaced when the leader changes. If the response to a
+ * write is lost, the next leader reports whether the write was committed (design rules, "Receipts").
+ */
+
+import type { Client } from '../../../client/index.ts';
+import {
+  abandon,
+  afterSending,
+  askOutcome,
+  hasReceipts,
+  setTag,
+  sleep,
+  withEffect,
+  type Progress,
+  type Receipt,
+  type Reserved,
+  type Tag,
+} from '../../../client/internal.ts';
+import type { ThreadHost } from '../../../base/host/index.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { isLocked } from './repeats.ts';
+import { unlessSilent } from './silence.ts';
+
+/** The next leader needs every receipt since the tag's index, and an old index might predate its latest snapshot. */
+const MAX_TAG_AGE_MS = 1000;
+const PAUSE_MS = 20;
+
+export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
+
+export interface LinkOwner {
+  /** How long a call waits for a leader. */
+  patienceMs(): number;
+  /** Restores the settings and counters of earlier connections on a new one. */
+  prepare(connection: Reserved): Promise<void>;
+  disconnected(): void;
+  /** Called after each write, even a failed one. */
+  progressed(progress: Progress): void;
+}
+
+interface CurrentTag extends Tag {
+  /** The commit index and the monotonic time when the tag was set. */
+  readonly since: number;
+  readonly sinceMs: number;
+}
+
+/** The response to a TAG request. */
+interface Tagged {
+  readonly tag: CurrentTag;
+  readonly progress: Progress;
+}
+
+/** Whether the error leaves the connection unusable. */
+export const isLoss = (error: unknown): boolean =>
+  !(error instanceof DqliteError) || !['SQLITE', 'USAGE', 'LIMIT'].includes(error.code);
+
+export class LeaderLink {
+  client: Client;
+  readonly #host: LinkHost;
+  readonly #owner: LinkOwner;
+  #connection: Reserved | undefined = undefined;
+  /** The tag of the next write, or undefined if the leader does not support receipts. */
+  #tag: CurrentTag | undefined = undefined;
+  /** How many times the outcome of a write had to be recovered. */
+  recoveries = 0;
+
+  constructor(client: Client, host: LinkHost, owner: LinkOwner) {
+    this.client = client;
+    this.#host = host;
+    this.#owner = owner;
+  }
+
+  get connection(): Reserved | undefined {
+    return this.#connection;
+  }
+
+  /** Runs `work` on the connection, opening one if necessary. Rejects if the leader stops responding. */
+  async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
+    const connection = this.#connection ?? (await this.#connect());
+    return unlessSilent(this.client, this.#host.clock, connection, this.#owner.patienceMs(), () => work(connection));
+  }
+
+  async #connect(): Promise<Reserved> {
+    try {
+      const connection = (this.#connection = await this.client.reserve());
+      await this.call(async () => {
+        await this.#owner.prepare(connection);
+        if (hasReceipts(connection)) await this.#retag(connection);
+      });
+      return connection;
+    } catch (error) {
+      await this.disconnect();
+      throw unsent(error);
+    }
+  }
+
+  async disconnect(): Promise<void> {
+    const connection = this.#connection;
+    this.#connection = undefined;
+    this.#tag = undefined;
+    this.#owner.disconnected();
+    await connection?.release().catch(() => {});
+  }
+
+  async #sendTag(connection: Reserved): Promise<Tagged> {
+    const { clock, random } = this.#host;
+    const { writer = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32()), sequence = 0 } = this.#tag ?? {};
+    const progress = await setTag(connection, { writer, sequence: sequence + 1 });
+    return { tag: { writer, sequence: sequence + 1, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
+  }
+
+  async #retag(connection: Reserved, sent = this.#sendTag(connection)): Promise<Progress> {
+    const { tag, progress } = await sent;
+    this.#tag = tag;
+    return progress;
+  }
+
+  /**
+   * Like `call`, for work that sends `sql` and may commit. If the response is lost, resolves with the result of
+   * `recover`, or rejects with `committed: false`. The outcome stays unknown only if no leader can report it.
+   * `lacksCounters` means that the response contains rows instead of counters.
+   */
+  async write<T>(
+    sql: string,
+    work: (connection: Reserved) => Promise<T>,
+    recover: (receipt: Receipt) => T,
+    lacksCounters = false,
+  ): Promise<T> {
+    const tag = await this.#freshTag();
+    if (tag === undefined) return this.call(work);
+    let result: T;
+    let next: Promise<Tagged> | undefined;
+    // The leader serves requests in order, so the next tag can be pipelined behind the write. That saves a round trip.
+    const sendNext = (connection: Reserved): void => {
+      next = this.#sendTag(connection);
+      next.catch(() => {});
+    };
+    try {
+      result = await this.call(connection => afterSending(connection, sql, work, sendNext));
+    } catch (error) {
+      if (error instanceof DqliteError && error.committed === 'unknown') {
+        if (isLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
+        if (isLocked(error)) return recover(await this.#receiptOfScript(tag, sql, error, next));
+      }
+      await (isLoss(error) ? this.disconnect() : this.#advance(next));
+      throw error;
+    }
+    await this.#advance(next);
+    if (lacksCounters && this.#connection === undefined) {
+      // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
+      const lost = new DqliteError('CONNECTION', 'the connection was lost');
+      await this.#receiptOf(tag, sql, lost).catch(() => this.disconnect());
+    }
+    return result;
+  }
+
+  /** Finds out how far a script got before it timed out on the write lock. Rejects if nothing was committed. */
+  async #receiptOfScript(
+    tag: CurrentTag,
+    sql: string,
+    locked: DqliteError,
+    next: Promise<Tagged> | undefined,
+  ): Promise<Receipt> {
+    const outcome = await this.call(connection => askOutcome(connection, tag, sql)).catch(() => 'forgotten' as const);
+    await this.#advance(next);
+    if (typeof outcome !== 'string') return outcome;
+    throw outcome === 'absent' ? withEffect(locked, { committed: false }) : locked;
+  }
+
+  async #freshTag(): Promise<CurrentTag | undefined> {
+    if (this.#connection === undefined) await this.#connect();
+    else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
+      await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(unsent(error)));
+    }
+    return this.#tag;
+  }
+
+  /** No two writes may share a tag, so the connection is closed if the next tag cannot be set. */
+  async #advance(sent: Promise<Tagged> | undefined): Promise<void> {
+    try {
+      this.#owner.progressed(await this.call(connection => this.#retag(connection, sent)));
+    } catch {
+      await this.disconnect();
+    }
+  }
+
+  /** Rejects if the write was not committed, or if no leader can report its outcome. */
+  async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
+    const { clock } = this.#host;
+    // Replacing a hung leader takes longer than the normal timeout.
+    const endMs = clock.monotonicMs() + 2 * this.#owner.patienceMs();
+    const ask = async (connection: Reserved): ReturnType<typeof askOutcome> =>
+      hasReceipts(connection) ? askOutcome(connection, tag, sql) : 'forgotten';
+    let outcome: Awaited<ReturnType<typeof ask>> | undefined;
+    this.recoveries++;
+    do {
+      if (this.#connection !== undefined) abandon(this.#connection, 'the response to a write was lost');
+      await this.disconnect();
+      outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS).then(() => undefined));
+    } while (outcome === undefined && clock.monotonicMs() < endMs);
+    if (outcome === undefined) throw unknown(lost, 'no leader has responded since then');
+    if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of whether the write committed');
+    if (outcome === 'absent') throw new DqliteError('CONNECTION', lost.message, { cause: lost, committed: false });
+    this.#owner.progressed(outcome);
+    // The new connection was opened with the counters from before the write.
+    await this.call(connection => this.#owner.prepare(connection)).catch(() => this.disconnect());
+    return outcome;
+  }
+}
+
+/** Sets `committed: false` on an error that occurred before the write was sent. */
+const unsent = (error: unknown): unknown =>
+  error instanceof DqliteError ? withEffect(error, { committed: false }) : error;
+
+const unknown = (lost: DqliteError, reason: string): DqliteError =>
+  new DqliteError(lost.code, `${lost.message}, and ${reason}`, { cause: lost, hint: lost.hint, committed: 'unknown' });

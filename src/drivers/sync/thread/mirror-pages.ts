@@ -1,0 +1,127 @@
+/**
+ * The pages of a mirror, and the application's connections that read them. A mirror holds the whole database until the
+ * node sends a partial update. From then on it is a cache (design rules, "Partial mirrors").
+ */
+
+import type { CopiedPages } from '../../../client/internal.ts';
+import { Changes } from '../../../core/engine/local.ts';
+import type { ThreadHost, Timer } from '../../../base/host/index.ts';
+import type { MessagePort } from '../../../base/host/mailbox.ts';
+import { packedPages, PagePool, PageStore, SharedTable, SparseTable, unpackPages } from '../../../core/pages/index.ts';
+import type { HeldVersion, TableNotice, WriteSet } from '../../../core/pages/index.ts';
+
+/** A node that takes this long to send a page may be frozen. */
+const FETCH_MS = 5000;
+const MAX_READ_AHEAD = 64;
+/** A scan skips a few pages now and then, such as those of an index. */
+const MAX_GAP = 8;
+
+export interface PageSupplier {
+  readonly clock: ThreadHost['clock'];
+  /** The size of the cache of a partial mirror. */
+  readonly maxBytes: number;
+  /** Requests consecutive pages from the node. */
+  fetch(page: number, count: number): void;
+  /** Called if the node does not respond in time. */
+  stalled(): void;
+}
+
+class WholeDatabase {
+  readonly store = new PageStore(new PagePool());
+  readonly #changes = new Changes(this.store);
+  readonly table: SharedTable;
+  /** The pages received so far for an update that is still incomplete. */
+  #arriving: WriteSet | undefined = undefined;
+
+  constructor(post: (notice: TableNotice) => void) {
+    this.table = new SharedTable(this.store, post);
+    this.#changes.listen({ committed: ({ batch }) => this.table.committed(batch) });
+  }
+
+  take({ size, isLast, hasNewSchema, pages }: CopiedPages): void {
+    const set = (this.#arriving ??= this.store.begin());
+    unpackPages(pages, set);
+    if (!isLast) return;
+    this.#arriving = undefined;
+    if (hasNewSchema) this.table.forgetSchema();
+    set.truncate(size);
+    if (set.pageCount > 0) this.#changes.apply(set);
+  }
+}
+
+export class MirrorPages {
+  readonly #supplier: PageSupplier;
+  readonly #ports = new Set<MessagePort>();
+  readonly #post = (notice: TableNotice): void => {
+    for (const port of this.#ports) port.postMessage(notice);
+  };
+  #whole: WholeDatabase | undefined = new WholeDatabase(this.#post);
+  #table: SharedTable | SparseTable = this.#whole!.table;
+  /** The page that the application's thread is blocked on. */
+  #missing: { readonly page: number; readonly timer: Timer } | undefined = undefined;
+  #lastFetch = { end: 0, count: 1 };
+
+  constructor(supplier: PageSupplier) {
+    this.#supplier = supplier;
+  }
+
+  take(update: CopiedPages): void {
+    if (update.changed === undefined) this.#whole!.take(update);
+    else this.#takePartial(update, update.changed);
+  }
+
+  #takePartial({ size, hasNewSchema, pages }: CopiedPages, changed: readonly number[] | 'all'): void {
+    const old = this.#table;
+    const table =
+      old instanceof SparseTable ? old : new SparseTable(this.#post, this.#supplier.maxBytes, old.newest.table);
+    table.changed(hasNewSchema ? 'all' : changed, size);
+    if (old instanceof SharedTable) old.abandon();
+    this.#table = table;
+    this.#whole = undefined;
+    const missing = this.#missing;
+    let isAnswered = missing !== undefined && missing.page > size;
+    for (const [page, content] of packedPages(pages)) {
+      table.fill(page, content);
+      isAnswered ||= page === missing?.page;
+    }
+    if (!isAnswered) return;
+    missing!.timer.cancel();
+    this.#missing = undefined;
+    table.answered();
+  }
+
+  /** Requests a page for the application's thread. The number of pages read ahead doubles during a scan. */
+  #fetch(page: number): void {
+    const supplier = this.#supplier;
+    const { end, count: lastCount } = this.#lastFetch;
+    const isScan = page >= end && page < end + MAX_GAP;
+    const count = isScan ? Math.min(2 * lastCount, MAX_READ_AHEAD) : 1;
+    this.#lastFetch = { end: page + count, count };
+    this.#missing?.timer.cancel();
+    this.#missing = { page, timer: supplier.clock.setTimer(FETCH_MS, () => supplier.stalled()) };
+    supplier.fetch(page, count);
+  }
+
+  share(port: MessagePort): void {
+    this.#ports.add(port);
+    port.on('close', () => this.#ports.delete(port));
+    port.on('message', page => this.#ports.has(port) && this.#fetch(page as number));
+    port.postMessage(this.#table.notice);
+  }
+
+  /** Keeps the newest version readable until `release`. Returns undefined if no connection is reading. */
+  hold(): (HeldVersion & { readonly release: () => void }) | undefined {
+    if (this.#ports.size === 0) return undefined;
+    // A partial mirror needs no pin, because readers copy from the cache and then verify the copy.
+    const store = this.#whole?.store;
+    const mark = store?.pin(store.committed);
+    return { ...this.#table.newest, release: () => mark && store!.unpin(mark) };
+  }
+
+  close(): void {
+    this.#missing?.timer.cancel();
+    this.#table.close();
+    for (const port of this.#ports) port.close();
+    this.#ports.clear();
+  }
+}

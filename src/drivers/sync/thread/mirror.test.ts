@@ -1,0 +1,17 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { nodeHost } from '../../../base/host/index.ts';
+import { Mirror } from './mirror.ts';
+
+test('a copy that has not begun to arrive lets a call wait, and is behind', async () => {
+  const { clock } = nodeHost();
+  const unused = (): never => assert.fail('the entry is known');
+  const copy = new Mirror({ clock, maxBytes: 4096, follow: unused, client: unused }, () => {});
+  // The timers of the copy do not keep the process alive.
+  const alive = clock.setTimer(5000, () => {}, true);
+  const startMs = clock.monotonicMs();
+  await copy.catchUp(startMs + 50, 7);
+  alive.cancel();
+  assert.ok(copy.isBehind);
+  assert.ok(clock.monotonicMs() - startMs >= 49);
+});

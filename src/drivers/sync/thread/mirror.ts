@@ -1,0 +1,154 @@
+/**
+ * A mirror of one database in a secondary process, such as a second worker on the same machine. The process that runs
+ * the node streams the database and every change to it, so reads and transactions work the same in both processes.
+ */
+
+import type { Client } from '../../../client/index.ts';
+import type { CopiedPages, CopyReceiver, CopyStream, WantedCopy } from '../../../client/internal.ts';
+import type { ThreadHost } from '../../../base/host/index.ts';
+import type { MessagePort } from '../../../base/host/mailbox.ts';
+import { AppliedIndex } from '../../../base/lib/applied-index.ts';
+import { parseToken } from '../../../protocol/read-token.ts';
+import type { OwnCopy } from './local-replica.ts';
+import { MirrorPages } from './mirror-pages.ts';
+
+/** A node that is silent for this long may be frozen. */
+const SILENCE_MS = 1000;
+
+export interface CopySource {
+  readonly clock: ThreadHost['clock'];
+  /** The memory for the pages of one mirror. A multiple of the page size. */
+  readonly maxBytes: number;
+  /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
+  follow(wanted: WantedCopy, receiver: CopyReceiver): Promise<CopyStream>;
+  /** Returns a client for requests to the leader. */
+  client(): Promise<Client>;
+}
+
+export class Mirror implements OwnCopy {
+  isBehind = true;
+  member: bigint | undefined = undefined;
+  readonly #clock: ThreadHost['clock'];
+  readonly #source: CopySource;
+  #stream: CopyStream | undefined = undefined;
+  readonly #pages: MirrorPages;
+  /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
+  #index = 0;
+  readonly #applied: AppliedIndex;
+  /** Counts the messages received from the node. */
+  #messages = 0;
+  /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
+  #catchUps = 0;
+  isCatchingUp = false;
+  /** The index of a wait that timed out. It is kept until the mirror has applied it. */
+  #missed = 0;
+  /** The node refused to send the database: the client has no read permission, or an old node finds it too large. */
+  isRefused = false;
+  readonly #ended: () => void;
+  #isClosed = false;
+
+  /** `ended` is called once, when the mirror fails to start or closes. */
+  constructor(source: CopySource, ended: () => void) {
+    this.#clock = source.clock;
+    this.#source = source;
+    this.#applied = new AppliedIndex(source.clock, () => (this.#isClosed ? 0 : this.#index));
+    this.#ended = ended;
+    this.#pages = new MirrorPages({
+      clock: source.clock,
+      maxBytes: source.maxBytes,
+      fetch: (page, count) => this.#stream!.fetch(page, count),
+      stalled: () => void this.close(),
+    });
+  }
+
+  async follow(database: string): Promise<void> {
+    const wanted = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
+    const receiver = {
+      copied: (pages: CopiedPages) => this.#take(pages),
+      refused: () => (this.isRefused = true),
+      ended: () => void this.close(),
+    };
+    try {
+      this.#stream = await this.#source.follow(wanted, receiver);
+    } catch {
+      return this.close();
+    }
+    if (this.#isClosed) return this.#stream.close();
+    // Some calls may already be waiting for an index.
+    const { wanted: index } = this.#applied;
+    if (index > 0) this.#stream.want(index);
+  }
+
+  #take(update: CopiedPages): void {
+    if (this.#isClosed) return;
+    this.#messages++;
+    this.#pages.take(update);
+    if (!update.isLast) return;
+    this.member = update.member;
+    this.#index = update.index;
+    this.#applied.advanced();
+  }
+
+  /**
+   * Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped
+   * sending.
+   */
+  async arrival(endMs: number): Promise<void> {
+    let messages = -1;
+    while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {
+      messages = this.#messages;
+      await this.reach(1, SILENCE_MS);
+    }
+  }
+
+  async catchUp(endMs: number, index: number | undefined): Promise<void> {
+    const number = ++this.#catchUps;
+    this.isBehind = true;
+    this.isCatchingUp = true;
+    const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
+    const needed = index ?? (await this.#committedIndex(leftMs()));
+    const isReached = needed !== undefined && (await this.reach(needed, leftMs()));
+    if (!isReached && this.#index >= this.#missed) this.#missed = needed ?? 0;
+    if (number !== this.#catchUps) return;
+    this.isBehind = !isReached;
+    this.isCatchingUp = false;
+  }
+
+  async isStalled(): Promise<boolean> {
+    return this.#index < this.#missed;
+  }
+
+  async #committedIndex(timeoutMs: number): Promise<number | undefined> {
+    try {
+      return parseToken(await (await this.#source.client()).token({ timeoutMs }))?.index;
+    } catch {
+      return undefined;
+    }
+  }
+
+  reach(index: number, timeoutMs: number): Promise<boolean> {
+    const needed = Math.max(1, index);
+    if (needed > this.#index && !this.#isClosed) this.#stream?.want(needed);
+    return new Promise(resolve => this.#applied.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));
+  }
+
+  share(_database: string, port: MessagePort): void {
+    if (this.#isClosed || this.#index === 0) return port.close();
+    this.#pages.share(port);
+  }
+
+  hold(): ReturnType<OwnCopy['hold']> {
+    const held = this.#pages.hold();
+    return held && { ...held, index: this.#index };
+  }
+
+  async close(): Promise<void> {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.isBehind = true;
+    this.#pages.close();
+    this.#applied.close();
+    this.#stream?.close();
+    this.#ended();
+  }
+}

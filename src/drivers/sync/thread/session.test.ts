@@ -1,0 +1,73 @@
+/** A transaction that is lost with its leader leaves nothing behind, also if the program goes on. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Client } from '../../../client/index.ts';
+import { nodeHost } from '../../../base/host/index.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
+import { DriverSession } from './session.ts';
+
+/** A client that notes what runs. Its connection breaks at a statement with the word `lost`. */
+function fakeClient(ran: string[]): Client {
+  const exec = async (sql: string): Promise<object> => {
+    if (sql.includes('lost')) throw new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' });
+    ran.push(sql);
+    return { rowsAffected: 1, lastInsertId: 1n };
+  };
+  return { reserve: async () => ({ exec, release: async () => {} }) } as unknown as Client;
+}
+
+test('after the loss of its leader, a transaction refuses everything until it is rolled back', async () => {
+  const ran: string[] = [];
+  const session = new DriverSession(fakeClient(ran), nodeHost(), 1000, false);
+  await session.run('BEGIN', []);
+  await session.run('INSERT INTO a VALUES (1)', []);
+  await assert.rejects(session.run('INSERT INTO lost VALUES (2)', []), /the connection broke/);
+  assert.equal(session.outcome, 'rolled back');
+  const isRefused = { code: 'SQLITE', sqliteName: 'SQLITE_ABORT_ROLLBACK', committed: false };
+  await assert.rejects(session.run('INSERT INTO a VALUES (3)', []), isRefused);
+  await session.run('ROLLBACK TO one', []);
+  await session.run('RELEASE one', []);
+  await assert.rejects(session.script('INSERT INTO a VALUES (4); INSERT INTO a VALUES (5)'), isRefused);
+  await assert.rejects(session.run('COMMIT', []), isRefused);
+  assert.equal(session.inTransaction, false);
+  // Programs send it after a COMMIT that has failed.
+  await session.run('ROLLBACK', []);
+  assert.equal(session.inTransaction, false);
+  await session.run('INSERT INTO a VALUES (6)', []);
+  assert.deepEqual(ran, ['BEGIN IMMEDIATE', 'INSERT INTO a VALUES (1)', 'INSERT INTO a VALUES (6)']);
+});
+
+test('BEGIN is repeated when its connection breaks, and had no effect if there is no time left', async () => {
+  const lost = new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' });
+  let losses = 1;
+  const exec = async (): Promise<object> => {
+    if (losses-- > 0) throw lost;
+    return { rowsAffected: 0, lastInsertId: 0n };
+  };
+  const client = { reserve: async () => ({ exec, release: async () => {} }) } as unknown as Client;
+  const session = new DriverSession(client, nodeHost(), 1000, false);
+  await session.run('BEGIN', []);
+  assert.equal(session.inTransaction, true);
+  await session.run('COMMIT', []);
+  losses = Infinity;
+  const hasty = new DriverSession(client, nodeHost(), 1, false);
+  await assert.rejects(hasty.run('BEGIN', []), { code: 'CONNECTION', committed: false });
+  await assert.rejects(hasty.run('INSERT INTO a VALUES (1)', []), { committed: 'unknown' });
+});
+
+test('a statement that has failed half-way may have written', async () => {
+  const failures = [
+    new DqliteError('SQLITE', 'UNIQUE constraint failed', { sqliteCode: SQLITE_CONSTRAINT, committed: 'unknown' }),
+    new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' }),
+  ];
+  const exec = (): Promise<never> => Promise.reject(failures.shift());
+  const client = { reserve: async () => ({ exec, release: async () => {} }) } as unknown as Client;
+  const session = new DriverSession(client, nodeHost(), 1, false);
+  await assert.rejects(session.script('INSERT INTO a VALUES (1); INSERT INTO a VALUES (1)'), /UNIQUE/);
+  assert.ok(session.hasWritten);
+  // Without a leader, nobody could say when it is here, and reads must go on.
+  await assert.rejects(session.script('INSERT INTO a VALUES (2)'), /broke/);
+  assert.ok(!session.hasWritten);
+});

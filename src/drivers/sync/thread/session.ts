@@ -1,0 +1,579 @@
+/**
+ * A database that the application has opened. It has a dedicated connection to the leader, because SQLite applications
+ * expect temporary tables, settings, `changes()` and `last_insert_rowid()` to belong to one connection. After a leader
+ * change, the next statement gets a new connection (`leader-link.ts`). If a transaction was lost with the old
+ * connection, the application must end that transaction first.
+ */
+
+import { real, type Client, type Parameter, type Value } from '../../../client/index.ts';
+import {
+  beginOwn,
+  commitOwn,
+  countersOf,
+  hasReceipts,
+  holdLock,
+  leaveOwn,
+  recommitOwn,
+  resumeSession,
+  sleep,
+  STORED_ROWS,
+  takesPages,
+  withEffect,
+  type ShippedPages,
+  type Counters,
+  type OwnTransaction,
+  type Receipt,
+  type Reserved,
+  type RowIterator,
+} from '../../../client/internal.ts';
+import { delayOf } from '../../../base/lib/backoff.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { StatementText } from '../../../base/sql/statements.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
+import { pragmaOf } from '../../../base/sql/pragma.ts';
+import { beginMode } from '../../../base/sql/words.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
+import type { Changes, Rows, SqlValue } from '../connection.ts';
+import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
+import { setExpiry, type Expiry } from '../lock-signal.ts';
+import { changesConnection, withLatest } from '../cluster/settings.ts';
+import { createsTemporary } from '../cluster/placement.ts';
+import { pieceOf, type Piece } from '../cluster/script.ts';
+import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
+import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
+import { TransactionState } from './transaction-state.ts';
+
+interface Result {
+  readonly columns: readonly { readonly name: string }[];
+  readonly rows: readonly unknown[];
+  readonly rowsAffected: number;
+  /** The rest of a script that did not run because the leader was lost. */
+  readonly rest?: string;
+}
+
+const BACKOFF = { firstMs: 2, maxMs: 200 };
+const BATCH_ROWS = 1000;
+/** If a call blocks for longer than this, the driver prints the reason. */
+const REPORT_MS = 3000;
+/** How many times a statement's timeout may restart because the leader was lost. */
+const MAX_RECOVERIES = 3;
+const BEGIN = pieceOf('BEGIN IMMEDIATE');
+const COUNTERS = pieceOf('SELECT last_insert_rowid(), changes()');
+
+export class DriverSession {
+  readonly #link: LeaderLink;
+  readonly #clock: LinkHost['clock'];
+  timeoutMs: number;
+  /** Whether a plain BEGIN stays deferred. */
+  readonly #keepsBegin: boolean;
+  readonly #report: (text: string) => void;
+  /** The minimum time that a statement waits for a lock or a leader. */
+  minWaitMs = 0;
+  /** The minimum time that a statement waits for a leader. */
+  leaderMs = 0;
+  #lastInsertRowid = 0n;
+  #latestChanges = 0;
+  /** The last response had no counters, because it contained RETURNING rows or an error. */
+  #mayHaveCounted = false;
+  /** The connection is new, so its counters are zero. */
+  #isNew = true;
+  /** Results that the application reads in batches. */
+  readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
+  #lastCursor = 0;
+  /** The leader may still be sending the rows of a cursor. */
+  #isStreaming = false;
+  /** Functions that release the application's locks, by lock name. */
+  readonly #locks = new Map<string, () => Promise<void>>();
+  readonly #transaction = new TransactionState();
+  /** Settings that the application has changed. They are reapplied to each new connection. */
+  #settings: string[] = [];
+  #isBlockingWriters = false;
+  /** The connection has temporary tables. */
+  #isAltered = false;
+  /** Whether the last call may have committed something. */
+  hasWritten = false;
+  /** The log index of the last call's write, if known. */
+  index: number | undefined = undefined;
+  /** The last known leader does not accept shipped pages. */
+  isLeaderOld = false;
+  /** How the last failure affected the transaction. */
+  outcome: 'rolled back' | undefined = undefined;
+
+  /** `report` is called with the reason when a statement has been waiting for a long time. */
+  constructor(
+    client: Client,
+    host: LinkHost,
+    timeoutMs: number,
+    keepsBegin: boolean,
+    report: (text: string) => void = () => {},
+  ) {
+    this.#report = report;
+    this.#clock = host.clock;
+    this.#link = new LeaderLink(client, host, {
+      patienceMs: () => this.#patienceMs,
+      prepare: connection => this.#prepare(connection),
+      // Otherwise, open cursors would appear to end normally even though rows are missing.
+      disconnected: () => this.#cursors.clear(),
+      progressed: progress => {
+        this.index = progress.index;
+        this.#counted(progress);
+      },
+    });
+    this.timeoutMs = timeoutMs;
+    this.#keepsBegin = keepsBegin;
+  }
+
+  get #patienceMs(): number {
+    return Math.max(this.timeoutMs, this.leaderMs);
+  }
+
+  /** Whether other writers are blocked for a local read. */
+  get isBlockingWriters(): boolean {
+    return this.#isBlockingWriters;
+  }
+
+  get inTransaction(): boolean {
+    return this.#transaction.isOpen && !this.#isBlockingWriters;
+  }
+
+  async schema(): Promise<SchemaObject[]> {
+    const { rows } = await this.rows(SCHEMA, [], Infinity);
+    return rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1n }));
+  }
+
+  async run(sql: string, values: readonly SqlValue[]): Promise<Changes> {
+    const piece = pieceOf(sql);
+    const [statement] = piece.statements;
+    if (statement!.givesRows) {
+      const { rows } = await this.#query(piece, values);
+      if (this.#mayHaveCounted) await this.#askCounters(statement!, rows.length);
+      return this.#changes(statement!.returning ? this.#latestChanges : 0);
+    }
+    if (UNDOES.has(statement!.kind)) {
+      await this.#undo(piece);
+      return this.#changes(0);
+    }
+    const text = this.#withLock(sql, statement!);
+    const { rowsAffected } = await this.#execute(piece, connection => this.#exec(connection, text, values));
+    return this.#changes(statement!.kind === 'change' ? rowsAffected : 0);
+  }
+
+  async #exec(connection: Reserved, sql: string, values: readonly SqlValue[] = []): Promise<Result> {
+    const { rowsAffected } = await connection.exec(sql, values.map(parameterOf));
+    const counters = countersOf(connection);
+    if (counters !== undefined && !(this.#isNew && counters.lastInsertId === 0n)) this.#counted(counters);
+    return { columns: [], rows: [], rowsAffected };
+  }
+
+  /**
+   * Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed.
+   */
+  async #askCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
+    const link = this.#link;
+    const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS.text, [], STORED_ROWS).result();
+    let result: Result | void = undefined;
+    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, ask);
+    // Fetch the counters now, because they are lost if the connection closes.
+    else if (link.connection !== undefined) result = await link.call(ask).catch(() => link.disconnect());
+    if (result !== undefined) {
+      const [lastInsertId, changes] = result.rows[0] as [bigint, bigint];
+      return this.#counted({ lastInsertId, changes: Number(changes) });
+    }
+    if (!returning) return;
+    this.#counted({ lastInsertId: this.#lastInsertRowid, changes: rowCount });
+    if (rowCount === 0 || verb === 'UPDATE' || verb === 'DELETE') return;
+    const message =
+      'the statement was committed, but its lastInsertRowid was lost when the leader failed. Do not run it again';
+    throw new DqliteError('CONNECTION', message, { committed: 'unknown' });
+  }
+
+  #changes(changes: number): Changes {
+    return { changes, latestChanges: this.#latestChanges, lastInsertRowid: this.#lastInsertRowid };
+  }
+
+  async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Rows> {
+    const { columns, rows } = await this.#query(pieceOf(sql), values);
+    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
+  }
+
+  async #query(piece: Piece, values: readonly SqlValue[]): Promise<Result> {
+    const result = await this.#execute(piece, connection =>
+      connection.query(piece.text, values.map(parameterOf), STORED_ROWS).result(),
+    );
+    // `index` is set only if the counters have arrived, because the same response carries both.
+    this.#mayHaveCounted ||= this.index === undefined && piece.statements[0]!.returning;
+    return result;
+  }
+
+  async iterate(sql: string, values: readonly SqlValue[]): Promise<FirstBatch> {
+    const cursor = ++this.#lastCursor;
+    const open = async (connection: Reserved): Promise<FirstBatch> => {
+      const rows = connection.query(sql, values.map(parameterOf), STORED_ROWS)[Symbol.asyncIterator]();
+      this.#cursors.set(cursor, rows);
+      this.#isStreaming = true;
+      const batch = await this.#batch(cursor);
+      return { ...batch, cursor, names: (rows as RowIterator).columns.map(({ name }) => name) };
+    };
+    return this.#attempt(pieceOf(sql), () => this.#link.call(open));
+  }
+
+  async more(cursor: number): Promise<Batch> {
+    this.outcome = undefined;
+    this.hasWritten = false;
+    this.#checkNotLost('', []);
+    try {
+      return await this.#batch(cursor);
+    } catch (error) {
+      if (this.#transaction.isOpen) await this.#examine(error, '', []);
+      throw error;
+    }
+  }
+
+  async #batch(cursor: number): Promise<Batch> {
+    const source = this.#cursors.get(cursor);
+    if (source === undefined) {
+      throw new DqliteError('CONNECTION', 'the connection was lost before the last row. Run the query again');
+    }
+    const rows: SqlValue[][] = [];
+    try {
+      while (rows.length < BATCH_ROWS) {
+        const { done, value } = await source.next();
+        if (done === true) {
+          this.#cursors.delete(cursor);
+          return { rows, isLast: true };
+        }
+        rows.push(value as SqlValue[]);
+      }
+    } catch (error) {
+      this.#cursors.delete(cursor);
+      throw error;
+    }
+    return { rows, isLast: false };
+  }
+
+  async stop(cursor: number): Promise<void> {
+    const source = this.#cursors.get(cursor);
+    this.#cursors.delete(cursor);
+    await source?.return?.();
+  }
+
+  /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
+  async script(sql: string): Promise<void> {
+    const run = async (piece: Piece): Promise<Piece> =>
+      pieceOf((await this.#execute(piece, connection => this.#exec(connection, piece.text))).rest ?? '');
+    let rest = await run(pieceOf(sql));
+    try {
+      while (rest.statements.length > 0) rest = await run(rest);
+    } catch (error) {
+      // The earlier statements have already committed.
+      this.hasWritten = true;
+      throw error instanceof DqliteError ? withEffect(error, { committed: 'unknown' }) : error;
+    }
+  }
+
+  /**
+   * Begins a transaction that runs in the application's thread. Resolves with undefined if the leader must run the
+   * statements. `member` is the node whose replica the application reads.
+   */
+  begin(member: bigint | undefined): Promise<OwnTransaction | undefined> {
+    return this.#attempt(BEGIN, () => this.#link.call(connection => beginOwn(connection, member)));
+  }
+
+  /** Commits the pages of a local transaction that started from log index `base`. */
+  async commit(shipped: ShippedPages, base: number): Promise<void> {
+    this.outcome = undefined;
+    this.hasWritten = false;
+    this.#counted(shipped);
+    try {
+      await this.#ship(shipped, base);
+      this.hasWritten = true;
+      this.#transaction.ended();
+    } catch (error) {
+      if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
+      if (isLoss(error)) await this.#link.disconnect();
+      await this.#tidy(connection => connection.exec('ROLLBACK'));
+      // Applications may send ROLLBACK now.
+      this.#transaction.failed();
+      throw error;
+    }
+  }
+
+  /**
+   * Ships the pages. If the leader is lost, resends them to the next leader, which accepts them if no other write has
+   * committed in the meantime.
+   */
+  async #ship(shipped: ShippedPages, base: number): Promise<void> {
+    const link = this.#link;
+    const send = (commit: typeof commitOwn): Promise<void> =>
+      link.write(
+        'COMMIT',
+        connection => commit(connection, shipped, base),
+        () => {},
+      );
+    let lost: DqliteError | undefined;
+    for (let attempt = 0; attempt <= MAX_RECOVERIES; attempt++) {
+      try {
+        return await send(attempt === 0 && link.connection !== undefined ? commitOwn : recommitOwn);
+      } catch (error) {
+        if (!(error instanceof DqliteError) || error.committed !== false) throw error;
+        // Keep the first error: it reports the lost transaction, regardless of why later attempts fail.
+        lost ??= error;
+        if (!isLoss(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT') break;
+        await link.disconnect();
+      }
+    }
+    throw lost;
+  }
+
+  /**
+   * Runs `work` to end the transaction on the current connection, if any. If `work` fails, disconnects, which also ends
+   * the transaction.
+   */
+  async #tidy(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
+    if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
+  }
+
+  /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
+  async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
+    this.outcome = undefined;
+    this.hasWritten = false;
+    this.#counted(counters);
+    if (isFailedCommit) this.#transaction.failed();
+    else this.#transaction.ended();
+    await this.#tidy(connection => leaveOwn(connection, counters));
+  }
+
+  #counted({ lastInsertId, changes }: Counters): void {
+    this.#isNew = false;
+    this.#mayHaveCounted = false;
+    this.#lastInsertRowid = lastInsertId;
+    this.#latestChanges = changes;
+  }
+
+  /** Tells the leader that the application's transaction is still active. */
+  async keepAlive(): Promise<void> {
+    await this.#link.connection?.query('SELECT 1').result();
+  }
+
+  /** Blocks other writers. The application does not see this as a transaction. */
+  async blockWriters(): Promise<void> {
+    await this.run(BEGIN.text, []);
+    this.#isBlockingWriters = true;
+  }
+
+  async unblockWriters(): Promise<void> {
+    this.#isBlockingWriters = false;
+    await this.run('ROLLBACK', []);
+    this.hasWritten = false;
+  }
+
+  async lock(name: string, expiry: Expiry): Promise<void> {
+    if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
+    this.outcome = undefined;
+    const timer = this.#clock.setTimer(REPORT_MS, () =>
+      this.#report(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
+    );
+    try {
+      const { release } = await holdLock(this.#link.client, name, leftMs => setExpiry(expiry, leftMs));
+      this.#locks.set(name, release);
+    } finally {
+      timer.cancel();
+    }
+    // The next read must see the writes of the lock's previous owner.
+    this.hasWritten = true;
+  }
+
+  async unlock(name: string): Promise<void> {
+    const free = this.#locks.get(name);
+    this.#locks.delete(name);
+    await free?.();
+  }
+
+  /** Returns the committed state of a database as a SQLite file. */
+  async file(database: string): Promise<Uint8Array> {
+    const [main, log] = await this.#link.client.cluster.dump(database);
+    if (main === undefined || log?.content.length !== 0) {
+      throw new DqliteError('UNSUPPORTED', 'this server cannot send a complete database file', {
+        hint: 'use "npx dqlite-node export"',
+      });
+    }
+    const { content } = main;
+    content.set(plainFirstPage(content.subarray(0, PAGE_SIZE), content.length / PAGE_SIZE));
+    return content;
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([...this.#locks.values()].map(free => free()));
+    await this.#link.disconnect();
+    await this.#link.client.close();
+  }
+
+  /**
+   * Makes BEGIN take the write lock. Otherwise the first write could fail because another client wrote after the first
+   * read, which an application written for a local SQLite file does not expect.
+   */
+  #withLock(sql: string, { kind }: StatementText): string {
+    if (kind !== 'begin' || this.#keepsBegin) return sql;
+    return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.text;
+  }
+
+  /** A lost transaction has nothing left to undo, but it stays open until the application sends ROLLBACK. */
+  async #undo(piece: Piece): Promise<void> {
+    const [sql, statement] = [piece.text, piece.statements[0]!];
+    const transaction = this.#transaction;
+    const { kind } = statement;
+    const isDone = kind === 'rollback' ? transaction.isRolledBack : transaction.isLost;
+    try {
+      if (!isDone || transaction.isEnd(sql, statement)) {
+        await this.#execute(piece, connection => this.#exec(connection, sql));
+        return;
+      }
+    } catch (error) {
+      if (kind === 'release' || !transaction.isLost) throw error;
+    }
+    // Nested savepoints may share a name, and only the last RELEASE is the commit.
+    transaction.ran(sql, statement);
+  }
+
+  /** Runs `work`, which sends `piece`, so that it takes effect at most once. */
+  #execute(piece: Piece, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
+    const { text: sql, statements } = piece;
+    const transaction = this.#transaction;
+    const commits = (statement: StatementText): boolean =>
+      transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !WITHOUT_EFFECT.has(statement.kind);
+    return this.#attempt(piece, () =>
+      statements.some(commits)
+        ? this.#link.write(sql, work, resultOf, statements[0]!.returning)
+        : this.#link.call(work),
+    );
+  }
+
+  /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
+  async #attempt<T>({ text: sql, statements }: Piece, work: () => Promise<T>): Promise<T> {
+    const link = this.#link;
+    const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
+    const lastRecovery = link.recoveries + MAX_RECOVERIES;
+    let startMs = this.#clock.monotonicMs();
+    let isReported = false;
+    this.index = undefined;
+    this.outcome = undefined;
+    this.hasWritten = false;
+    this.#checkNotLost(sql, statements);
+    const isWrite = !statements.every(({ isRead }) => isRead);
+    for (let attempt = 0; ; attempt++) {
+      const { recoveries } = link;
+      try {
+        if (isWrite && this.#isStreaming) await this.#bufferCursors();
+        const result = await work();
+        this.hasWritten = isWrite;
+        if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
+        const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
+        const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
+        if (isQueryOnly || changesConnection(pragma, this.#transaction.isOpen))
+          this.#settings = withLatest(this.#settings, sql);
+        this.#isAltered ||= createsTemporary(sql);
+        return result;
+      } catch (error) {
+        this.#mayHaveCounted = true;
+        // Part of the work may have committed: earlier statements of a script, or rows kept by OR FAIL.
+        this.hasWritten = isWrite && hasRun(error);
+        if (this.#transaction.isOpen) {
+          await this.#examine(error, sql, statements);
+          throw error;
+        }
+        if (isLoss(error)) await link.disconnect();
+        const nowMs = this.#clock.monotonicMs();
+        // Detecting a hung leader takes longer than the timeout.
+        if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
+        if (!mayRepeat(error, statements)) throw error;
+        const limitMs = isLocked(error) ? lockMs : Math.max(lockMs, this.leaderMs);
+        if (nowMs - startMs >= limitMs) throw withoutEffect(error as DqliteError, statements);
+        if (!isReported && nowMs - startMs >= REPORT_MS) {
+          this.#report(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
+          isReported = true;
+        }
+      }
+      await sleep(this.#clock, delayOf(BACKOFF, attempt));
+    }
+  }
+
+  /**
+   * Makes the client buffer unread rows by running a trivial statement. Otherwise, requests that carry no SQL would
+   * wait forever behind those rows.
+   */
+  async #bufferCursors(): Promise<void> {
+    if (this.#cursors.size > 0) await this.#link.call(connection => connection.query('SELECT 1').result());
+    this.#isStreaming = false;
+  }
+
+  async #prepare(connection: Reserved): Promise<void> {
+    this.#isNew = true;
+    this.isLeaderOld = !takesPages(connection);
+    for (const pragma of this.#settings) await connection.exec(pragma);
+    await resumeSession(connection, { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges });
+    this.#isNew = !hasReceipts(connection);
+  }
+
+  /** Switches to a client with a different lock timeout, if that is possible now. */
+  async use(client: Client, timeoutMs: number): Promise<void> {
+    this.timeoutMs = timeoutMs;
+    // The connection may hold temporary tables and locks.
+    const isBound = this.#transaction.isOpen || this.#isAltered || this.#locks.size > 0;
+    const unused = isBound ? client : this.#link.client;
+    if (!isBound) {
+      await this.#link.disconnect();
+      this.#link.client = client;
+    }
+    await unused.close();
+  }
+
+  /** Rejects the statements of a lost transaction. COMMIT fails too, but ends the transaction. */
+  #checkNotLost(sql: string, statements: readonly StatementText[]): void {
+    const transaction = this.#transaction;
+    if (!transaction.isLost) return;
+    if (statements.some(statement => transaction.isEnd(sql, statement))) transaction.failed();
+    const message = `the transaction was rolled back: ${transaction.cause}. Run ROLLBACK, then retry it from the beginning`;
+    throw new DqliteError('SQLITE', message, { sqliteCode: SQLITE_ABORT_ROLLBACK, committed: false });
+  }
+
+  /** After an error in a transaction, finds out whether the transaction has ended. */
+  async #examine(error: unknown, sql: string, statements: readonly StatementText[]): Promise<void> {
+    if (isLoss(error)) await this.#link.disconnect();
+    if (!(await this.#hasEnded())) return;
+    const transaction = this.#transaction;
+    const isEnd = statements.some(statement => transaction.isEnd(sql, statement));
+    const { committed, sqliteCode = 0 } = error as Partial<DqliteError>;
+    // A COMMIT whose response was lost may have taken effect.
+    if (!isEnd || committed !== 'unknown') this.outcome = 'rolled back';
+    if (isEnd) transaction.failed();
+    // The application requested the rollback with OR ROLLBACK.
+    else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.ended();
+    else transaction.lost(messageOf(error));
+  }
+
+  async #hasEnded(): Promise<boolean> {
+    if (this.#link.connection === undefined) return true;
+    const status = await this.#link.call(connection => connection.transactionStatus()).catch(() => 'aborted');
+    if (status === 'open') return false;
+    // A server that has rolled the transaction back still expects a ROLLBACK.
+    if (status === 'aborted') await this.#tidy(connection => connection.exec('ROLLBACK'));
+    return true;
+  }
+}
+
+/** The statements that applications send after an error in a transaction. */
+const UNDOES: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
+
+/** Outside a transaction these statements commit nothing. */
+const WITHOUT_EFFECT: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...UNDOES]);
+
+function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): Result {
+  if (error !== undefined) throw error;
+  return { columns, rows, rowsAffected, rest };
+}
+
+/** A number is bound as REAL, as in better-sqlite3 and node:sqlite. SQLite stores NaN as NULL. */
+const parameterOf = (value: SqlValue): Parameter => {
+  if (typeof value !== 'number') return value;
+  return Number.isNaN(value) ? null : real(value);
+};

@@ -1,0 +1,89 @@
+/**
+ * Waits for a leader at startup. After a full shutdown, an election needs a majority of the nodes, and their machines
+ * may start at different times. The application therefore waits, and prints which nodes it is waiting for.
+ */
+
+import type { Client } from '../../../client/index.ts';
+import { sleep } from '../../../client/internal.ts';
+import { stderrLogger, type Logger, type LogLevel, type ThreadHost } from '../../../base/host/index.ts';
+import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
+
+/** How long startup waits for the other nodes. */
+export const START_MS = 60_000;
+const REPORT_MS = 3000;
+const SILENCE_MS = 2 * REPORT_MS;
+const PAUSE_MS = 50;
+
+const PASSING: ReadonlySet<ErrorCode> = new Set([
+  'SQLITE',
+  'CONNECTION',
+  'NO_LEADER',
+  'NOT_LEADER',
+  'LEADERSHIP_LOST',
+  'TIMEOUT',
+]);
+
+export interface Surroundings {
+  readonly clock: ThreadHost['clock'];
+  /** Returns a client whose calls wait up to `waitMs` for a leader. */
+  connect(waitMs: number): Promise<Client>;
+  /** The node that bootstraps the cluster on its first start. */
+  readonly founder: string | undefined;
+  /** All nodes, for messages. */
+  readonly servers: readonly string[];
+  /** Prints why startup is waiting. */
+  report(text: string): void;
+}
+
+/** Returns the node's logger. A node that waits for its cluster advises a manual bootstrap, which the driver does not need. */
+export function nodeLogger(level: LogLevel = 'warn'): Logger {
+  const logger = stderrLogger(level, 'dqlite-node');
+  const hint =
+    'start the application on every machine in the join list: the cluster is then bootstrapped automatically';
+  const corrected = (fields: { readonly hint?: unknown }): object =>
+    typeof fields.hint === 'string' && fields.hint.includes('dqlite-node bootstrap') ? { ...fields, hint } : fields;
+  return {
+    ...logger,
+    info: (fields, message) => logger.info(corrected(fields), message),
+    warn: (fields, message) => logger.warn(corrected(fields), message),
+  };
+}
+
+/** Resolves when there is a leader. Bootstraps the cluster if necessary. Rejects with DqliteError. */
+export async function leaderFound({ clock, connect, founder, servers, report }: Surroundings): Promise<void> {
+  let endMs = clock.monotonicMs() + START_MS;
+  let reported = '';
+  const tell = (text: string): void => {
+    if (text !== reported) report(text);
+    reported = text;
+  };
+  const waitsFor = (reason: string): void =>
+    tell(`dqlite-node is waiting up to ${START_MS / 1000} s for the other nodes: ${reason}`);
+  for (;;) {
+    const leftMs = Math.ceil(endMs - clock.monotonicMs());
+    let client: Client | undefined;
+    // A frozen node still accepts connections, so there is no error that would identify it.
+    const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`some of ${servers.join(', ')} are not responding`));
+    const onWait = ({ sqliteName }: DqliteError): void => {
+      if (sqliteName !== 'SQLITE_BUSY') return;
+      silence.cancel();
+      endMs = clock.monotonicMs() + START_MS;
+      tell('dqlite-node is waiting while a node restores the cluster from the archive');
+    };
+    try {
+      client = await connect(Math.max(1, Math.min(leftMs, REPORT_MS)));
+      if (founder !== undefined) await client.cluster.found({ timeoutMs: Math.max(1, leftMs), onWait });
+      await client.cluster.leader();
+      return;
+    } catch (error) {
+      if (!(error instanceof DqliteError) || !PASSING.has(error.code) || clock.monotonicMs() >= endMs) throw error;
+      // An error from the bootstrap node does not include its address.
+      const source = error.code === 'SQLITE' && founder !== undefined ? `${founder}: ` : '';
+      waitsFor(`${source}${error.message}`);
+    } finally {
+      silence.cancel();
+      await client?.close();
+    }
+    await sleep(clock, PAUSE_MS);
+  }
+}

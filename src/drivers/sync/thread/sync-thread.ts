@@ -1,0 +1,196 @@
+/**
+ * The worker thread that runs the node of a synchronous application. The node serves other members even while the
+ * application is blocked, so applications that wait for each other's nodes cannot deadlock.
+ */
+
+import type { MessagePort } from 'node:worker_threads';
+import { connect, type Client } from '../../../client/index.ts';
+import { CopyStream, fencingOptions } from '../../../client/internal.ts';
+import { hostOfClient, nodeHost, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
+import { optional } from '../../../base/lib/environment.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { Node } from '../../../node/index.ts';
+import {
+  ANSWERS,
+  ENDED,
+  PULSE,
+  WORK,
+  WORKER,
+  type Answer,
+  type Notice,
+  type Request,
+  type Share,
+  type Start,
+  type Started,
+} from '../cluster/messages.ts';
+import type { ThreadNodeOptions } from '../cluster/options.ts';
+import { Databases, type NodeAccess } from './databases.ts';
+import { leaderFound, nodeLogger } from './start.ts';
+import { succeedTo } from './succession.ts';
+
+const PULSE_MS = 500;
+const EXPORT_STALL_MS = 15_000;
+/** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
+const KEEP_ALIVE_MS = 5000;
+
+/** The entry point of the thread. */
+export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => void {
+  let thread: SyncThread | undefined;
+  return message => {
+    const received = message as Start | Request | Share | Started;
+    if (received.kind === 'start') thread = new SyncThread(received, host);
+    else if (received.kind === 'share') thread!.databases.share(received.database, received.port);
+    else if (received.kind === 'started') thread!.databases.started();
+    else if (received.number === undefined) void thread!.received(received);
+    else void thread!.databases.call(received).then(answer => port.post({ number: received.number, answer }));
+  };
+}
+
+class SyncThread implements NodeAccess {
+  readonly clock: ThreadHost['clock'];
+  readonly random: ThreadHost['random'];
+  readonly databases: Databases;
+  /** Under `dqlite-node run`, the node belongs to the supervisor. It also bootstraps the cluster. */
+  readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
+  readonly #answers: MessagePort;
+  readonly #signs: Int32Array;
+  readonly #options: ThreadNodeOptions;
+  #node: Node | undefined = undefined;
+  #starting: Promise<boolean> | undefined = undefined;
+  /** The ids of the handles that have run statements in a transaction since the last keepalive. */
+  readonly #workers = new Set<number>();
+  #work = 0;
+  #keptAliveMs = 0;
+
+  constructor({ options, answers, signs }: Start, { clock, random }: ThreadHost) {
+    this.clock = clock;
+    this.random = random;
+    this.#answers = answers;
+    this.#signs = signs;
+    this.#options = options;
+    this.databases = new Databases(this);
+    process.once('exit', () => {
+      Atomics.store(signs, ENDED, 1);
+      Atomics.notify(signs, ANSWERS);
+    });
+    this.#beat();
+    void this.received({ kind: 'call', method: 'start', values: [] });
+  }
+
+  #beat(): void {
+    Atomics.add(this.#signs, PULSE, 1);
+    this.clock.setTimer(PULSE_MS, () => this.#beat());
+    const work = Atomics.load(this.#signs, WORK);
+    if (work !== this.#work || work % 2 === 1) this.#workers.add(Atomics.load(this.#signs, WORKER));
+    this.#work = work;
+    const nowMs = this.clock.monotonicMs();
+    if (nowMs - this.#keptAliveMs < KEEP_ALIVE_MS) return;
+    this.#keptAliveMs = nowMs;
+    for (const id of this.#workers) this.databases.keepAlive(id);
+    this.#workers.clear();
+  }
+
+  async received(request: Request): Promise<void> {
+    const { databases } = this;
+    if (request.method === 'start') this.#send(await databases.answer(() => this.#start()));
+    else if (request.method === 'end') this.#send(await databases.answer(() => this.#end()));
+    else this.#send(await databases.call(request));
+  }
+
+  async #start(): Promise<void> {
+    await this.#takeDirectory();
+    const connect = async (acquireTimeoutMs: number): Promise<Client> => {
+      // The process that ran the node may have exited in the meantime.
+      await this.takeOver();
+      return this.connect('dqlite-node-sync', { acquireTimeoutMs });
+    };
+    const { join, address } = this.#options;
+    const founder = join === undefined || this.#isSupervised ? undefined : (join[0] ?? address);
+    const servers = join ?? [address];
+    await leaderFound({ clock: this.clock, connect, founder, servers, report: text => this.report(text) });
+  }
+
+  async #end(): Promise<void> {
+    await this.databases.close();
+    await this.#node?.close();
+  }
+
+  /** The application's thread prints the notice, because a worker cannot print while that thread is blocked. */
+  report(notice: string): void {
+    this.#send({ notice });
+  }
+
+  #send(message: Answer | Notice): void {
+    this.#answers.postMessage(message);
+    Atomics.add(this.#signs, ANSWERS, 1);
+    Atomics.notify(this.#signs, ANSWERS);
+  }
+
+  get cacheBytes(): number | undefined {
+    return this.#options.engine?.cacheBytes;
+  }
+
+  node(): Node | undefined {
+    return this.#node;
+  }
+
+  takeOver(): Promise<boolean> {
+    return this.#takeDirectory().catch(() => false);
+  }
+
+  takeOverIfLost(): () => void {
+    if (this.#isSupervised) return () => {};
+    return succeedTo(this.#options, this.clock, () => this.takeOver());
+  }
+
+  /** Starts the node, unless it runs in another process or thread. Returns whether it has started. */
+  #takeDirectory(): Promise<boolean> {
+    this.#starting ??= this.#startNode().finally(() => (this.#starting = undefined));
+    return this.#starting;
+  }
+
+  async #startNode(): Promise<boolean> {
+    if (this.#node !== undefined) return true;
+    if (this.#isSupervised) return false;
+    const onFailure = (error: unknown): void => {
+      // This thread is useless without its node. The application gets an error on its next call.
+      console.error('the node has stopped', error);
+      process.exit(1);
+    };
+    try {
+      const logger = nodeLogger(this.#options.stderrLevel);
+      this.#node = await Node.start({ ...this.#options, logger, thread: false, dedicatedThread: true, onFailure });
+      return true;
+    } catch (error) {
+      if (error instanceof DqliteError && error.code === 'LOCKED') return false;
+      throw error;
+    }
+  }
+
+  connect(...[database, options]: Parameters<NodeAccess['connect']>): Promise<Client> {
+    if (this.#node !== undefined) return this.#node.connect(database, options);
+    const { address, join = [], secret, secretFile, tls } = this.#options;
+    const servers = [address, ...join];
+    return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
+  }
+
+  async export(database: string, path: string): Promise<number> {
+    const { exportDatabase } = await import('../../../recovery/index.ts');
+    const { address, join = [], ...protection } = this.#options;
+    const host = hostOfClient(nodeHost(), protection);
+    return exportDatabase({
+      host,
+      servers: [address, ...join],
+      database,
+      path,
+      force: false,
+      onProgress: () => {},
+      stallMs: EXPORT_STALL_MS,
+    });
+  }
+
+  follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<CopyStream> {
+    const { address, ...protection } = this.#options;
+    return CopyStream.open(hostOfClient(nodeHost(), protection).net, address, wanted, receiver);
+  }
+}

@@ -1,0 +1,60 @@
+/** The transaction state of the leader connection. */
+
+import type { StatementText } from '../../../base/sql/statements.ts';
+import { SavepointStack } from '../../../base/sql/savepoints.ts';
+
+/**
+ * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements
+ * must fail, or each would commit on its own. `failed`: COMMIT failed and ended the transaction, but the application
+ * may still send ROLLBACK.
+ */
+type Phase = 'none' | 'open' | 'lost' | 'failed';
+
+export class TransactionState {
+  #phase: Phase = 'none';
+  readonly #savepoints = new SavepointStack();
+  /** Why the transaction was lost. */
+  cause = '';
+
+  /** Whether the application is in a transaction. */
+  get isOpen(): boolean {
+    return this.#phase === 'open' || this.#phase === 'lost';
+  }
+
+  get isLost(): boolean {
+    return this.#phase === 'lost';
+  }
+
+  /** Whether ROLLBACK would be a no-op. */
+  get isRolledBack(): boolean {
+    return this.#phase === 'lost' || this.#phase === 'failed';
+  }
+
+  /** Must be called after each successful statement. */
+  ran(text: string, statement: StatementText): void {
+    const { kind } = statement;
+    if (kind === 'rollback' || this.isEnd(text, statement)) return this.ended();
+    if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
+    this.#savepoints.ran(text, statement);
+  }
+
+  isEnd(text: string, statement: StatementText): boolean {
+    return this.#savepoints.isEnd(text, statement);
+  }
+
+  ended(): void {
+    this.#phase = 'none';
+    this.#savepoints.clear();
+  }
+
+  lost(cause: string): void {
+    this.#phase = 'lost';
+    this.cause = cause;
+  }
+
+  /** COMMIT has failed and ended the transaction. */
+  failed(): void {
+    this.ended();
+    this.#phase = 'failed';
+  }
+}

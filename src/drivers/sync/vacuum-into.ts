@@ -1,0 +1,69 @@
+/** Emulates VACUUM INTO, which the server rejects because the file belongs on the application's machine. */
+
+import { randomUUID } from 'node:crypto';
+import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { retryWhileBusySync } from '../../base/host/index.ts';
+import { firstWords } from '../../base/sql/words.ts';
+import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { SqlFailure, sqliteFailure } from './connection.ts';
+import { locationOf } from './location.ts';
+import { PlainConnection } from './plain/connection.ts';
+
+/** Compaction happens in memory, so a larger copy keeps its free pages. */
+const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
+
+/** Returns a query for the file name of `VACUUM [main] INTO`, with the same parameters. Undefined for other SQL. */
+export function targetQueryOf(sql: string): string | undefined {
+  if (!/\bvacuum\b/i.test(sql)) return undefined;
+  const [verb, second, third] = firstWords(sql, 3);
+  const into = second?.name === 'main' ? third : second;
+  return verb?.keyword === 'vacuum' && into?.keyword === 'into' ? `SELECT ${sql.slice(into.end)}` : undefined;
+}
+
+export class VacuumTarget {
+  readonly #file: string;
+  /** The caller exports the database to this file, and then calls `finish`. */
+  readonly temporary: string;
+
+  /** `name` is the result of the target query. Throws SqlFailure, with SQLite's messages. */
+  constructor(name: unknown, inTransaction: boolean) {
+    if (inTransaction) throw sqliteFailure(SQLITE_ERROR, 'cannot VACUUM from within a transaction');
+    if (typeof name !== 'string') throw sqliteFailure(SQLITE_ERROR, 'non-text filename');
+    const { file } = locationOf(name);
+    if (file === undefined || !existsSync(path.dirname(file))) {
+      throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database: ${name}`);
+    }
+    this.#file = path.resolve(file);
+    this.#checkUnused();
+    this.temporary = path.join(path.dirname(this.#file), `.dqlite-vacuum-${randomUUID()}`);
+  }
+
+  #checkUnused(): void {
+    const size = statSync(this.#file, { throwIfNoEntry: false })?.size ?? 0;
+    if (size > 0) throw sqliteFailure(SQLITE_ERROR, 'output file already exists');
+  }
+
+  finish(): void {
+    try {
+      if (statSync(this.temporary).size <= MAX_COMPACTED_BYTES) compact(this.temporary);
+      this.#checkUnused();
+      retryWhileBusySync(() => renameSync(this.temporary, this.#file));
+    } finally {
+      retryWhileBusySync(() => rmSync(this.temporary, { force: true }));
+    }
+  }
+}
+
+function compact(file: string): void {
+  const connection = new PlainConnection({ content: readFileSync(file) });
+  try {
+    connection.exec('VACUUM');
+    writeFileSync(file, connection.serialize('main'), { flush: true });
+  } catch (error) {
+    // The schema may need the application's functions. The copy is complete without compaction.
+    if (!(error instanceof SqlFailure)) throw error;
+  } finally {
+    connection.close();
+  }
+}

@@ -1,0 +1,158 @@
+/**
+ * Authenticates HTTP clients by token or certificate. If no tokens are configured, only local applications and the
+ * console have access.
+ */
+
+import { createHash, timingSafeEqual } from 'node:crypto';
+import type { IncomingMessage } from 'node:http';
+import type { TLSSocket } from 'node:tls';
+import { EVERYBODY } from '../../core/engine/index.ts';
+import { clientOfCertificate } from '../../base/host/index.ts';
+import { Failure } from './failure.ts';
+import type { HttpOptions } from './options.ts';
+
+const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/i;
+
+const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
+
+const isCertified = (socket: object): socket is TLSSocket => 'authorized' in socket && socket.authorized === true;
+
+/**
+ * Returns the identity of a client that presents a certificate. Browsers send the certificate on behalf of any web
+ * page, so it cannot authenticate cross-origin requests.
+ */
+function clientWithCertificate({ headers, socket }: IncomingMessage): string | undefined {
+  if (!isCertified(socket) || isOfOtherOrigin(headers)) return undefined;
+  return clientOfCertificate(socket.getPeerX509Certificate()!.raw);
+}
+
+const clientOfToken = (hash: Buffer): string => `token:${hash.toString('hex')}`;
+
+/** A forwarding member identifies the client in this header. The header is ignored in direct client requests. */
+export const CLIENT_HEADER = 'dqlite-node-client';
+
+/**
+ * Returns the client's identity in a forwarded request. Older members send none, and the client then gets the
+ * permissions of `everybody`.
+ */
+export function forwardedUser({ headers }: IncomingMessage): string {
+  const user = headers[CLIENT_HEADER];
+  return typeof user === 'string' && /^(?:key|token):[0-9a-f]{64}$/.test(user) ? user : EVERYBODY;
+}
+
+/** A forwarding member passes the client's address in this header. */
+export const PEER_HEADER = 'dqlite-node-peer';
+
+/** Returns the client's address, for operators. Older members do not forward it. */
+export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolean): string | undefined {
+  const { remoteAddress, remotePort } = socket;
+  if (isForwarded) return headers[PEER_HEADER] as string | undefined;
+  return remoteAddress === undefined ? undefined : `${remoteAddress.replace(/^::ffff:/, '')}:${remotePort}`;
+}
+
+/** Whether a browser has sent the request for a page that this endpoint has not served. */
+const isOfOtherOrigin = ({ host = '', origin }: IncomingMessage['headers']): boolean =>
+  origin !== undefined && /^https?:\/\/(.+)$/i.exec(origin)?.[1]?.toLowerCase() !== host.toLowerCase();
+
+/** Classifies the sender by its browser headers: a non-browser client, a same-origin page or a cross-origin page. */
+function senderOf(headers: IncomingMessage['headers']): Sender {
+  const { origin, 'sec-fetch-site': site = origin === undefined ? 'none' : 'same-origin' } = headers;
+  if (origin === undefined && site === 'none') return 'program';
+  return site === 'same-origin' && !isOfOtherOrigin(headers) ? 'ownPage' : 'otherPage';
+}
+
+type Sender = 'program' | 'ownPage' | 'otherPage';
+
+export class Access {
+  /** For an endpoint without tokens: whether requests may name any host. */
+  readonly #isInsecure: boolean;
+  #tokens: readonly Buffer[] = [];
+  /** Whether clients without a token must show a certificate. */
+  #needsCertificate = false;
+
+  constructor(options: HttpOptions, isInsecure: boolean) {
+    this.#isInsecure = isInsecure;
+    this.renew(options);
+  }
+
+  /** Accepts the tokens in these options from now on, and no others. */
+  renew({ tokens = [], clientCa }: HttpOptions): void {
+    this.#tokens = tokens.map(digest);
+    this.#needsCertificate = clientCa !== undefined;
+  }
+
+  /** Whether clients authenticate with tokens, in which case web pages may use the endpoint too. */
+  get hasTokens(): boolean {
+    return this.#tokens.length > 0;
+  }
+
+  /** Returns whether the token of an authenticated client is still valid. */
+  isAccepted(user: string): boolean {
+    return !user.startsWith('token:') || this.#tokens.some(known => user === clientOfToken(known));
+  }
+
+  /**
+   * Checks the token in a WebSocket's first message, unless the opening handshake authenticated the client. Returns the
+   * client's identity. Throws Failure.
+   */
+  checkToken(request: IncomingMessage, token: unknown): string {
+    const isProven =
+      this.#tokens.length === 0 ||
+      clientWithCertificate(request) !== undefined ||
+      request.headers.authorization !== undefined;
+    if (isProven) return this.check(request);
+    const user = typeof token === 'string' ? this.#userOf(token) : undefined;
+    if (user !== undefined) return user;
+    throw new Failure('UNAUTHORIZED', 'the token is missing or invalid', 401);
+  }
+
+  /** Returns undefined for a token that is not accepted. */
+  #userOf(token: string): string | undefined {
+    const given = digest(token);
+    let isKnown = false;
+    for (const known of this.#tokens) if (timingSafeEqual(known, given)) isKnown = true;
+    return isKnown ? clientOfToken(given) : undefined;
+  }
+
+  /**
+   * Authenticates a request and returns the client's identity. With `mayComeLater`, a WebSocket client may send its
+   * token in the first message instead. Throws Failure.
+   */
+  check(request: IncomingMessage, mayComeLater = false): string {
+    const { headers } = request;
+    const certified = clientWithCertificate(request);
+    if (certified !== undefined) return certified;
+    if (this.#tokens.length > 0) {
+      const { authorization } = headers;
+      if (authorization === undefined && mayComeLater) return EVERYBODY;
+      const token = /^Bearer +(\S+) *$/i.exec(authorization ?? '')?.[1];
+      const user = token === undefined ? undefined : this.#userOf(token);
+      if (user !== undefined) return user;
+      const message =
+        token === undefined ? 'a token is required: send "Authorization: Bearer <token>"' : 'the token is invalid';
+      throw new Failure('UNAUTHORIZED', message, 401);
+    }
+    if (this.#needsCertificate) {
+      const message = 'a client certificate is required; cross-origin browser requests require a token';
+      throw new Failure('UNAUTHORIZED', message, 401);
+    }
+    this.#checkPage(headers);
+    return EVERYBODY;
+  }
+
+  /**
+   * Refuses requests that a browser sends for a web page of another origin. The page may have pointed its own host name
+   * to this machine (DNS rebinding), so the name is checked too. Throws Failure.
+   */
+  #checkPage(headers: IncomingMessage['headers']): void {
+    const sender = senderOf(headers);
+    if (sender === 'otherPage') {
+      throw new Failure('FORBIDDEN', 'browser requests require a token: start the node with --http-token-file', 403);
+    }
+    const mayNameAny = this.#isInsecure && sender === 'program';
+    if (!mayNameAny && !LOOPBACK_HOST.test(headers.host ?? '')) {
+      const message = `without a token, the host in the URL must be localhost or 127.0.0.1, not ${JSON.stringify(headers.host)}`;
+      throw new Failure('FORBIDDEN', message, 403);
+    }
+  }
+}

@@ -1,0 +1,104 @@
+/** Sends databases as SQLite files, and receives such files. */
+
+import type { IncomingMessage } from 'node:http';
+import { Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
+import { UnreadAnswer, UPLOAD_PIECE_BYTES, type Engine } from '../../../core/engine/index.ts';
+import { HeldRequest } from '../body.ts';
+import type { HttpMemory } from '../memory.ts';
+import { SEEN_HEADER, sendPiece, sendText, type Exchange } from '../exchange.ts';
+import { Failure, interrupted } from '../failure.ts';
+import { sendable } from '../statement.ts';
+
+const PIECE_SIZE = 256 * 1024;
+/** If one of these errors occurs before the last chunk of an upload, the database is still empty. */
+const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
+
+/** Sends the committed content of a database without blocking writes. */
+export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
+  await new Promise<void>(resolve => engine.whenCurrent(resolve, database));
+  await sendable(engine);
+  const image = engine.image(database, user);
+  if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
+  try {
+    response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
+    if (request.method === 'HEAD') return void response.end();
+    const writer = new Writer(PIECE_SIZE);
+    const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+    for (const page of image.plainPages()) {
+      writer.raw(page);
+      if (writer.offset >= PIECE_SIZE) await sendPiece(response, writer, unread);
+    }
+    await sendPiece(response, writer, unread);
+    response.end();
+  } finally {
+    image.release();
+  }
+}
+
+/** The warning for a client that uploads a file in WAL mode. */
+const WAL_NOTE =
+  'note: the file is in WAL mode. If an application has it open or was killed, its latest changes are in ' +
+  'the -wal file and were\nnot uploaded. "dqlite-node import" reads both files. Alternatively, stop the ' +
+  'application, run "PRAGMA wal_checkpoint(TRUNCATE)"\nwith sqlite3, and upload the file again with ' +
+  '?replace appended to the URL.\n';
+
+/** Streams an uploaded file into an empty database. With `?replace`, it replaces the existing content. */
+export async function receiveFile(
+  exchange: Exchange,
+  engine: Engine,
+  memory: HttpMemory,
+  database: string,
+): Promise<void> {
+  const { request, response, user, seen } = exchange;
+  const upload = engine.upload(database, user, replaces(request.url));
+  const held = new HeldRequest(memory, () => response.destroy());
+  let size = 0;
+  try {
+    for await (const { piece, isLast } of piecesOf(request, held)) {
+      size += piece.length;
+      await new Promise<void>((resolve, reject) =>
+        upload.add(piece, isLast, error => {
+          if (error === undefined) resolve();
+          else reject(isLast || !LOST.includes(error.code) ? error : interrupted());
+        }),
+      );
+    }
+  } finally {
+    held.release();
+    upload.close();
+  }
+  response.setHeader(SEEN_HEADER, seen());
+  sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
+}
+
+/** Returns whether a URL has the parameter `replace`. */
+function replaces(url = ''): boolean {
+  const value = new URLSearchParams(url.split('?')[1]).get('replace');
+  return value !== null && value !== '0' && value !== 'false';
+}
+
+/** Splits the body into pieces for the engine. Each is valid until the next one is requested. */
+async function* piecesOf(
+  request: IncomingMessage,
+  held: HeldRequest,
+): AsyncGenerator<{ piece: Buffer; isLast: boolean }> {
+  held.grow(UPLOAD_PIECE_BYTES);
+  const buffer = Buffer.allocUnsafe(UPLOAD_PIECE_BYTES);
+  let length = 0;
+  for await (const bytes of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+    held.grow(0);
+    for (let taken = 0; taken < bytes.length;) {
+      if (length === buffer.length) {
+        held.complete();
+        yield { piece: buffer, isLast: false };
+        length = 0;
+      }
+      const count = bytes.copy(buffer, length, taken);
+      length += count;
+      taken += count;
+    }
+  }
+  held.complete();
+  yield { piece: buffer.subarray(0, length), isLast: true };
+}

@@ -1,0 +1,71 @@
+/** Membership changes, leadership transfers and the witness, for the console and for scripts. */
+
+import { lacksRight, SqliteError } from '../../../core/engine/index.ts';
+import { witnessLocationError } from '../../../base/lib/witness-location.ts';
+import { clientRole, type Request } from '../../../protocol/wire/index.ts';
+import { membershipFailure, setWitness, type GatewayNode } from '../../../core/server/index.ts';
+import { peerOf } from '../access.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { text, type Fields } from '../shape.ts';
+
+/** The dqlite protocol requests that these routes correspond to. */
+type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' | 'witness' }>;
+
+export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer' | 'leases'>;
+
+/** Makes one change, and responds when it is committed. Rejects with Failure or SqliteError. */
+export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
+  const change = changeOf(fields);
+  const isRefused = !node.engine.rights.mayAdminister(exchange.user);
+  node.administered(
+    { user: exchange.user, peer: peerOf(exchange.request, exchange.isForwarded) ?? 'a member' },
+    change,
+    isRefused,
+  );
+  if (isRefused) throw lacksRight('', 'admin');
+  await new Promise<void>((resolve, reject) => {
+    const finished: Parameters<GatewayNode['transfer']>[1] = error => {
+      if (error === undefined) return resolve();
+      const { code, message } = membershipFailure(error);
+      reject(new SqliteError(code, message));
+    };
+    if (change.kind === 'witness')
+      setWitness(node, change.location, error =>
+        error ? reject(new SqliteError(error.code, error.message)) : resolve(),
+      );
+    else if (change.kind === 'transfer') node.transfer(change.id, finished);
+    else if (change.kind === 'remove') node.change({ kind: 'remove', id: change.id }, finished);
+    else
+      node.change({ kind: 'assign', id: change.id, role: text(fields, 'role') as keyof typeof clientRole }, finished);
+  });
+  sendText(exchange, 200, '{"done":true}', 'application/json');
+}
+
+/** Throws Failure. */
+function changeOf(fields: Fields): MemberChange {
+  if (fields['witness'] !== undefined) {
+    const location = text(fields, 'witness');
+    // Check it before the request is logged, because it may contain credentials.
+    const invalid = location === '' ? undefined : witnessLocationError(location);
+    if (invalid !== undefined) throw new Failure('REQUEST_INVALID', invalid);
+    return { kind: 'witness', location };
+  }
+  const kind = (['assign', 'remove', 'transfer'] as const).find(name => fields[name] !== undefined);
+  if (kind === undefined)
+    throw new Failure(
+      'REQUEST_INVALID',
+      'the request must contain "transfer", "assign" or "remove" with a member id, or "witness"',
+    );
+  const id = text(fields, kind);
+  if (!/^\d{1,20}$/.test(id))
+    throw new Failure('REQUEST_INVALID', `"${kind}" must be a member id, as a string of digits`);
+  if (kind !== 'assign') return { kind, id: BigInt(id) };
+  const role = text(fields, 'role');
+  if (!Object.hasOwn(clientRole, role))
+    throw new Failure(
+      'REQUEST_INVALID',
+      `"role" must be one of ${Object.keys(clientRole).join(', ')}, not ${JSON.stringify(role)}`,
+    );
+  return { kind, id: BigInt(id), role: clientRole[role as keyof typeof clientRole] };
+}

@@ -1,0 +1,103 @@
+/** Routes the administrative requests of the console and of scripts. */
+
+import { Activities } from '../../../core/engine/index.ts';
+import { changeMembers, type AdministeredNode } from './membership.ts';
+import { answerApplications, moveApplication } from './applications.ts';
+import { answerDatabases } from './databases.ts';
+import { withJson } from '../body.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { NO_BODY, type Leadership, type LeadershipNode } from '../forwarding/leadership.ts';
+import type { HttpMemory } from '../memory.ts';
+import { answerRunning, endRunning } from './running.ts';
+import { answerStatements, resetStatements } from './statements.ts';
+import type { Fields } from '../shape.ts';
+
+/** What the administrative routes need from the node. */
+export interface OperatedNode extends LeadershipNode {
+  addressOf(id: bigint): string | undefined;
+  /** Returns this node's metrics since a given time, as JSON. */
+  history(afterMs: number): string;
+  /** Returns this node's log messages with a sequence number greater than `after`, as JSON. */
+  events(after: number): string;
+  administration(): AdministeredNode;
+}
+
+export class Operators {
+  readonly #node: OperatedNode;
+  readonly #leadership: Leadership;
+  readonly #memory: HttpMemory;
+  readonly #activities: Activities;
+
+  constructor(node: OperatedNode, leadership: Leadership, memory: HttpMemory) {
+    this.#node = node;
+    this.#leadership = leadership;
+    this.#memory = memory;
+    this.#activities = new Activities(node.engine);
+  }
+
+  /** Returns undefined if the request is not administrative. */
+  answer(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+    const { engine } = this.#node;
+    const atLeader = (here: () => Promise<void>): Promise<void> => this.#leadership.run(exchange, { ...NO_BODY, here });
+    switch (`${method} ${name}`) {
+      case 'GET databases':
+        return atLeader(() => answerDatabases(exchange, engine));
+      case 'GET running':
+        return atLeader(async () => answerRunning(exchange, engine, this.#activities));
+      case 'GET statements':
+      case 'DELETE statements': {
+        const here = (): Promise<void> =>
+          method === 'GET'
+            ? answerStatements(exchange, engine, this.#node.addressOf(this.#node.id) ?? '')
+            : resetStatements(exchange, engine);
+        return memberOf(exchange) === '' ? atLeader(here) : this.#atMember(exchange, here);
+      }
+      case 'POST running':
+        return this.#change(exchange, true, async fields => endRunning(exchange, engine, this.#activities, fields));
+      case 'POST cluster':
+        return this.#change(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
+      case 'GET applications':
+        return atLeader(async () => answerApplications(exchange, this.#node.administration()));
+      case 'POST applications':
+        return this.#change(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
+      case 'GET history':
+        return this.#newItems(exchange, after => this.#node.history(after));
+      case 'GET events':
+        return this.#newItems(exchange, after => {
+          // Log messages can contain SQL with user data.
+          engine.rights.check(exchange.user, '', 'admin');
+          return this.#node.events(after);
+        });
+      default:
+        return undefined;
+    }
+  }
+
+  #change(exchange: Exchange, isRepeatable: boolean, serve: (fields: Fields) => Promise<void>): Promise<void> {
+    return withJson(exchange, this.#memory, ({ fields, body }) =>
+      this.#leadership.run(exchange, { body, here: () => serve(fields), isRepeatable: () => isRepeatable }),
+    );
+  }
+
+  /** `after` is the client's newest item. */
+  #newItems(exchange: Exchange, answer: (after: number) => string): Promise<void> {
+    const after = Number(parametersOf(exchange).get('after') ?? 0);
+    return this.#atMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
+  }
+
+  /** Responds with data from this node, or from the member in `?node`. */
+  async #atMember(exchange: Exchange, here: () => Promise<void>): Promise<void> {
+    const member = memberOf(exchange);
+    if (member !== '' && member !== String(this.#node.id) && !exchange.isForwarded) {
+      const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
+      if (address === undefined) throw new Failure('NOT_FOUND', `no member has the id ${member}`, 404);
+      if (await this.#leadership.forward(exchange, address, NO_BODY.body)) return;
+      throw new Failure('NO_ANSWER', `${address} is not responding`, 502);
+    }
+    await here();
+  }
+}
+
+const parametersOf = ({ request }: Exchange): URLSearchParams => new URLSearchParams(request.url?.split('?')[1]);
+const memberOf = (exchange: Exchange): string => parametersOf(exchange).get('node') ?? '';

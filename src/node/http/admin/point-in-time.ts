@@ -1,0 +1,103 @@
+/** Historical queries and undo. Reading the archive is slow, so the response starts with progress lines. */
+
+import type { Engine } from '../../../core/engine/index.ts';
+import { parseRestorePoint, realClock, timeText } from '../../../base/host/index.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { PastMoment, PastProgress, PastTask } from '../../../recovery/point-in-time/past-question.ts';
+import type { Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { databaseKey } from '../hrana/requests.ts';
+import { integer, isWanted, list, text, type Fields } from '../shape.ts';
+
+/** The allowed clock skew: the browser computes restore points with its own clock, which may be ahead. */
+const CLOCK_SKEW_MS = 5 * 60_000;
+const [DEFAULT_ENTRIES, MAX_ENTRIES] = [30, 500];
+const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
+
+export interface PastReader {
+  /** Resolves with JSON, rejects with DqliteError. */
+  ask(at: PastMoment | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
+}
+
+/** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
+export async function answerPast(
+  { user, response }: Exchange,
+  { rights }: Engine,
+  past: PastReader | undefined,
+  database: string,
+  fields: Fields,
+): Promise<void> {
+  const task = taskOf(database, fields);
+  rights.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
+  if (past === undefined) {
+    throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
+  }
+  const at = ['read', 'compare', 'undo'].includes(task.kind) ? momentOf(fields, 'at') : undefined;
+  const understood = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
+  response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+  try {
+    const answer = await past.ask(at, task, ({ entry, last }) =>
+      response.write(`{"restored":${entry},"of":${last}}\n`),
+    );
+    response.end(`{"result":${answer}${understood}}\n`);
+  } catch (error) {
+    // The hints are shared with the command line.
+    const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
+    response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${understood}}\n`);
+  }
+}
+
+/** Throws Failure. */
+function taskOf(database: string, fields: Fields): PastTask {
+  if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
+  const kind = text(fields, 'do');
+  if (kind === 'changes') return { database, kind };
+  const tables = fields['tables'] === undefined ? undefined : list(fields, 'tables').map(String);
+  const count = (name: string, min: number, max = Number.MAX_SAFE_INTEGER): number | undefined => {
+    const value = (fields[name] ?? undefined) === undefined ? undefined : integer(fields, name);
+    if (value === undefined || (value >= min && value <= max)) return value;
+    throw new Failure('REQUEST_INVALID', `"${name}" must be ${value < min ? `at least ${min}` : `at most ${max}`}`);
+  };
+  if (kind === 'history') {
+    const since = fields['since'] === undefined ? undefined : momentOf(fields, 'since');
+    const limit = count('limit', 1, MAX_ENTRIES) ?? DEFAULT_ENTRIES;
+    return { database, kind, tables, since, limit, before: count('before', 2), minRows: count('minRows', 0) };
+  }
+  if (kind === 'rows') {
+    const [entry, limit] = [integer(fields, 'entry'), count('limit', 1, MAX_ROWS) ?? DEFAULT_ROWS];
+    return { database, kind, tables, entry, limit, offset: count('offset', 0) ?? 0 };
+  }
+  if (kind !== 'compare' && kind !== 'undo')
+    throw new Failure('REQUEST_INVALID', '"do" must be "history", "rows", "compare", "changes" or "undo"');
+  const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
+  if (fields['entry'] !== undefined) {
+    if (fields['at'] !== undefined || flag('missing')) {
+      throw new Failure('REQUEST_INVALID', '"entry" cannot be combined with "at" or "missing"');
+    }
+    const flags = {
+      isPreview: kind === 'compare',
+      merge: flag('merge'),
+      trustKeys: flag('trustKeys'),
+      force: flag('force'),
+    };
+    return { database, kind: 'revert', entry: integer(fields, 'entry'), tables, ...flags };
+  }
+  if (flag('merge')) throw new Failure('REQUEST_INVALID', '"merge" requires "entry"');
+  if (flag('missing') && tables === undefined) throw new Failure('REQUEST_INVALID', '"missing" requires "tables"');
+  return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
+}
+
+/** Throws Failure. */
+function momentOf(fields: Fields, name: string): PastMoment {
+  const at = fields[name];
+  if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
+  if (typeof at !== 'string') {
+    throw new Failure('REQUEST_INVALID', `"${name}" must be a time such as "2026-12-24T09:30:00Z", or a log index`);
+  }
+  try {
+    const moment = parseRestorePoint(at, `"${name}"`, realClock.wallMs(), CLOCK_SKEW_MS);
+    return typeof moment === 'number' ? moment : moment.toISOString();
+  } catch (error) {
+    throw new Failure('REQUEST_INVALID', messageOf(error));
+  }
+}

@@ -1,0 +1,23 @@
+/** Lists and terminates client activity on the leader. Restricted to administrators, because SQL can contain data. */
+
+import type { Activities, Engine } from '../../../core/engine/index.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+import { text, type Fields } from '../shape.ts';
+
+const CAUSE = 'an operator canceled it';
+
+export function answerRunning(exchange: Exchange, { rights }: Engine, activities: Activities): void {
+  rights.check(exchange.user, '', 'admin');
+  sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
+}
+
+export function endRunning(exchange: Exchange, { rights }: Engine, activities: Activities, fields: Fields): void {
+  rights.check(exchange.user, '', 'admin');
+  const outcome = activities.end(text(fields, 'end'), CAUSE);
+  if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
+  if (outcome === 'committing') {
+    throw new Failure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);
+  }
+  sendText(exchange, 200, '{"ended":true}', 'application/json');
+}

@@ -1,0 +1,39 @@
+/** Reports and resets statement statistics. */
+
+import { reportStatistics, type Engine } from '../../../core/engine/index.ts';
+import { filterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
+import { sendText, type Exchange } from '../exchange.ts';
+import { Failure } from '../failure.ts';
+
+const FLAGS: ReadonlyMap<string, boolean> = new Map([
+  ['', true],
+  ['1', true],
+  ['true', true],
+  ['0', false],
+  ['false', false],
+]);
+
+export async function answerStatements(exchange: Exchange, engine: Engine, address: string): Promise<void> {
+  const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
+  const { database, id, sort, limit, explain } = Object.fromEntries(parameters);
+  const filter = {
+    database,
+    id,
+    sort,
+    limit: /^\d+$/.test(limit ?? '') ? Number(limit) : limit,
+    explain: FLAGS.get(explain ?? '0') ?? explain,
+  };
+  const error = filterError(filter);
+  if (error !== undefined) throw new Failure('REQUEST_INVALID', error);
+  const report = await reportStatistics(engine, exchange.user, filter as StatisticsFilter, address);
+  sendText(exchange, 200, JSON.stringify(report), 'application/json');
+}
+
+export async function resetStatements(exchange: Exchange, { rights, statistics }: Engine): Promise<void> {
+  rights.check(exchange.user, '', 'admin');
+  if (new URLSearchParams(exchange.request.url?.split('?')[1]).has('database')) {
+    throw new Failure('REQUEST_INVALID', 'a reset applies to all databases: remove "database"');
+  }
+  statistics.reset();
+  sendText(exchange, 200, '{"reset":true}', 'application/json');
+}

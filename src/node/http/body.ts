@@ -1,0 +1,156 @@
+/** Reads request bodies within a memory limit. */
+
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { decodeText } from '../../base/lib/user-text.ts';
+import { SMALL_REQUEST_BYTES, type Sender } from '../../core/server/index.ts';
+import type { Exchange } from './exchange.ts';
+import { Failure } from './failure.ts';
+import type { HttpMemory } from './memory.ts';
+import { object, type Fields } from './shape.ts';
+import { Turns } from './turns.ts';
+
+const MIB = 1024 * 1024;
+/** Limit for one body that is read into memory. */
+export const MAX_BODY_BYTES: number = 64 * MIB;
+
+/** The memory used by one request. `release` must be called. */
+export class HeldRequest implements Sender {
+  readonly #memory: HttpMemory;
+  readonly #disconnect: () => void;
+  #bytes = 0;
+
+  /** `disconnect` is called if the client stalls mid-request while other requests need the memory. */
+  constructor(memory: HttpMemory, disconnect: () => void) {
+    this.#memory = memory;
+    this.#disconnect = disconnect;
+  }
+
+  /** Accounts for `size` more bytes of an incomplete request. Throws Failure if the shared memory limit is exceeded. */
+  grow(size: number): void {
+    const { requests, clock } = this.#memory;
+    this.#bytes += size;
+    requests.used += size;
+    if (this.#bytes <= SMALL_REQUEST_BYTES) return;
+    const nowMs = clock.monotonicMs();
+    requests.continues(this, this.#bytes, nowMs);
+    if (!requests.isKept(nowMs)) {
+      throw new Failure('LIMIT', 'pending requests on this node exceed the memory limit', 503);
+    }
+  }
+
+  /** Must be called once the node is no longer waiting for data from the client. */
+  complete(): void {
+    this.#memory.requests.ended(this);
+  }
+
+  release(): void {
+    this.complete();
+    this.#memory.requests.used -= this.#bytes;
+    this.#bytes = 0;
+  }
+
+  abandon(): void {
+    this.release();
+    this.#disconnect();
+  }
+}
+
+/** A JSON request body in three forms: parsed, as a string and as raw bytes. */
+export interface JsonBody {
+  readonly fields: Fields;
+  readonly json: string;
+  readonly body: Buffer;
+}
+
+/** Reads and parses a body, and calls `use` with it. Rejects with Failure if it is too large or invalid. */
+export async function withJson(
+  { request, response }: Exchange,
+  memory: HttpMemory,
+  use: (body: JsonBody) => Promise<void>,
+): Promise<void> {
+  const { 'content-encoding': encoding = 'identity' } = request.headers;
+  if (encoding !== 'identity') {
+    throw new Failure(
+      'UNSUPPORTED',
+      `"Content-Encoding: ${encoding}" is not supported: send the body uncompressed`,
+      415,
+    );
+  }
+  const pieces: Buffer[] = [];
+  const held = new HeldRequest(memory, () => response.destroy());
+  let size = 0;
+  try {
+    for await (const piece of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
+      held.grow(piece.length);
+      size += piece.length;
+      if (size > MAX_BODY_BYTES) {
+        throw new Failure('LIMIT', `the request is larger than ${MAX_BODY_BYTES} bytes`, 413);
+      }
+      pieces.push(piece);
+    }
+    held.complete();
+    const turns = new Turns(memory.clock);
+    const body = parsed(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
+    // If parsing was slow, let other requests run first.
+    await turns.next();
+    await use(body);
+  } finally {
+    held.release();
+  }
+}
+
+/** The maximum number of objects and arrays in one body. Parsing this many blocks the node for about two seconds. */
+const MAX_OBJECTS = 4_000_000;
+const QUOTE = 0x22;
+const BACKSLASH = 0x5c;
+const LIST = 0x5b;
+const OBJECT = 0x7b;
+
+/** Returns whether JSON has more objects and lists than allowed. */
+function hasManyObjects(body: Buffer): boolean {
+  // Each of them has at least two characters.
+  if (body.length <= 2 * MAX_OBJECTS) return false;
+  let count = 0;
+  for (let i = 0; i < body.length; i++) {
+    const byte = body[i];
+    if (byte === QUOTE) i = endOfText(body, i);
+    else if (byte === OBJECT || byte === LIST) count++;
+  }
+  return count > MAX_OBJECTS;
+}
+
+/** Returns the position of the quote that closes the string opened at `start`, or the length of the body. */
+function endOfText(body: Buffer, start: number): number {
+  // `indexOf` is fast, and most of a large body is usually one long string.
+  for (let end = body.indexOf(QUOTE, start + 1); end !== -1; end = body.indexOf(QUOTE, end + 1)) {
+    let before = end;
+    while (body[before - 1] === BACKSLASH) before--;
+    if ((end - before) % 2 === 0) return end;
+  }
+  return body.length;
+}
+
+/** Decodes a body. Throws Failure. */
+function textOf(body: Buffer): string {
+  try {
+    return decodeText(body, { name: 'the body', hint: 'send the JSON as UTF-8' });
+  } catch (error) {
+    if (!(error instanceof DqliteError)) throw error;
+    throw new Failure('REQUEST_INVALID', `${error.message}: ${error.hint}`);
+  }
+}
+
+/** Parses a body, which must be a JSON object. Throws Failure. */
+export function parsed(body: Buffer): JsonBody {
+  if (hasManyObjects(body)) {
+    throw new Failure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);
+  }
+  const json = textOf(body);
+  let value: unknown;
+  try {
+    value = JSON.parse(json);
+  } catch (error) {
+    throw new Failure('REQUEST_INVALID', `the request body is not valid JSON: ${messageOf(error)}`);
+  }
+  return { fields: object(value, 'body'), json, body };
+}

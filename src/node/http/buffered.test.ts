@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { UnreadAnswers } from '../../core/engine/index.ts';
+import { nodeHost, silentLogger } from '../../base/host/index.ts';
+import { Buffered } from './buffered.ts';
+
+const MIB = 1024 * 1024;
+
+const unread = new UnreadAnswers(256 * MIB, nodeHost().clock, silentLogger);
+
+function buffered(bytes: number): Buffered {
+  const results = new Buffered(unread, () => {});
+  results.writer.offset = bytes;
+  return results;
+}
+
+test('results have room for themselves and for all clients, until they are released', () => {
+  const tooLarge = buffered(65 * MIB);
+  assert.throws(() => tooLarge.flush(), /use a cursor/);
+  tooLarge.release();
+  const all = Array.from({ length: 4 }, () => buffered(60 * MIB));
+  for (const results of all) results.flush();
+  const last = buffered(60 * MIB);
+  assert.throws(() => last.flush(), /maxUnreadBytes/);
+  last.release();
+  all[0]!.release();
+  buffered(60 * MIB).flush();
+});

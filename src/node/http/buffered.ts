@@ -1,0 +1,64 @@
+/** Buffers results before sending them, so that the client gets an error rather than a partial result. */
+
+import { Writer } from '../../base/lib/bytes.ts';
+import { SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
+import { SqliteError, UnreadAnswer, type UnreadAnswers } from '../../core/engine/index.ts';
+import type { Exchange } from './exchange.ts';
+import { Failure } from './failure.ts';
+import type { Output } from './statement.ts';
+
+const MIB = 1024 * 1024;
+const MAX_BYTES = 64 * MIB;
+
+/** Buffers up to this size are reused, because allocating one takes as long as writing the rows into it. */
+const MAX_SPARE_BYTES = 4 * MIB;
+let spare: Writer | undefined;
+
+function takeWriter(): Writer {
+  const writer = spare ?? new Writer(1024);
+  spare = undefined;
+  return writer;
+}
+
+export class Buffered implements Output {
+  readonly writer: Writer = takeWriter();
+  readonly #unread: UnreadAnswer;
+
+  /** `disconnect` is called if the client does not read, and others need the memory. */
+  constructor(unread: UnreadAnswers, disconnect: () => void) {
+    this.#unread = new UnreadAnswer(unread, disconnect);
+  }
+
+  /** Throws SqliteError if the results take too much memory. */
+  flush(): void {
+    const size = this.writer.offset;
+    if (size > MAX_BYTES) {
+      const message = `the results are larger than ${MAX_BYTES} bytes: request fewer rows, or use a cursor`;
+      throw new SqliteError(SQLITE_TOOBIG, message);
+    }
+    this.#unread.grow(size);
+  }
+
+  /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
+  static for({ response }: Exchange, unread: UnreadAnswers): Buffered {
+    const buffered = new Buffered(unread, () => response.destroy());
+    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    response.once('finish', () => buffered.recycle());
+    response.once('close', () => buffered.release());
+    return buffered;
+  }
+
+  /** Must be called when the response is sent or the client has disconnected. */
+  release(): void {
+    this.#unread.set(0);
+  }
+
+  /** Keeps the buffer for a later result. Must be called only after the whole response has been sent. */
+  recycle(): void {
+    const { writer } = this;
+    const { length } = writer.bytes;
+    if (length > MAX_SPARE_BYTES || length <= (spare?.bytes.length ?? 0)) return;
+    writer.clear();
+    spare = writer;
+  }
+}

@@ -1,0 +1,111 @@
+/** One HTTP request and its response. */
+
+import http, { type IncomingMessage, type ServerResponse } from 'node:http';
+import type { Duplex } from 'node:stream';
+import { realClock } from '../../base/host/index.ts';
+import type { Writer } from '../../base/lib/bytes.ts';
+import type { UnreadAnswer } from '../../core/engine/index.ts';
+import { Failure } from './failure.ts';
+
+/** How long a client may keep sending its request after an error. */
+const LINGER_MS = 1000;
+
+export interface Exchange {
+  readonly request: IncomingMessage;
+  readonly response: ServerResponse;
+  /** The client's identity, for permission checks. */
+  readonly user: string;
+  /** Whether another member has forwarded the request. Then it must not be forwarded again. */
+  readonly isForwarded: boolean;
+  /** Returns a read token that covers every write committed so far. */
+  readonly seen: () => string;
+}
+
+/** The header that carries the read token, both in responses and in requests for local reads. */
+export const SEEN_HEADER = 'dqlite-seen';
+
+export function sendText({ response }: Exchange, status: number, text: string, type = 'text/plain'): void {
+  response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
+}
+
+export function sendJson({ response, seen }: Exchange, writer: Writer): void {
+  const body = writer.written();
+  const headers = { 'content-type': 'application/json', 'content-length': body.length, [SEEN_HEADER]: seen() };
+  response.writeHead(200, headers).end(body);
+}
+
+/** Sends an error as JSON. Hrana clients recognize it by the content type `application/json`. */
+export function sendFailure(exchange: Pick<Exchange, 'request' | 'response'>, failure: Failure): void {
+  const body = bodyOf(failure);
+  sendHead(exchange, failure.status, headersOf(failure, body));
+  exchange.response.write(body);
+  endResponse(exchange);
+}
+
+/** Some clients look for the message in the field `error`. */
+const bodyOf = ({ report }: Failure): string => JSON.stringify({ ...report, error: report.message });
+
+const headersOf = ({ status }: Failure, body: string): http.OutgoingHttpHeaders => ({
+  'content-type': 'application/json',
+  'content-length': Buffer.byteLength(body),
+  ...(status === 401 && { 'www-authenticate': 'Bearer' }),
+});
+
+/** Sends the head of a response that may come before the whole request has arrived. */
+export function sendHead(
+  { request, response }: Pick<Exchange, 'request' | 'response'>,
+  status: number,
+  headers: http.OutgoingHttpHeaders,
+): void {
+  response.writeHead(status, request.complete ? headers : { ...headers, connection: 'close' });
+}
+
+/** Ends a response that `sendHead` has begun. */
+export function endResponse({ request, response }: Pick<Exchange, 'request' | 'response'>): void {
+  const end = (): void => void response.end();
+  if (request.complete) return end();
+  // The client is still sending. Closing the connection now could discard the response.
+  const timer = realClock.setTimer(LINGER_MS, end, true);
+  response.once('close', () => timer.cancel());
+  request.unpipe();
+  request.once('end', end).resume();
+}
+
+/** Answers the opening handshake of a WebSocket with an error. */
+export function refuseUpgrade(socket: Duplex, failure: Failure): void {
+  const { status } = failure;
+  const body = bodyOf(failure);
+  const headers = Object.entries(headersOf(failure, body)).map(([name, value]) => `${name}: ${String(value)}`);
+  const head = [`HTTP/1.1 ${status} ${http.STATUS_CODES[status]}`, 'connection: close', ...headers];
+  socket.end(`${head.join('\r\n')}\r\n\r\n${body}`);
+}
+
+/**
+ * Sends a piece of a long body, and empties the writer. Resolves when the client may get the next piece. Rejects with
+ * SqliteError, and sends nothing, if too many bytes wait for clients to read them. Rejects with Failure if the client
+ * disconnects.
+ */
+export async function sendPiece(response: ServerResponse, writer: Writer, unread: UnreadAnswer): Promise<void> {
+  unread.grow(writer.offset);
+  try {
+    // Send a copy, because the response may need the memory longer than this function.
+    const isTaken = response.write(writer.copy());
+    writer.clear();
+    if (!isTaken) await taken(response);
+  } finally {
+    unread.set(0);
+  }
+}
+
+/** Resolves when the operating system has accepted what was written. Rejects with Failure if the client disconnects. */
+function taken(response: ServerResponse): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const gone = (): void => reject(new Failure('CLOSED', 'the client disconnected'));
+    if (response.destroyed) return gone();
+    response.once('close', gone);
+    response.once('drain', () => {
+      response.off('close', gone);
+      resolve();
+    });
+  });
+}

@@ -1,0 +1,97 @@
+/** Errors for HTTP clients: a message, and a code for programs. */
+
+import { sqliteCodeName, TOO_SLOW, TOO_SLOW_HINT } from '../../base/lib/errors.ts';
+import {
+  SQLITE_IOERR_LEADERSHIP_LOST,
+  SQLITE_IOERR_NOT_LEADER,
+  SQLITE_OK,
+  SQLITE_PERM,
+  SQLITE_READONLY,
+} from '../../base/lib/sqlite-codes.ts';
+import { SqliteError } from '../../core/engine/index.ts';
+
+/** An error in one request. */
+export class Failure extends Error {
+  readonly code: string;
+  /** SQLite's extended result code, if there is one, such as SQLITE_CONSTRAINT_UNIQUE. */
+  readonly extendedCode: string | undefined;
+  /** The HTTP status, if the error ends the whole HTTP request. */
+  readonly status: number;
+
+  constructor(code: string, message: string, status = 400, extendedCode?: string) {
+    super(message);
+    this.code = code;
+    this.extendedCode = extendedCode;
+    this.status = status;
+  }
+
+  /** Returns the error as a field of a response. */
+  get report(): Report {
+    const { message, code, extendedCode } = this;
+    return extendedCode === undefined ? { message, code } : { message, code, extended_code: extendedCode };
+  }
+}
+
+export interface Report {
+  readonly message: string;
+  readonly code: string;
+  readonly extended_code?: string;
+}
+
+/** This node is not the leader and the request had no effect, so it can be sent to the leader. */
+export class Misdirected extends Failure {
+  constructor() {
+    super('NOT_LEADER', 'this node is not the leader: the request was not executed', 421);
+  }
+}
+
+/** Whether a statement had no effect because this node is not the leader. `isLocal` is true for a local read. */
+export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
+  error instanceof SqliteError &&
+  (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
+
+/** The write may or may not have taken effect. */
+export const outcomeUnknown = (reason: string): Failure =>
+  new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
+
+/** The leader failed while processing a forwarded request. */
+export class LeaderGone extends Failure {
+  constructor(address: string) {
+    const { code, message, status } = outcomeUnknown(
+      `the connection to the leader ${address} was lost while the leader was processing the request`,
+    );
+    super(code, message, status);
+  }
+}
+
+/** The member that would have to answer does not support HTTP. The request had no effect. */
+export class NoHttp extends Failure {
+  constructor(address: string) {
+    // Short, because the reason for closing a WebSocket has at most 123 bytes.
+    const message = `${address} runs C dqlite or a version without HTTP support: upgrade it, or transfer leadership to another node`;
+    super('UNSUPPORTED', message, 501);
+  }
+}
+
+/** The leader changed before an upload was complete. */
+export const interrupted = (): Failure => {
+  const message = 'the leader changed during the upload, and the database is still empty: upload the file again';
+  return new Failure('NO_LEADER', message, 503);
+};
+
+/** Converts an engine error to a Failure. Rethrows unexpected errors. */
+export function failureOf(error: unknown): Failure {
+  if (error instanceof Failure) return error;
+  if (!(error instanceof SqliteError)) throw error;
+  const { code, message } = error;
+  if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknown('the leader changed');
+  if (code === SQLITE_IOERR_NOT_LEADER) return new Failure('NOT_LEADER', 'this node is no longer the leader');
+  if (code === SQLITE_OK) return new Failure('SQL_NO_STATEMENT', 'the SQL string contains no statement');
+  if (message === 'nonempty statement tail') {
+    return new Failure('SQL_MANY_STATEMENTS', 'the SQL string contains more than one statement: send them separately');
+  }
+  const text = message === TOO_SLOW ? `${message}: ${TOO_SLOW_HINT}` : message;
+  const status = code === SQLITE_PERM ? 403 : undefined;
+  const extended = code > 0xff ? sqliteCodeName(code) : undefined;
+  return new Failure(sqliteCodeName(code & 0xff) ?? 'SQLITE_ERROR', text, status, extended);
+}

@@ -1,0 +1,76 @@
+/** Wraps a connection between members in a Node.js stream, so that `node:http` can forward requests over it. */
+
+import { Duplex } from 'node:stream';
+import type { Connection, ConnectionHandlers } from '../../../base/host/types.ts';
+
+export class ConnectionStream extends Duplex {
+  #connection: Connection | undefined = undefined;
+  #drained: (() => void) | undefined = undefined;
+  #isOver = false;
+
+  /** Handles the events of the connection. */
+  readonly handlers: ConnectionHandlers = {
+    received: bytes => {
+      if (this.#isOver || this.destroyed) return;
+      if (!this.push(bytes)) this.#connection?.pause();
+    },
+    drained: () => {
+      const drained = this.#drained;
+      this.#drained = undefined;
+      drained?.();
+    },
+    ended: () => {
+      if (this.#isOver || this.destroyed) return;
+      this.#isOver = true;
+      this.push(null);
+    },
+    closed: error => this.destroy(error ?? (this.#isOver ? undefined : new Error('the connection was closed'))),
+  };
+
+  /** Must be called once, before the stream is used. */
+  attach(connection: Connection): void {
+    this.#connection = connection;
+  }
+
+  override _read(): void {
+    this.#connection?.resume();
+  }
+
+  override _write(chunk: Uint8Array, _encoding: BufferEncoding, written: () => void): void {
+    // Call `written` only after the connection has released the chunk. The writer then reuses the chunk's memory,
+    // possibly for another client's result.
+    if (this.#connection?.send(chunk) === false) this.#drained = written;
+    else written();
+  }
+
+  override _final(finished: () => void): void {
+    this.#connection?.end();
+    finished();
+  }
+
+  override _destroy(error: Error | null, destroyed: (error: Error | null) => void): void {
+    if (error !== null || !this.writableFinished) this.#connection?.destroy();
+    destroyed(error);
+  }
+
+  // Node's HTTP agent calls these methods on a socket that it keeps for later requests.
+  setKeepAlive(): this {
+    return this;
+  }
+
+  setTimeout(): this {
+    return this;
+  }
+
+  setNoDelay(): this {
+    return this;
+  }
+
+  ref(): this {
+    return this;
+  }
+
+  unref(): this {
+    return this;
+  }
+}

@@ -1,0 +1,174 @@
+/** Runs requests on the leader, locally or by forwarding them. Retries requests that had no effect. */
+
+import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
+import type { Engine } from '../../../core/engine/index.ts';
+import { Doubt } from '../plain/doubt.ts';
+import { endResponse, sendHead, type Exchange } from '../exchange.ts';
+import { Failure, interrupted, LeaderGone, Misdirected } from '../failure.ts';
+import { sendToMember, type Body } from './forwarder.ts';
+import { MemberAgent } from './member-agent.ts';
+
+export interface Peer {
+  readonly id: bigint;
+  readonly address: string;
+}
+
+export interface LeadershipNode {
+  readonly id: bigint;
+  readonly engine: Engine;
+  readonly clock: Clock;
+  readonly net: Net;
+  /** Returns the leader, if this node knows one. */
+  leader(): Peer | undefined;
+}
+
+/** Work that only the leader can do. */
+export interface Work {
+  /** The body of the request, to forward it to the leader. A stream can be forwarded only once. */
+  readonly body: Body;
+  /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
+  readonly here: () => Promise<void>;
+  /** Whether the request may be repeated if the leader fails while it runs. */
+  readonly isRepeatable: () => boolean;
+  /** Whether the request has an idempotency key. */
+  readonly hasKey?: boolean;
+  /** How long to wait for a leader. */
+  readonly limitMs?: number;
+}
+
+export const NO_BODY: Omit<Work, 'here'> = { body: new Uint8Array(0), isRepeatable: () => true };
+
+/** How long a request waits until there is a leader. */
+const LEADER_MS = 10_000;
+const RETRY_MS = 50;
+/**
+ * A forwarded request stops waiting for the old leader this long after a new one is known, because the old leader's
+ * machine may be down.
+ */
+const REPLACED_MS = 1000;
+
+const noLeader = (): Failure =>
+  new Failure('NO_LEADER', 'the cluster has no leader: a majority of the voters must be running', 503);
+
+export class Leadership {
+  readonly #node: LeadershipNode;
+  readonly #agent: MemberAgent;
+
+  constructor(node: LeadershipNode) {
+    this.#node = node;
+    this.#agent = new MemberAgent(node);
+  }
+
+  /**
+   * Resolves with `here` if this node is the leader and is ready, otherwise with the leader. Waits up to `limitMs` for
+   * a leader. Rejects with Misdirected if the request was forwarded and this node is not the leader, so that the
+   * forwarding member looks up the leader itself.
+   */
+  async find(isForwarded: boolean, limitMs: number = LEADER_MS): Promise<'here' | Peer> {
+    const { clock, engine, id } = this.#node;
+    const endMs = clock.monotonicMs() + limitMs;
+    for (;;) {
+      const leader = this.#node.leader();
+      if (leader?.id === id) {
+        await new Promise<void>(resolve => engine.whenReady(resolve));
+        if (engine.isLeading) return 'here';
+      } else if (isForwarded) {
+        throw new Misdirected();
+      } else if (leader !== undefined) {
+        return leader;
+      }
+      if (clock.monotonicMs() > endMs) throw noLeader();
+      await sleep(clock, RETRY_MS);
+    }
+  }
+
+  /**
+   * Does the work locally if this node is the leader, otherwise forwards the request. Retries a request that had no
+   * effect. If the leader fails, retries only a read (once) or a request with an idempotency key.
+   */
+  async run(exchange: Exchange, work: Work): Promise<void> {
+    const doubt = work.hasKey === true ? new Doubt() : undefined;
+    try {
+      await this.#run(exchange, work, doubt);
+    } catch (error) {
+      throw doubt === undefined ? error : doubt.final(error);
+    }
+  }
+
+  async #run(exchange: Exchange, work: Work, doubt: Doubt | undefined): Promise<void> {
+    const { body, here, isRepeatable, limitMs = LEADER_MS } = work;
+    const { clock } = this.#node;
+    let endMs = clock.monotonicMs() + limitMs;
+    let isRepeated = false;
+    while (!exchange.response.destroyed) {
+      const leader = await this.find(exchange.isForwarded, endMs - clock.monotonicMs());
+      try {
+        if (leader === 'here') return await here();
+        if (await this.forward(exchange, leader.address, body, doubt)) return;
+      } catch (error) {
+        const isDoubtful = doubt?.note(error) === true;
+        if (error instanceof LeaderGone) {
+          if (isRepeated || !isRepeatable()) throw error;
+          isRepeated = true;
+          endMs = clock.monotonicMs() + limitMs;
+        } else if (!(error instanceof Misdirected || isDoubtful) || exchange.isForwarded) throw error;
+      }
+      if (!(body instanceof Uint8Array) && body.readableDidRead) throw interrupted();
+      if (clock.monotonicMs() > endMs) throw noLeader();
+      await sleep(clock, RETRY_MS);
+    }
+  }
+
+  /**
+   * Forwards a request and its response. Resolves with false if the request had no effect. Rejects with LeaderGone if
+   * that is not known.
+   */
+  async forward(exchange: Exchange, address: string, body: Body, doubt?: Doubt): Promise<boolean> {
+    const { response } = exchange;
+    const replaced = new AbortController();
+    const watch = this.#watch(address, replaced);
+    const sent = sendToMember(this.#agent, address, exchange, body, replaced.signal);
+    const answer = await sent.finally(() => watch.cancel());
+    if (answer === undefined) return false;
+    if (response.destroyed) {
+      answer.destroy();
+      return true;
+    }
+    const { statusCode = 502, headers } = answer;
+    const failure = doubt?.insteadOf(statusCode);
+    if (failure !== undefined) {
+      answer.destroy();
+      throw failure;
+    }
+    const { connection: _connection, 'keep-alive': _keepAlive, ...passed } = headers;
+    sendHead(exchange, statusCode, passed);
+    answer.pipe(response, { end: false });
+    answer.once('end', () => endResponse(exchange));
+    await new Promise<void>(resolve => {
+      response.once('close', () => {
+        answer.destroy();
+        resolve();
+      });
+      answer.once('error', () => response.destroy());
+    });
+    return true;
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  /** Aborts a forwarded request once a leader other than `address` has been known for a while. */
+  #watch(address: string, replaced: AbortController): Timer {
+    let wasReplaced = false;
+    const check = (): void => {
+      const leader = this.#node.leader();
+      const isReplaced = leader !== undefined && leader.address !== address;
+      if (isReplaced && wasReplaced) return replaced.abort();
+      wasReplaced = isReplaced;
+      timer = this.#node.clock.setTimer(REPLACED_MS, check);
+    };
+    let timer = this.#node.clock.setTimer(REPLACED_MS, check);
+    return { cancel: () => timer.cancel() };
+  }
+}

@@ -1,0 +1,131 @@
+/** Opens HTTP connections to other members, on their usual addresses (wire spec section 3.19). */
+
+import http from 'node:http';
+import type { Duplex } from 'node:stream';
+import type { Clock, Connection, ConnectionHandlers, Net } from '../../../base/host/types.ts';
+import { DecodeError, Writer } from '../../../base/lib/bytes.ts';
+import {
+  decodeResponse,
+  encodeRequest,
+  EXTENSION_ID,
+  feature,
+  FrameParser,
+  MessageTooLargeError,
+  protocolVersion,
+  type Request,
+} from '../../../protocol/wire/index.ts';
+import { ConnectionStream } from './connection-stream.ts';
+import { NoHttp } from '../failure.ts';
+
+export interface AgentHost {
+  readonly net: Net;
+  readonly clock: Clock;
+}
+
+/** No request was sent. */
+export class Unreachable extends Error {}
+
+const CONNECT_MS = 3000;
+const MAX_FREE_CONNECTIONS = 64;
+const MAX_WELCOME_BYTES = 64 * 1024;
+const HELLO: Request = { kind: 'client', id: EXTENSION_ID, features: feature.storedValues };
+const HTTP: Request = { kind: 'http' };
+
+/** An HTTP connection pool whose hosts are cluster members. */
+export class MemberAgent extends http.Agent {
+  readonly #host: AgentHost;
+  readonly #address: string | undefined;
+
+  /** `address`: the member for all requests. By default the host of each request is the address of a member. */
+  constructor(host: AgentHost, address?: string) {
+    super({ keepAlive: true, maxFreeSockets: MAX_FREE_CONNECTIONS });
+    this.#host = host;
+    this.#address = address;
+  }
+
+  /** Fails with Unreachable or NoHttp. */
+  override createConnection(
+    { host }: http.ClientRequestArgs,
+    created: (error: Error | null, stream: Duplex) => void = () => {},
+  ): undefined {
+    const stream = new ConnectionStream();
+    this.#open(this.#address ?? host!, stream).then(
+      () => created(null, stream),
+      (error: unknown) => created(error instanceof NoHttp ? error : new Unreachable(String(error)), stream),
+    );
+  }
+
+  /** Probes the member first, because C dqlite 1.11 ignores unknown requests and leaves the socket open. */
+  async #open(address: string, stream: ConnectionStream): Promise<void> {
+    const { net, clock } = this.#host;
+    const handshake = new Handshake();
+    const connection = (await net.connect(address, CONNECT_MS))(handshake);
+    connection.send(encoded(HELLO, true));
+    const timer = clock.setTimer(CONNECT_MS, () => handshake.ended());
+    const answer = await handshake.answer;
+    timer.cancel();
+    if (answer === 'ours' && !handshake.isClosed) {
+      handshake.successor = stream.handlers;
+      return begin(stream, connection, encoded(HTTP, false));
+    }
+    connection.destroy();
+    if (answer === 'foreign') throw new NoHttp(address);
+    if (answer !== 'refused') throw new Error(`${address} is not responding`);
+    // A member that is stopping rejects clients, but accepts HTTP as the first request of a connection.
+    begin(stream, (await net.connect(address, CONNECT_MS))(stream.handlers), encoded(HTTP, true));
+  }
+}
+
+function begin(stream: ConnectionStream, connection: Connection, greeting: Uint8Array): void {
+  stream.attach(connection);
+  stream.write(greeting);
+}
+
+function encoded(request: Request, isFirst: boolean): Uint8Array {
+  const writer = new Writer();
+  if (isFirst) writer.uint64(protocolVersion.current);
+  encodeRequest(writer, request);
+  return writer.copy();
+}
+
+type Answer = 'ours' | 'foreign' | 'refused' | 'none';
+
+/** Reads the response to `HELLO`, then passes the connection's events to the next handler. */
+class Handshake implements ConnectionHandlers {
+  #settle!: (answer: Answer) => void;
+  readonly answer = new Promise<Answer>(resolve => (this.#settle = resolve));
+  readonly #parser = new FrameParser(MAX_WELCOME_BYTES);
+  successor: ConnectionHandlers | undefined = undefined;
+  isClosed = false;
+
+  received(bytes: Uint8Array): void {
+    if (this.successor !== undefined) return this.successor.received(bytes);
+    try {
+      this.#parser.push(bytes);
+      const frame = this.#parser.next();
+      if (frame === undefined) return;
+      const response = decodeResponse(frame.type, frame.schema, frame.body);
+      if (response.kind !== 'welcome') this.#settle('refused');
+      else this.#settle(response.features === undefined ? 'foreign' : 'ours');
+    } catch (error) {
+      if (!(error instanceof DecodeError || error instanceof MessageTooLargeError)) throw error;
+      this.#settle('none');
+    }
+  }
+
+  drained(): void {
+    this.successor?.drained();
+  }
+
+  ended(): void {
+    this.isClosed = true;
+    this.#settle('none');
+    this.successor?.ended();
+  }
+
+  closed(error: Error | undefined): void {
+    this.isClosed = true;
+    this.#settle('none');
+    this.successor?.closed(error);
+  }
+}

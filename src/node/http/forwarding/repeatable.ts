@@ -1,0 +1,57 @@
+/**
+ * Classifies a request without running it. A read-only request can run on a follower, or be retried on the next leader
+ * if the connection breaks.
+ */
+
+import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { list, object, type Fields } from '../shape.ts';
+
+/** Returns whether a request without a baton changes nothing. */
+export function onlyReads(request: Fields): boolean {
+  return statementsIn(request).every(statement => statement.isRead || isTransactionControl(statement));
+}
+
+/**
+ * Returns whether a follower can serve a request that has no baton. The request must contain only SELECTs and leave no
+ * stream state. A cursor is limited to one statement, because it cannot be forwarded once its response has started.
+ */
+export function mayReadLocally(request: Fields): boolean {
+  const { batch } = request;
+  return (
+    list(request, 'requests').every(part => PLAIN.includes(object(part, 'requests')['type'] as string)) &&
+    (batch === undefined || list(object(batch, 'batch'), 'steps').length <= 1) &&
+    statementsIn(request).every(({ isRead }) => isRead)
+  );
+}
+
+const PLAIN: readonly string[] = ['execute', 'batch', 'close'];
+
+/** Returns whether a request begins or ends a transaction. */
+export const endsTransaction = (request: Fields): boolean =>
+  statementsIn(request).some(({ kind }) => ['begin', 'commit', 'rollback'].includes(kind));
+
+const statementsIn = (request: Fields): StatementText[] => textsIn(request).flatMap(sql => scanSql(sql).statements);
+
+/** Returns whether a Hrana request runs statements, rather than only describing them or closing its stream. */
+export const runsSql = (request: Fields): boolean =>
+  request['batch'] !== undefined ||
+  list(request, 'requests').some(part =>
+    ['execute', 'batch', 'sequence'].includes(object(part, 'requests')['type'] as string),
+  );
+
+/**
+ * Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without
+ * limit.
+ */
+function textsIn(request: Fields): string[] {
+  const texts: string[] = [];
+  const open: [string, unknown][] = [['', request]];
+  for (let next = open.pop(); next !== undefined; next = open.pop()) {
+    const [name, value] = next;
+    if (typeof value === 'string' && (name === 'sql' || name === 'statements')) texts.push(value);
+    else if (typeof value !== 'object' || value === null) continue;
+    else if (Array.isArray(value)) for (const item of value) open.push([name, item]);
+    else for (const field of Object.entries(value)) open.push(field);
+  }
+  return texts;
+}

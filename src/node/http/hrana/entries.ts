@@ -1,0 +1,108 @@
+/** Buffers the entries of a cursor until the client fetches them over its WebSocket. */
+
+import type { Clock } from '../../../base/host/types.ts';
+import { decodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import type { UnreadAnswer } from '../../../core/engine/index.ts';
+import { Failure } from '../failure.ts';
+import type { Output } from '../statement.ts';
+
+/** When this many entries are held, the statement must wait for the client. */
+const MAX_HELD = 1000;
+
+interface Piece {
+  readonly entries: readonly string[];
+  readonly isDone: boolean;
+}
+
+export class Entries {
+  readonly output: Output;
+  /** Each entry as JSON. */
+  #held: string[] = [];
+  #isDone = false;
+  #failure: unknown = undefined;
+  /**
+   * Settles when the last fetch has ended. Clients may request several pieces at the same time, and get them in order.
+   */
+  #fetched: Promise<unknown> = Promise.resolve();
+  #wakeReader: () => void = () => {};
+  #wakeWriter: () => void = () => {};
+  #isClosed = false;
+
+  readonly #unread: UnreadAnswer;
+  readonly #clock: Clock;
+
+  /** `unread` counts the entries that are held. */
+  constructor(unread: UnreadAnswer, clock: Clock) {
+    this.#unread = unread;
+    this.#clock = clock;
+    this.output = { writer: new Writer(), flush: () => this.#flush() };
+  }
+
+  /** Must be called at the end of the batch. `failure`: the error that ended it. */
+  finished(failure?: unknown): void {
+    this.#take();
+    this.#isDone = true;
+    this.#failure = failure;
+    this.#wakeReader();
+  }
+
+  /** Must be called when the client wants no more entries. */
+  close(): void {
+    this.#isClosed = true;
+    this.#unread.set(0);
+    this.#wakeWriter();
+    this.#wakeReader();
+  }
+
+  /**
+   * Resolves with up to `count` entries. Waits for at least one, unless the batch has ended. Rejects with the error
+   * that ended the batch.
+   */
+  fetch(count: number): Promise<Piece> {
+    const piece = this.#fetched.then(() => this.#next(count));
+    this.#fetched = piece.catch(() => {});
+    return piece;
+  }
+
+  async #next(count: number): Promise<Piece> {
+    while (this.#held.length === 0 && !this.#isDone && !this.#isClosed) {
+      await new Promise<void>(resolve => (this.#wakeReader = resolve));
+    }
+    if (this.#held.length === 0 && this.#failure !== undefined) throw this.#failure;
+    const entries = this.#held.splice(0, Math.max(1, count));
+    this.#count();
+    if (this.#held.length < MAX_HELD) this.#wakeWriter();
+    return { entries, isDone: this.#isDone && this.#held.length === 0 && this.#failure === undefined };
+  }
+
+  async #flush(): Promise<void> {
+    const { writer } = this.output;
+    try {
+      this.#unread.grow(this.#unread.bytes + writer.offset);
+    } catch (error) {
+      writer.clear();
+      throw error;
+    }
+    this.#take();
+    while (this.#held.length >= MAX_HELD && !this.#isClosed) {
+      await new Promise<void>(resolve => (this.#wakeWriter = resolve));
+    }
+    if (this.#isClosed) throw new Failure('CLOSED', 'the cursor was closed');
+  }
+
+  #take(): void {
+    const { writer } = this.output;
+    if (writer.offset === 0) return;
+    this.#held.push(...decodeUtf8(writer.written()).trimEnd().split('\n'));
+    writer.clear();
+    this.#count();
+    // Wake the reader in a later turn of the event loop. By then a short result is complete, and one fetch returns all
+    // of it.
+    this.#clock.defer(() => this.#wakeReader());
+  }
+
+  #count(): void {
+    if (this.#isClosed) return;
+    this.#unread.set(this.#held.reduce((size, entry) => size + entry.length, 0));
+  }
+}

@@ -1,0 +1,37 @@
+/**
+ * Handles requests for a stream that was lost through expiry, a node restart or a reused baton. Some clients resend
+ * their last baton until they get a new one, so a request with a stale baton must eventually succeed.
+ */
+
+import type { StatementText } from '../../../base/sql/statements.ts';
+import { Failure } from '../failure.ts';
+
+/** State that a new stream would not have: an open transaction, or temporary tables, settings and stored SQL. */
+export type StreamState = 'none' | 'transaction' | 'settings';
+
+export interface Loss {
+  readonly failure: Failure;
+  readonly state: StreamState;
+  /** Another request has used the baton, so this one may be a duplicate. */
+  readonly wasUsed: boolean;
+}
+
+/** An error that fails the whole HTTP request, not just one statement. */
+export class StreamLost extends Failure {}
+
+/**
+ * Decides how to handle a statement on a lost stream. `acknowledge`: treat a ROLLBACK as a no-op. `run`: run it on a
+ * new stream. `refuse`: return the error along with a new stream. `fail`: return the error until the client sends
+ * ROLLBACK, because the statement may belong to the lost transaction or depend on the lost settings.
+ */
+export function verdict(
+  { state, wasUsed }: Loss,
+  [first, ...more]: readonly StatementText[],
+): 'acknowledge' | 'run' | 'refuse' | 'fail' {
+  const kind = first?.kind;
+  if (kind === 'rollback' && more.length === 0) return 'acknowledge';
+  if (state === 'settings') return 'fail';
+  if (state === 'none') return wasUsed ? 'refuse' : 'run';
+  if (kind === 'begin') return wasUsed ? 'refuse' : 'run';
+  return kind === 'commit' ? 'refuse' : 'fail';
+}

@@ -1,0 +1,144 @@
+/** Hrana over HTTP: a pipeline answers several requests at once, and a cursor streams the results of a batch. */
+
+import { Writer } from '../../../base/lib/bytes.ts';
+import { UnreadAnswer, type UnreadAnswers } from '../../../core/engine/index.ts';
+import { Failure } from '../failure.ts';
+import { reported, type HranaStream } from './requests.ts';
+import { ascii, json } from '../../../base/lib/json-text.ts';
+import type { StreamState } from './loss.ts';
+import { Buffered } from '../buffered.ts';
+import { SEEN_HEADER, sendJson, sendPiece, type Exchange } from '../exchange.ts';
+import { list, object, type Fields } from '../shape.ts';
+import type { Turns } from '../turns.ts';
+
+/** Keeps the stream of a request for the next request of the same client. */
+export interface StreamKeeper {
+  /** Throws Failure if there are too many streams. Must be called before the first statement runs. */
+  admit(): void;
+  /**
+   * Returns a baton, with which the client names the stream in its next request. `interrupt` is called if that request comes
+   * while this one still runs.
+   */
+  keep(state: StreamState, interrupt?: () => void): string;
+  readonly baseUrl: string | undefined;
+  readonly turns: Turns;
+  /** Tracks the memory of responses that clients have not read. */
+  readonly unread: UnreadAnswers;
+}
+
+const CLOSED_WITHIN =
+  'the client closed the stream during a write transaction, so the transaction was rolled back. With the libsql ' +
+  'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
+
+/** The entries of a cursor are sent in pieces of about this many bytes. */
+const PIECE_SIZE = 16 * 1024;
+
+export async function pipeline(
+  exchange: Exchange,
+  stream: HranaStream,
+  fields: Fields,
+  keeper: StreamKeeper,
+): Promise<void> {
+  const requests = list(fields, 'requests');
+  const closes = requests.some(isClose);
+  if (!closes) keeper.admit();
+  if (requests.length === 0) stream.checkLoss();
+  const output = Buffered.for(exchange, keeper.unread);
+  const { writer } = output;
+  let isClosed = false;
+  ascii(writer, '{"results":[');
+  for (const [position, value] of requests.entries()) {
+    await keeper.turns.next();
+    if (position > 0) ascii(writer, ',');
+    const start = writer.offset;
+    try {
+      const request = object(value, 'requests');
+      if (isClosed) throw new Failure('STREAM_EXPIRED', 'the stream was closed by an earlier request');
+      ascii(writer, '{"type":"ok","response":');
+      if (isClose(request)) {
+        isClosed = true;
+        // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
+        // stream right after the write. That rolls the write back, so the client must get an error.
+        if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_WITHIN);
+        ascii(writer, '{"type":"close"}');
+      } else await stream.serve(request, output);
+      ascii(writer, '}');
+    } catch (error) {
+      const report = reported(error);
+      writer.offset = start;
+      json(writer, { type: 'error', error: report });
+    }
+    if (exchange.response.destroyed) return;
+  }
+  ascii(writer, '],"baton":');
+  json(writer, closes || stream.isOver ? null : keeper.keep(stream.state));
+  ascii(writer, ',"base_url":');
+  json(writer, keeper.baseUrl ?? null);
+  ascii(writer, '}');
+  sendJson(exchange, writer);
+}
+
+const isClose = (request: unknown): boolean =>
+  typeof request === 'object' && request !== null && 'type' in request && request.type === 'close';
+
+/** Serves a Hrana 1 request on a dedicated stream. Its result is the whole response. Rejects if the request fails. */
+export const single =
+  (type: 'execute' | 'batch') =>
+  async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamKeeper): Promise<void> => {
+    const output = Buffered.for(exchange, unread);
+    await stream.serve({ ...fields, type }, output);
+    sendJson(exchange, output.writer);
+  };
+
+export async function cursor(
+  { response, seen }: Exchange,
+  stream: HranaStream,
+  fields: Fields,
+  keeper: StreamKeeper,
+): Promise<void> {
+  const batch = object(fields['batch'], 'batch');
+  keeper.admit();
+  const writer = new Writer(1024);
+  const unread = new UnreadAnswer(keeper.unread, () => response.destroy());
+  let isComplete = false;
+  let hasBegun = false;
+  const gone = (): void => stream.endResult();
+  const begin = (): void => {
+    // Nobody would use the baton.
+    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    hasBegun = true;
+    // The next request may come before the client has read all entries, and on another connection.
+    const state = isComplete || list(batch, 'steps').length <= 1 ? stream.state : 'settings';
+    const baton = stream.isOver ? null : keeper.keep(state, () => response.destroy());
+    response.once('close', gone);
+    // Statements that still have to run may write.
+    if (isComplete) response.setHeader(SEEN_HEADER, seen());
+    response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+    response.write(`${JSON.stringify({ baton, base_url: keeper.baseUrl ?? null })}\n`);
+  };
+  const send = async (): Promise<void> => {
+    response.cork();
+    if (!hasBegun) begin();
+    try {
+      const sent = sendPiece(response, writer, unread);
+      response.uncork();
+      await sent;
+    } catch (error) {
+      // The client gets the error in place of these entries.
+      writer.clear();
+      throw error;
+    }
+  };
+  const flush = async (): Promise<void> => {
+    if (hasBegun && response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    if (writer.offset >= PIECE_SIZE) await send();
+  };
+  try {
+    await stream.writeEntries(batch, { writer, flush });
+  } finally {
+    response.off('close', gone);
+  }
+  isComplete = true;
+  await send();
+  response.end();
+}

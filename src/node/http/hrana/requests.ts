@@ -1,0 +1,445 @@
+/**
+ * Stream requests in Hrana, the protocol of libSQL clients (versions 1 to 3). They are the same over HTTP and
+ * WebSockets.
+ */
+
+import type { Clock } from '../../../base/host/types.ts';
+import {
+  headOf,
+  noDatabase,
+  SqliteError,
+  type Engine,
+  type Parameters,
+  type RowStyle,
+  type Session,
+  type SqlValue,
+} from '../../../core/engine/index.ts';
+import { scanSql } from '../../../base/sql/statements.ts';
+import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
+import { Failure, failureOf, Misdirected, needsLeader, type Report } from '../failure.ts';
+import { StreamLost, verdict, type Loss, type StreamState } from './loss.ts';
+import { entriesOf, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultOf } from './style.ts';
+import { decodeBase64 } from '../base64.ts';
+import { ascii, json } from '../../../base/lib/json-text.ts';
+import { integer, isWanted, list, object, text, type Fields } from '../shape.ts';
+import { NO_PARAMETERS, run, type Effect, type Output, type StatementRequest } from '../statement.ts';
+import type { HttpMemory } from '../memory.ts';
+import { StoredTexts } from './stored-texts.ts';
+import { Turns } from '../turns.ts';
+
+/** Created once, because creating an error costs more than a short request. */
+const CLOSED = noDatabase();
+/** An idle write transaction is rolled back after this long, because it blocks other writers. */
+export const WRITER_IDLE_MS = 4000;
+/** The maximum nesting depth of conditions in a batch. */
+const MAX_DEPTH = 100;
+
+export interface StreamOptions {
+  readonly engine: Engine;
+  readonly clock: Clock;
+  readonly memory: HttpMemory;
+  /** The name of the database as a byte string. */
+  readonly database: string;
+  /** The client's identity, for permission checks. */
+  readonly user: string;
+  /** The version of Hrana that the client speaks. */
+  readonly version: number;
+  /** Whether the first request reads the local replica. */
+  readonly isLocal?: boolean;
+  /** The address of the client, for operators. */
+  readonly peer?: string | undefined;
+}
+
+export class HranaStream {
+  readonly user: string;
+  readonly #options: StreamOptions;
+  readonly #style: RowStyle;
+  readonly #texts: StoredTexts;
+  readonly #ownsTexts: boolean;
+  #session: Session | undefined = undefined;
+  #hasRun = false;
+  #isLocal: boolean;
+  /** The client has disconnected. */
+  #isGone = false;
+  /** Set if this stream replaces a lost one that the client thinks it still has. */
+  #loss: Loss | undefined = undefined;
+  /** Whether this request has reported the loss to the client. */
+  #isOver = false;
+
+  /** `texts`: stored SQL that is shared with other streams. By default, stored SQL is private to the stream. */
+  constructor(options: StreamOptions, texts?: StoredTexts) {
+    const { memory, user, version, isLocal = false } = options;
+    this.#options = options;
+    this.#isLocal = isLocal;
+    this.user = user;
+    this.#style = resultOf(version);
+    this.#texts = texts ?? new StoredTexts(memory);
+    this.#ownsTexts = texts === undefined;
+  }
+
+  /**
+   * Whether a request has run, even if it failed: the next leader may still commit a write whose outcome is not known.
+   * From then on only this node can continue the stream.
+   */
+  get hasRun(): boolean {
+    return this.#hasRun;
+  }
+
+  /** Marks this stream as the replacement for a lost one. */
+  replace(loss: Loss): void {
+    this.#loss = loss;
+  }
+
+  /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
+  resume(): void {
+    // The next request may write.
+    if (this.#isLocal) this.#session?.forget(CLOSED);
+    this.#isLocal = false;
+    if (this.#session?.isClosed !== true) return;
+    const { state } = this;
+    this.#session = undefined;
+    this.#hasRun = false;
+    if (state !== 'none') this.#loss = { failure: replaced(), state, wasUsed: false };
+  }
+
+  /** Undefined unless this stream replaces a lost one. */
+  get loss(): Loss | undefined {
+    return this.#loss;
+  }
+
+  /** Throws StreamLost if this stream replaces a lost one. */
+  checkLoss(): void {
+    if (this.#loss !== undefined) throw lost(this.#loss);
+  }
+
+  /** Whether the client must open a new stream. */
+  get isOver(): boolean {
+    return this.#isOver;
+  }
+
+  get state(): StreamState {
+    if (this.#loss !== undefined) return this.#loss.state;
+    return this.#ownsTexts && !this.#texts.isEmpty ? 'settings' : (this.#session?.holds ?? 'none');
+  }
+
+  /** Whether other clients cannot write until this stream ends its transaction. */
+  get ownsWriteLock(): boolean {
+    return this.#session?.ownsWriteLock === true;
+  }
+
+  /** Ends the stream and rolls back its transaction. */
+  close(): void {
+    if (this.#ownsTexts) this.#texts.clear();
+    this.#session?.forget(CLOSED);
+  }
+
+  /** Must be called when the client disconnects. Cancels its reads and any write that is waiting for the lock. */
+  disconnected(): void {
+    this.#isGone = true;
+    this.#session?.disconnected();
+  }
+
+  /** Ends the result that the client is reading. */
+  endResult(): void {
+    this.#session?.endResult();
+  }
+
+  /** Runs a request and writes its response. Rejects with Misdirected if it must be retried on the leader. */
+  async serve(request: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    const { type } = request;
+    switch (type) {
+      case 'execute':
+        ascii(writer, '{"type":"execute","result":');
+        await this.#execute(object(request['stmt'], 'stmt'), output);
+        return ascii(writer, '}');
+      case 'batch':
+        ascii(writer, '{"type":"batch","result":');
+        await this.#batch(object(request['batch'], 'batch'), output);
+        return ascii(writer, '}');
+      case 'sequence':
+        await this.#run({ mode: 'script', sql: this.#textOf(request), style: RESULT_WITHOUT_ROWS }, output);
+        break;
+      case 'describe':
+        return this.#describe(this.#textOf(request), output);
+      case 'store_sql':
+        this.#texts.store(request);
+        break;
+      case 'close_sql':
+        this.#texts.close(request);
+        break;
+      case 'get_autocommit':
+        return json(writer, { type, is_autocommit: this.#isAutocommit });
+      default:
+        throw new Failure('REQUEST_INVALID', `unknown request type ${named(type)}`);
+    }
+    return json(writer, { type });
+  }
+
+  /** Runs a batch and writes its results as entries of a cursor, one per line. */
+  async writeEntries(batch: Fields, { writer, flush }: Output): Promise<void> {
+    const output: Output = { writer, flush: () => this.#whileRead(flush()) };
+    await this.#steps(batch, async (step, statement) => {
+      const style = wantsRows(statement) ? entriesOf(step) : { ...entriesOf(step), isWithoutRows: true };
+      let hasFailed = false;
+      try {
+        const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
+        if (!hasRows) ascii(writer, headOf(style, []));
+        const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
+        json(writer, { type: 'step_end', ...counters });
+      } catch (error) {
+        json(writer, { type: 'step_error', step, error: reported(error) });
+        hasFailed = true;
+      }
+      ascii(writer, '\n');
+      await output.flush();
+      return !hasFailed;
+    });
+  }
+
+  /** Waits for the client to read a chunk of a result. Rolls back the client's write transaction on timeout. */
+  async #whileRead(taken: Promise<void> | void): Promise<void> {
+    if (!this.ownsWriteLock) return taken;
+    const cause = `the client did not read any rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
+    const error = new SqliteError(SQLITE_ABORT_ROLLBACK, cause);
+    const timer = this.#options.clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
+    try {
+      return await taken;
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  get #isAutocommit(): boolean {
+    if (this.#loss?.state === 'transaction') return this.#isOver;
+    return this.#session?.isAutocommit !== false;
+  }
+
+  /** Runs a statement and writes a StmtResult. */
+  async #execute(statement: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    ascii(writer, '{');
+    const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
+    const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
+    if (!hasRows) ascii(writer, NO_COLUMNS);
+    ascii(writer, `,"affected_row_count":${affectedRows},"last_insert_rowid":"${lastInsertId}"}`);
+  }
+
+  /** Runs a batch and writes a BatchResult. */
+  async #batch(batch: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    const errors: unknown[] = [];
+    ascii(writer, '{"step_results":[');
+    await this.#steps(
+      batch,
+      async (step, statement) => {
+        if (step > 0) ascii(writer, ',');
+        const start = writer.offset;
+        try {
+          await this.#execute(statement, output);
+          errors.push(null);
+          return true;
+        } catch (error) {
+          errors.push(reported(error));
+          writer.offset = start;
+          ascii(writer, 'null');
+          return false;
+        }
+      },
+      step => {
+        ascii(writer, step > 0 ? ',null' : 'null');
+        errors.push(null);
+      },
+    );
+    ascii(writer, '],"step_errors":');
+    json(writer, errors);
+    ascii(writer, '}');
+  }
+
+  /** Runs the steps whose conditions hold. `runStep` returns whether the step succeeded. */
+  async #steps(
+    batch: Fields,
+    runStep: (step: number, statement: Fields) => Promise<boolean>,
+    skipped: (step: number) => void = () => {},
+  ): Promise<void> {
+    const succeeded: (boolean | undefined)[] = [];
+    const turns = new Turns(this.#options.clock);
+    for (const [position, value] of list(batch, 'steps').entries()) {
+      await turns.next();
+      const step = object(value, 'steps');
+      const condition = step['condition'] ?? undefined;
+      if (condition === undefined || this.#holds(object(condition, 'condition'), succeeded, 0)) {
+        succeeded.push(await runStep(position, object(step['stmt'], 'stmt')));
+      } else {
+        skipped(position);
+        succeeded.push(undefined);
+      }
+    }
+  }
+
+  #holds(condition: Fields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
+    if (depth > MAX_DEPTH) throw new Failure('LIMIT', `conditions are nested more than ${MAX_DEPTH} levels deep`);
+    const holds = (inner: unknown): boolean => this.#holds(object(inner, 'condition'), succeeded, depth + 1);
+    switch (condition['type']) {
+      case 'ok':
+      case 'error': {
+        const step = integer(condition, 'step');
+        if (step < 0 || step >= succeeded.length) {
+          throw new Failure('REQUEST_INVALID', `a condition refers to step ${step}, which is not an earlier step`);
+        }
+        return succeeded[step] === (condition['type'] === 'ok');
+      }
+      case 'not':
+        return !holds(condition['cond']);
+      case 'and':
+        return list(condition, 'conds').every(holds);
+      case 'or':
+        return list(condition, 'conds').some(holds);
+      case 'is_autocommit':
+        return this.#isAutocommit;
+      default:
+        throw new Failure('REQUEST_INVALID', `unknown condition type ${named(condition['type'])}`);
+    }
+  }
+
+  async #describe(sql: string, output: Output): Promise<void> {
+    let result: object | undefined;
+    const compiled: StatementRequest['compiled'] = ({ parameterNames, columns, isExplain, isReadOnly }) => {
+      const params = parameterNames.map(name => ({ name: name ?? null }));
+      result = { params, cols: columns, is_explain: isExplain, is_readonly: isReadOnly };
+    };
+    await this.#run({ mode: 'prepare', sql, style: RESULT_WITHOUT_ROWS, compiled }, output);
+    json(output.writer, { type: 'describe', result });
+  }
+
+  #statement(statement: Fields, style: RowStyle, output: Output): Promise<Effect> {
+    const parameters = parametersOf(statement);
+    return this.#run({ mode: 'query', sql: this.#textOf(statement), parameters, style }, output);
+  }
+
+  async #run(
+    request: Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters },
+    output: Output,
+  ): Promise<Effect> {
+    if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
+      return NOTHING;
+    try {
+      const effect = await run(this.#open(), this.#options.clock, { parameters: NO_PARAMETERS, ...request }, output);
+      this.#hasRun = true;
+      return effect;
+    } catch (error) {
+      if (needsLeader(error, this.#isLocal) && (!this.#hasRun || this.#isLocal)) throw new Misdirected();
+      this.#hasRun = true;
+      throw error;
+    }
+  }
+
+  /** Returns the SQL of a request. Stored SQL does not survive the loss of its stream. */
+  #textOf(request: Fields): string {
+    try {
+      return this.#texts.of(request);
+    } catch (error) {
+      throw this.#loss === undefined ? error : lost(this.#loss);
+    }
+  }
+
+  /** Returns false if a statement on a lost stream has nothing to do. Throws Failure if it must not run. */
+  #mayRun(loss: Loss, sql: string): boolean {
+    if (this.#isOver) throw loss.failure;
+    switch (verdict(loss, scanSql(sql).statements)) {
+      case 'acknowledge':
+        // Keep reporting lost settings: they can be essential, like `PRAGMA foreign_keys = OFF` for a table rebuild.
+        this.#isOver = loss.state !== 'settings';
+        return false;
+      case 'run':
+        this.#loss = undefined;
+        return true;
+      case 'refuse':
+        this.#isOver = true;
+        throw loss.failure;
+      case 'fail':
+        throw lost(loss);
+    }
+  }
+
+  #open(): Session {
+    if (this.#session?.isClosed === true) {
+      if (this.#hasRun) throw replaced();
+      this.#session = undefined;
+    }
+    if (this.#session !== undefined) return this.#session;
+    const { engine, database, user, peer } = this.#options;
+    const isLocal = this.#isLocal;
+    const refusal = isLocal ? undefined : engine.refusal();
+    if (refusal !== undefined) throw refusal;
+    this.#session = engine.open(database, { storedValues: true, strictNames: true, isLocal }, user, peer);
+    if (this.#isGone) this.#session.disconnected();
+    return this.#session;
+  }
+}
+
+const replaced = (): Failure => {
+  const reason = 'the stream was closed because the leader changed: any open transaction was rolled back';
+  return new Failure('STREAM_EXPIRED', reason);
+};
+
+function lost({ failure: { code, message, status }, state }: Loss): StreamLost {
+  const settings = '. Reconnect: temporary tables, settings and stored SQL may have been lost';
+  return new StreamLost(code, state === 'settings' ? message + settings : message, status);
+}
+
+const NOTHING: Effect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
+
+const wantsRows = (statement: Fields): boolean => isWanted(statement, 'want_rows');
+
+/** Converts an error to a response field. Rethrows errors that apply to the whole HTTP request. */
+export function reported(error: unknown): Report {
+  if (error instanceof Misdirected || error instanceof StreamLost) throw error;
+  return failureOf(error).report;
+}
+
+function parametersOf(statement: Fields): Parameters {
+  const named = list(statement, 'named_args').map(argument => {
+    const fields = object(argument, 'named_args');
+    return [text(fields, 'name'), valueOf(object(fields['value'], 'value'))] as const;
+  });
+  const values = new Map(named);
+  if (values.size < named.length) throw new Failure('REQUEST_INVALID', '"named_args" contains a duplicate name');
+  const positional = list(statement, 'args').map(argument => valueOf(object(argument, 'args')));
+  return { positional, named: values };
+}
+
+function valueOf(value: Fields): SqlValue {
+  switch (value['type']) {
+    case 'null':
+      return null;
+    case 'integer': {
+      if (typeof value['value'] === 'number' && Math.abs(value['value']) > Number.MAX_SAFE_INTEGER) {
+        // The parser may have changed the last digits.
+        throw new Failure('REQUEST_INVALID', 'an integer beyond 2^53 must be sent as a JSON string, not a number');
+      }
+      const digits = value['value'];
+      if (Number.isInteger(digits)) return BigInt(digits as number);
+      if (typeof digits !== 'string' || !/^-?\d{1,20}$/.test(digits)) break;
+      return BigInt(digits);
+    }
+    case 'float':
+      if (typeof value['value'] === 'number') return value['value'];
+      break;
+    case 'text':
+      return text(value, 'value');
+    case 'blob': {
+      const bytes = decodeBase64(text(value, 'base64'));
+      if (bytes !== undefined) return bytes;
+      throw new Failure('REQUEST_INVALID', 'a blob argument is not valid base64');
+    }
+    default:
+  }
+  throw new Failure('REQUEST_INVALID', `an argument of type ${named(value['type'])} is not a valid SQL value`);
+}
+
+/** Returns the byte string by which the engine knows a database. */
+export const databaseKey = (name: string): string => Buffer.from(name).toString('latin1');
+
+/** Formats a client-supplied name for an error message. Prints only strings: other values can be deeply nested. */
+const named = (value: unknown): string => (typeof value === 'string' ? `"${value}"` : `a ${typeof value}`);

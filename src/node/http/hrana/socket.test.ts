@@ -1,0 +1,92 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { WebSocket } from 'ws';
+import { noDatabase, UnreadAnswers, type Answer, type Engine } from '../../../core/engine/index.ts';
+import { nodeHost, silentLogger } from '../../../base/host/index.ts';
+import { HranaSocket } from './socket.ts';
+import { HttpMemory } from '../memory.ts';
+
+const MIB = 1024 * 1024;
+
+test('batches that wait behind the first cursor count as requests until they have ended', async () => {
+  const { clock } = nodeHost();
+  const running: Answer[] = [];
+  let isGone = false;
+  const session = {
+    counters: {},
+    text: (sql: Uint8Array) => ({ sql }),
+    execute: (_request: unknown, answer: Answer) => (isGone ? answer.failed(noDatabase()) : running.push(answer)),
+    disconnected: () => {
+      isGone = true;
+      for (const answer of running) answer.failed(noDatabase());
+    },
+    forget: () => {},
+  };
+  const unread = new UnreadAnswers(MIB, clock, silentLogger);
+  const engine = { unread, refusal: () => undefined, open: () => session } as unknown as Engine;
+  const memory = new HttpMemory(clock);
+  const turn = (): Promise<void> => new Promise(resolve => clock.defer(resolve));
+  const open = (): { ask: (request: object, size: number) => Promise<void>; codes: number[]; closed: () => void } => {
+    const codes: number[] = [];
+    let closed = (): void => {};
+    const socket = {
+      isPaused: false,
+      on: (event: string, listener: () => void) => event === 'close' && (closed = listener),
+      send: (_data: unknown, _options: unknown, sent: () => void) => sent(),
+      close: (code: number) => codes.push(code),
+    };
+    const host = { engine, clock, memory, database: 'app', user: 'everybody', version: 3, defect: () => {} };
+    const client = new HranaSocket(socket as unknown as WebSocket, host);
+    const ask = (request: object, size: number): Promise<void> => {
+      client.received({ request_id: 1, request }, size);
+      return turn();
+    };
+    return { ask, codes, closed: () => closed() };
+  };
+  const batch = { steps: [{ stmt: { sql: 'SELECT 1' } }] };
+  const [first, second] = [open(), open()];
+  await first.ask({ type: 'open_stream', stream_id: 1 }, 100);
+  for (let id = 1; id <= 5; id++)
+    await first.ask({ type: 'open_cursor', stream_id: 1, cursor_id: id, batch }, 60 * MIB);
+  assert.deepEqual(first.codes, [1013], 'the fifth is too much');
+  first.closed();
+  await turn();
+  await second.ask({ type: 'store_sql' }, 60 * MIB);
+  assert.deepEqual(second.codes, [], 'the memory is free again');
+  second.closed();
+});
+
+test('requests that wait are limited for each WebSocket, and for all together', () => {
+  const { clock } = nodeHost();
+  const engine = { unread: new UnreadAnswers(MIB, clock, silentLogger) } as Engine;
+  const memory = new HttpMemory(clock);
+  const open = (): { received: () => void; events: unknown[]; closed: () => void } => {
+    const events: unknown[] = [];
+    let closed = (): void => {};
+    const socket = {
+      isPaused: false,
+      on: (event: string, listener: () => void) => event === 'close' && (closed = listener),
+      send: () => {}, // the client reads no answer, so no request ends
+      pause: () => events.push('pause'),
+      close: (code: number) => events.push(code),
+    };
+    const client = new HranaSocket(socket as unknown as WebSocket, {
+      engine,
+      clock,
+      memory,
+      version: 3,
+      database: 'app',
+      user: 'everybody',
+      defect: () => {},
+    });
+    const message = { request_id: 1, request: { type: 'store_sql' } };
+    return { received: () => client.received(message, 60 * MIB), events, closed: () => closed() };
+  };
+  const clients = [open(), open(), open()];
+  for (const { received } of [...clients, ...clients]) received();
+  for (const { closed } of clients) closed();
+  assert.deepEqual(
+    clients.map(({ events }) => events),
+    [['pause'], [1013], [1013]],
+  );
+});

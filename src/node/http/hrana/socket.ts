@@ -1,0 +1,299 @@
+/**
+ * Hrana over one WebSocket (versions 1 to 3, JSON). The client has many streams at the same time. The requests of each
+ * stream run in order. All streams end with the connection.
+ */
+
+import type { Timer } from '../../../base/host/types.ts';
+import { UnreadAnswer } from '../../../core/engine/index.ts';
+import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
+import { Buffered } from '../buffered.ts';
+import { Entries } from './entries.ts';
+import { Failure, failureOf, Misdirected } from '../failure.ts';
+import { HranaStream, type StreamOptions } from './requests.ts';
+import { ascii, json } from '../../../base/lib/json-text.ts';
+import { integer, object, type Fields } from '../shape.ts';
+import type { Output } from '../statement.ts';
+import { StoredTexts } from './stored-texts.ts';
+import type { WebSocket } from 'ws';
+
+/** What a WebSocket needs from the node. */
+export interface SocketHost extends StreamOptions {
+  /** Logs an error that should be impossible. */
+  defect(error: unknown): void;
+}
+
+const MAX_STREAMS = 1000;
+const MAX_CURSORS = 1000;
+/** When this many requests wait or run, or when they have this many bytes, no more messages are read. */
+const MAX_REQUESTS = 1000;
+const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
+/**
+ * The ping interval for a client that holds the write lock. A client is disconnected if it misses a ping after having
+ * answered earlier ones while idle. Go clients answer pings only while they wait for a response, so
+ * `transactionIdleTimeoutMs` ends their idle transactions instead.
+ */
+const PING_MS = 2000;
+
+// Codes for closing a connection (RFC 6455, section 7.4, and its registry).
+export const PROTOCOL_ERROR = 1002;
+const INTERNAL_ERROR = 1011;
+export const RESTART = 1012;
+export const TRY_AGAIN = 1013;
+
+interface Stream {
+  readonly hrana: HranaStream;
+  /** Settles when the last request has ended. */
+  last: Promise<void>;
+}
+
+interface OpenCursor {
+  readonly stream: Stream;
+  readonly entries: Entries;
+  /** Settles when the batch has ended. */
+  readonly ended: Promise<void>;
+  /** Ends the batch, because the client wants no more entries. */
+  close(): void;
+}
+
+export class HranaSocket {
+  readonly #socket: WebSocket;
+  readonly #host: SocketHost;
+  readonly #texts: StoredTexts;
+  /** Keyed by stream id. */
+  readonly #streams = new Map<number, Stream>();
+  /** Open streams, and those that will close when their last request ends. */
+  readonly #living = new Set<Stream>();
+  readonly #cursors = new Map<number, OpenCursor>();
+  /** Maps the request that opened a cursor to a promise that settles when its batch ends. */
+  readonly #batches = new WeakMap<Fields, Promise<void>>();
+  #running = 0;
+  #runningBytes = 0;
+  #timer: Timer;
+  #isAlive = true;
+  /** Requests so far. */
+  #received = 0;
+  /** `#received` at the last ping, if no request was running then. */
+  #idleSince: number | undefined = undefined;
+  #answersWhenIdle = false;
+
+  constructor(socket: WebSocket, host: SocketHost) {
+    this.#socket = socket;
+    this.#host = host;
+    this.#texts = new StoredTexts(host.memory);
+    socket.on('pong', () => {
+      this.#isAlive = true;
+      if (this.#idleSince === this.#received) this.#answersWhenIdle = true;
+    });
+    socket.on('close', () => this.#closed());
+    this.#timer = host.clock.setTimer(PING_MS, () => this.#ping());
+  }
+
+  /** Whether every request has been answered and every batch has ended. */
+  get isIdle(): boolean {
+    return this.#running === 0 && this.#cursors.size === 0;
+  }
+
+  /** Handles a request of the client. `size`: the length of the message in bytes. */
+  received(message: Fields, size: number): void {
+    let id: number;
+    let request: Fields;
+    try {
+      id = integer(message, 'request_id');
+      request = object(message['request'], 'request');
+    } catch (error) {
+      return this.#socket.close(PROTOCOL_ERROR, failureOf(error).message);
+    }
+    const held = new HeldRequest(this.#host.memory, () => {});
+    try {
+      held.grow(size);
+      held.complete();
+    } catch (error) {
+      held.release();
+      return this.#socket.close(TRY_AGAIN, failureOf(error).message);
+    }
+    this.#received++;
+    this.#running++;
+    this.#runningBytes += size;
+    if (this.#isFull) this.#socket.pause();
+    void this.#answer(id, request).finally(() => {
+      // A cursor is open before its batch has run. The batch needs the memory of the request until then.
+      void (this.#batches.get(request) ?? Promise.resolve()).then(() => held.release());
+      this.#running--;
+      this.#runningBytes -= size;
+      if (this.#isFull || !this.#socket.isPaused) return;
+      this.#socket.resume();
+      this.#isAlive = true; // its pong may still wait behind its requests
+    });
+  }
+
+  get #isFull(): boolean {
+    return this.#running >= MAX_REQUESTS || this.#runningBytes >= MAX_REQUEST_BYTES;
+  }
+
+  async #answer(id: number, request: Fields): Promise<void> {
+    const output = new Buffered(this.#host.engine.unread, () => this.#socket.terminate());
+    try {
+      await this.#respond(id, request, output);
+    } finally {
+      output.release();
+    }
+  }
+
+  async #respond(id: number, request: Fields, output: Buffered): Promise<void> {
+    const { writer } = output;
+    ascii(writer, `{"type":"response_ok","request_id":${id},"response":`);
+    try {
+      await this.#serve(request, output);
+      ascii(writer, '}');
+    } catch (error) {
+      writer.clear();
+      let failure: Failure;
+      try {
+        failure = failureOf(error);
+      } catch {
+        this.#host.defect(error);
+        return this.#socket.close(INTERNAL_ERROR, "internal error: see the node's log");
+      }
+      json(writer, { type: 'response_error', request_id: id, error: failure.report });
+      if (error instanceof Misdirected) {
+        // The client connects again and then reaches the new leader.
+        this.#socket.send(writer.written(), { binary: false });
+        return this.#socket.close(RESTART, 'the leader changed');
+      }
+    }
+    return new Promise(resolve =>
+      this.#socket.send(writer.written(), { binary: false }, error => {
+        if (error === undefined || error === null) output.recycle();
+        resolve();
+      }),
+    );
+  }
+
+  async #serve(request: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    const { type } = request;
+    switch (type) {
+      case 'open_stream':
+        this.#open(integer(request, 'stream_id'));
+        return json(writer, { type });
+      case 'close_stream': {
+        const id = integer(request, 'stream_id');
+        const stream = this.#streams.get(id);
+        this.#streams.delete(id);
+        for (const [cursorId, cursor] of this.#cursors) if (cursor.stream === stream) void this.#closeCursor(cursorId);
+        if (stream !== undefined) await this.#close(stream);
+        return json(writer, { type });
+      }
+      case 'store_sql':
+        this.#texts.store(request);
+        return json(writer, { type });
+      case 'close_sql':
+        this.#texts.close(request);
+        return json(writer, { type });
+      case 'open_cursor':
+        this.#openCursor(request);
+        return json(writer, { type });
+      case 'fetch_cursor': {
+        const cursor = this.#cursors.get(integer(request, 'cursor_id'));
+        if (cursor === undefined) throw new Failure('REQUEST_INVALID', 'no such cursor');
+        const { entries, isDone } = await cursor.entries.fetch(integer(request, 'max_count'));
+        return writer.raw(Buffer.from(`{"type":"fetch_cursor","entries":[${entries.join(',')}],"done":${isDone}}`));
+      }
+      case 'close_cursor': {
+        await this.#closeCursor(integer(request, 'cursor_id'));
+        return json(writer, { type });
+      }
+      default: {
+        const stream = this.#streamOf(request);
+        return this.#inOrder(stream, () => stream.hrana.serve(request, output));
+      }
+    }
+  }
+
+  /** Runs `work` after all earlier requests of the stream. */
+  #inOrder(stream: Stream, work: () => Promise<void>): Promise<void> {
+    const result = stream.last.then(work);
+    stream.last = result.catch(() => {});
+    return result;
+  }
+
+  #open(id: number): void {
+    if (this.#streams.has(id)) throw new Failure('REQUEST_INVALID', `stream ${id} is already open`);
+    if (this.#streams.size >= MAX_STREAMS)
+      throw new Failure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
+    const hrana = new HranaStream(this.#host, this.#texts);
+    const stream = { hrana, last: Promise.resolve() };
+    this.#streams.set(id, stream);
+    this.#living.add(stream);
+  }
+
+  /** Closes a stream when its last request has ended. */
+  async #close(stream: Stream): Promise<void> {
+    await stream.last;
+    stream.hrana.close();
+    this.#living.delete(stream);
+  }
+
+  #openCursor(request: Fields): void {
+    const id = integer(request, 'cursor_id');
+    if (this.#cursors.has(id)) throw new Failure('REQUEST_INVALID', `cursor ${id} is already open`);
+    if (this.#cursors.size >= MAX_CURSORS)
+      throw new Failure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
+    const stream = this.#streamOf(request);
+    const batch = object(request['batch'], 'batch');
+    const unread = new UnreadAnswer(this.#host.engine.unread, () => this.#socket.terminate());
+    const entries = new Entries(unread, this.#host.clock);
+    let isRunning = false;
+    const run = (): Promise<void> => {
+      isRunning = true;
+      return stream.hrana.writeEntries(batch, entries.output);
+    };
+    const finished = (error?: unknown): void => {
+      isRunning = false;
+      entries.finished(error);
+    };
+    const ended = this.#inOrder(stream, run).then(() => finished(), finished);
+    const close = (): void => {
+      entries.close();
+      if (isRunning) stream.hrana.endResult();
+    };
+    this.#cursors.set(id, { stream, entries, ended, close });
+    this.#batches.set(request, ended);
+  }
+
+  /** Ends the batch of a cursor. Resolves when it has ended. */
+  #closeCursor(id: number): Promise<void> | undefined {
+    const cursor = this.#cursors.get(id);
+    this.#cursors.delete(id);
+    cursor?.close();
+    return cursor?.ended;
+  }
+
+  #streamOf(request: Fields): Stream {
+    const id = integer(request, 'stream_id');
+    const stream = this.#streams.get(id);
+    if (stream === undefined) throw new Failure('REQUEST_INVALID', `no such stream: ${id}`);
+    return stream;
+  }
+
+  /** Detects clients that vanish while holding the write lock, so that others can write again. */
+  #ping(): void {
+    if (!this.#isAlive && this.#answersWhenIdle && !this.#socket.isPaused) return this.#socket.terminate();
+    if ([...this.#living].some(({ hrana }) => hrana.ownsWriteLock)) {
+      this.#isAlive = false;
+      this.#idleSince = this.#running === 0 ? this.#received : undefined;
+      this.#socket.ping();
+    }
+    this.#timer = this.#host.clock.setTimer(PING_MS, () => this.#ping());
+  }
+
+  #closed(): void {
+    this.#timer.cancel();
+    this.#texts.clear();
+    for (const { entries } of this.#cursors.values()) entries.close();
+    for (const stream of this.#living) {
+      stream.hrana.disconnected();
+      void this.#close(stream);
+    }
+  }
+}

@@ -1,0 +1,44 @@
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import http from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { test } from 'node:test';
+import { WebSocket } from 'ws';
+import { UnreadAnswers, type Engine } from '../../../core/engine/index.ts';
+import { nodeHost, silentLogger, type Net } from '../../../base/host/index.ts';
+import { HttpMemory } from '../memory.ts';
+import { Sockets } from './sockets.ts';
+
+test('a pong that nobody has asked for does no harm while the leader does not answer', async t => {
+  const { clock } = nodeHost();
+  const engine = { unread: new UnreadAnswers(1000, clock, silentLogger) } as Engine;
+  let connecting = (): void => {};
+  const isConnecting = new Promise<void>(resolve => (connecting = resolve));
+  const connect = (): Promise<never> => {
+    connecting();
+    return new Promise(() => {});
+  };
+  const sockets = new Sockets({
+    engine,
+    clock,
+    memory: new HttpMemory(clock),
+    net: { connect } as unknown as Net,
+    defect: () => {},
+  });
+  const target = (): Promise<{ id: bigint; address: string }> => Promise.resolve({ id: 2n, address: 'leader' });
+  const server = http.createServer().on('upgrade', (request, socket, head) => {
+    sockets.upgrade(request, socket, head, { database: 'app', access: undefined, target });
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close());
+  const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/app`;
+  const options = { autoPong: true, maxPayload: 1000, perMessageDeflate: false, handshakeTimeout: 10_000 };
+  const client = new WebSocket(url, [], { agent: new http.Agent(), ...options });
+  await once(client, 'open');
+  client.send('{"type":"hello"}', { binary: false });
+  await isConnecting;
+  client.pong(Buffer.from('x'));
+  // The node stops, and reads on until the client has answered the close message.
+  sockets.closeIdle();
+  assert.equal((await once(client, 'close'))[0], 1012);
+});

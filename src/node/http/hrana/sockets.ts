@@ -1,0 +1,291 @@
+/** Accepts WebSockets. The leader serves them, and other nodes relay each message to the leader. */
+
+import type { IncomingMessage } from 'node:http';
+import type { Duplex } from 'node:stream';
+import { WebSocket, WebSocketServer } from 'ws';
+import { UnreadAnswer } from '../../../core/engine/index.ts';
+import type { Net } from '../../../base/host/types.ts';
+import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from '../access.ts';
+import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
+import { Failure, failureOf, NoHttp } from '../failure.ts';
+import { HranaSocket, PROTOCOL_ERROR, RESTART, TRY_AGAIN, type SocketHost } from './socket.ts';
+import type { Peer } from '../forwarding/leadership.ts';
+import { MemberAgent } from '../forwarding/member-agent.ts';
+import type { HttpMemory } from '../memory.ts';
+import { object, type Fields } from '../shape.ts';
+
+export interface SocketsNode extends Omit<SocketHost, 'database' | 'user' | 'version'> {
+  readonly net: Net;
+}
+
+const PROTOCOLS = ['hrana3', 'hrana2', 'hrana1'];
+const HELLO_MS = 10_000;
+const CONNECT_MS = 5000;
+/** Time for a client to answer a close message. */
+const CLOSE_MS = 2000;
+/** Reading from one side pauses while the other side has this many unsent bytes. */
+const MAX_PENDING_BYTES = 1024 * 1024;
+
+/** The maximum number of bytes that a client may send before it presents a token. */
+const MAX_HELLO_BYTES = 64 * 1024;
+/**
+ * `ws` throws if a close reason exceeds 123 bytes. Three bytes are reserved for U+FFFD, which replaces a character that
+ * is split by truncation.
+ */
+const MAX_REASON_BYTES = 120;
+
+const POLICY_VIOLATION = 1008;
+const STOPPING = 'this node is shutting down';
+
+interface Link {
+  readonly inbox: Inbox;
+  /** Whether every request has been answered. */
+  isIdle: () => boolean;
+  /** The client's identity. Undefined before authentication, or if another member authenticated it. */
+  user: string | undefined;
+}
+
+export class Sockets {
+  readonly #node: SocketsNode;
+  readonly #open = new Map<WebSocket, Link>();
+  readonly #server = new WebSocketServer({
+    noServer: true,
+    maxPayload: MAX_BODY_BYTES,
+    perMessageDeflate: false,
+    closeTimeout: CLOSE_MS,
+    handleProtocols: offered => PROTOCOLS.find(protocol => offered.has(protocol)) ?? false,
+  });
+
+  constructor(node: SocketsNode) {
+    this.#node = node;
+  }
+
+  /**
+   * Answers the opening handshake. `access` checks the token in the first message. It is undefined if another member
+   * has checked the client. `target` finds the node that serves the database.
+   */
+  upgrade(
+    request: IncomingMessage,
+    socket: Duplex,
+    head: Buffer,
+    {
+      database,
+      access,
+      target,
+    }: { database: string; access: Access | undefined; target: () => Promise<'here' | Peer> },
+  ): void {
+    this.#server.handleUpgrade(request, socket, head, client => {
+      countUnfinished(client, socket, this.#node.memory);
+      const inbox = new Inbox(client);
+      const link: Link = { inbox, isIdle: () => true, user: undefined };
+      this.#open.set(client, link);
+      client.on('close', () => this.#open.delete(client));
+      client.on('error', () => {}); // 'close' follows
+      let helloBytes = head.length;
+      const count = (bytes: Buffer): void => {
+        helloBytes += bytes.length;
+        if (helloBytes > MAX_HELLO_BYTES) client.terminate();
+      };
+      if (access !== undefined) socket.on('data', count);
+      this.#greet(client, inbox, request, access, user => {
+        socket.off('data', count);
+        if (access !== undefined) link.user = user;
+        const peer = peerOf(request, access === undefined);
+        target()
+          .then(found => {
+            if (client.readyState !== client.OPEN) return;
+            if (found === 'here') this.#serve(client, link, { database, user, peer });
+            else this.#relay(client, link, { address: found.address, url: request.url ?? '/', user, peer });
+          })
+          .catch((error: unknown) => inbox.close(TRY_AGAIN, failureOf(error).message));
+      });
+    });
+  }
+
+  /** Closes the connections that have no pending requests. Called when the node is stopping. */
+  closeIdle(): void {
+    for (const { inbox, isIdle } of this.#open.values()) if (isIdle()) inbox.close(RESTART, STOPPING);
+  }
+
+  /** Closes connections whose token has been revoked. */
+  closeRefused(access: Access): void {
+    for (const { inbox, user } of this.#open.values()) {
+      if (user !== undefined && !access.isAccepted(user)) inbox.close(POLICY_VIOLATION, 'the token was revoked');
+    }
+  }
+
+  close(): void {
+    for (const socket of this.#open.keys()) socket.terminate();
+  }
+
+  /** Waits for `hello`, checks its token, and calls `greeted` with the client's identity. */
+  #greet(
+    client: WebSocket,
+    inbox: Inbox,
+    request: IncomingMessage,
+    access: Access | undefined,
+    greeted: (user: string) => void,
+  ): void {
+    const timer = this.#node.clock.setTimer(HELLO_MS, () => client.terminate());
+    client.on('close', () => timer.cancel());
+    inbox.deliver((data, isBinary) => {
+      timer.cancel();
+      inbox.hold();
+      const message = messageIn(data, isBinary);
+      if (message?.['type'] !== 'hello') return inbox.close(PROTOCOL_ERROR, 'the first message must be a hello');
+      let user: string;
+      try {
+        user = access?.checkToken(request, message['jwt']) ?? forwardedUser(request);
+      } catch (error) {
+        const { message: text, code } = failureOf(error);
+        client.send(JSON.stringify({ type: 'hello_error', error: { message: text, code } }), { binary: false });
+        return inbox.close(POLICY_VIOLATION, text);
+      }
+      client.send('{"type":"hello_ok"}', { binary: false });
+      return greeted(user);
+    });
+  }
+
+  #serve(client: WebSocket, link: Link, served: Pick<SocketHost, 'database' | 'user' | 'peer'>): void {
+    const { inbox } = link;
+    const socket = new HranaSocket(client, { ...this.#node, ...served, version: client.protocol === 'hrana3' ? 3 : 2 });
+    link.isIdle = () => socket.isIdle;
+    inbox.deliver((data, isBinary) => {
+      const message = messageIn(data, isBinary);
+      if (message?.['type'] === 'request') socket.received(message, data.length);
+      // Clients may send a new token at any time. It changes nothing.
+      else if (message?.['type'] === 'hello') client.send('{"type":"hello_ok"}', { binary: false });
+      else inbox.close(PROTOCOL_ERROR, 'invalid Hrana message');
+    });
+  }
+
+  #relay(
+    client: WebSocket,
+    link: Link,
+    { address, url, user, peer }: { address: string; url: string; user: string; peer: string | undefined },
+  ): void {
+    const { inbox } = link;
+    let unanswered = 0;
+    link.isIdle = () => unanswered === 0;
+    const agent = new MemberAgent(this.#node, address);
+    const leader = new WebSocket(`ws://member${url}`, client.protocol === '' ? [] : [client.protocol], {
+      agent,
+      headers: { [CLIENT_HEADER]: user, ...(peer !== undefined && { [PEER_HEADER]: peer }) },
+      // The client must answer the leader's pings, not this relay.
+      autoPong: false,
+      maxPayload: Number.MAX_SAFE_INTEGER,
+      perMessageDeflate: false,
+      handshakeTimeout: CONNECT_MS,
+    });
+    leader.on('open', () => {
+      leader.send('{"type":"hello","jwt":null}', { binary: false });
+      inbox.deliver((data, isBinary) => {
+        unanswered++;
+        pass(client, leader, data, isBinary);
+      });
+    });
+    let isGreeted = false;
+    const unread = new UnreadAnswer(this.#node.engine.unread, () => client.terminate());
+    const countUnread = (): void => unread.set(client.bufferedAmount);
+    leader.on('message', (data, isBinary) => {
+      if (isGreeted) {
+        unanswered--;
+        pass(leader, client, data, isBinary, countUnread);
+        countUnread();
+      }
+      isGreeted = true;
+    });
+    leader.on('ping', data => client.ping(data));
+    client.on('pong', data => {
+      // `ws` throws before the connection is open.
+      if (leader.readyState === leader.OPEN) leader.pong(data);
+    });
+    leader.on('error', error => {
+      inbox.close(TRY_AGAIN, error instanceof NoHttp ? error.message : `the connection to ${address} was lost`);
+    });
+    leader.on('close', (code, reason) => {
+      agent.destroy();
+      // Do not pass on other codes: 1005 and 1006 only say that no close message arrived, and must not be sent.
+      inbox.close(code === RESTART ? RESTART : TRY_AGAIN, String(reason));
+    });
+    client.on('close', () => {
+      unread.set(0);
+      leader.terminate();
+    });
+  }
+}
+
+/** The header of a ping or pong that a client sends. */
+const CONTROL_HEADER_BYTES = 6;
+
+/** Counts the memory of a message that the client has not sent completely. Must be called before others listen. */
+function countUnfinished(client: WebSocket, socket: Duplex, memory: HttpMemory): void {
+  const held = new HeldRequest(memory, () => client.terminate());
+  const count = (size: number): void => {
+    try {
+      held.grow(size);
+    } catch {
+      client.terminate();
+    }
+  };
+  // Count the bytes before `ws` takes them, because it may complete the message at once.
+  socket.prependListener('data', (bytes: Buffer) => count(bytes.length));
+  client.on('message', () => held.release());
+  const ignore = (data: Buffer): void => count(-data.length - CONTROL_HEADER_BYTES);
+  client.on('ping', ignore);
+  client.on('pong', ignore);
+  client.on('close', () => held.release());
+}
+
+type Receiver = (data: Buffer, isBinary: boolean) => void;
+
+/** Keeps the messages of a client until there is a receiver. Several can arrive at the same time. */
+class Inbox {
+  readonly #socket: WebSocket;
+  readonly #held: Parameters<Receiver>[] = [];
+  #receiver: Receiver | undefined = undefined;
+
+  constructor(socket: WebSocket) {
+    this.#socket = socket;
+    socket.on('message', (data, isBinary) => {
+      if (this.#receiver === undefined) this.#held.push([data, isBinary]);
+      else this.#receiver(data, isBinary);
+    });
+  }
+
+  hold(): void {
+    this.#receiver = undefined;
+    this.#socket.pause();
+  }
+
+  /** Closes the connection. Keeps reading until the client has answered the close message. */
+  close(code: number, reason: string): void {
+    this.deliver(() => {});
+    this.#socket.close(code, Buffer.from(reason).subarray(0, MAX_REASON_BYTES).toString());
+  }
+
+  deliver(receiver: Receiver): void {
+    this.#receiver = receiver;
+    this.#socket.resume();
+    for (const [data, isBinary] of this.#held.splice(0)) receiver(data, isBinary);
+  }
+}
+
+/** Sends a message to the other side, and calls `sent` afterwards. Pauses reading if that side accepts no more. */
+function pass(from: WebSocket, to: WebSocket, data: Buffer, binary: boolean, sent = (): void => {}): void {
+  to.send(data, { binary }, () => {
+    sent();
+    if (from.isPaused && to.bufferedAmount < MAX_PENDING_BYTES) from.resume();
+  });
+  if (to.bufferedAmount >= MAX_PENDING_BYTES) from.pause();
+}
+
+function messageIn(data: Buffer, isBinary: boolean): Fields | undefined {
+  if (isBinary) return undefined;
+  try {
+    return object(JSON.parse(data.toString()), 'message');
+  } catch (error) {
+    if (error instanceof SyntaxError || error instanceof Failure) return undefined;
+    throw error;
+  }
+}

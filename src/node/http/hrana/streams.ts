@@ -1,0 +1,170 @@
+/**
+ * Keeps Hrana streams between HTTP requests. The client identifies its stream by a baton, which changes with each
+ * response. A baton starts with the id of the node that holds the stream, so that other nodes can forward the request.
+ * The baton also records the stream's state. Any node can replace a stateless stream with a new one.
+ */
+
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import type { Clock, Timer } from '../../../base/host/types.ts';
+import { Failure } from '../failure.ts';
+import { WRITER_IDLE_MS, type HranaStream } from './requests.ts';
+import type { Loss, StreamState } from './loss.ts';
+
+/** How long a stream is kept for the next request. With a write transaction the time is `WRITER_IDLE_MS`. */
+const IDLE_MS = 10_000;
+const MAX_STREAMS = 10_000;
+/** How many expired batons are remembered, so that their clients get an accurate error. */
+const MAX_EXPIRED = 10_000;
+
+/** A stream that is kept for the next request. The current request must call `release` when it finishes. */
+export interface Lease {
+  readonly baton: string;
+  release(): void;
+}
+
+interface Kept {
+  readonly stream: HranaStream;
+  readonly database: string;
+  /** Ends the request that still uses the stream. */
+  readonly interrupt: () => void;
+  timer: Timer | undefined;
+  /** The next request waits for the stream. */
+  released: (() => void) | undefined;
+}
+
+export class Streams {
+  readonly #node: string;
+  readonly #clock: Clock;
+  readonly #key = randomBytes(32);
+  readonly #kept = new Map<string, Kept>();
+  readonly #expired = new Map<string, StreamState>();
+  #last = 0;
+
+  constructor(node: bigint, clock: Clock) {
+    this.#node = node.toString(36);
+    this.#clock = clock;
+  }
+
+  /** Throws Failure if a new stream would exceed the limit. */
+  admit({ hasRun }: HranaStream): void {
+    if (!hasRun && this.#kept.size >= MAX_STREAMS) {
+      throw new Failure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
+    }
+  }
+
+  /**
+   * Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt`
+   * is called.
+   */
+  keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): Lease {
+    const name = `${this.#node}.${(++this.#last).toString(36)}-${state}`;
+    const baton = `${name}.${this.#sign(name)}`;
+    const kept: Kept = { stream, database, interrupt, timer: undefined, released: undefined };
+    this.#kept.set(baton, kept);
+    const release = (): void => {
+      // The next request has taken the stream already, or the node is being stopped.
+      if (!this.#kept.has(baton)) return kept.released?.();
+      const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_MS;
+      kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
+    };
+    return { baton, release };
+  }
+
+  #expire(baton: string, stream: HranaStream): void {
+    this.#kept.delete(baton);
+    this.#expired.set(baton, stream.state);
+    for (const oldest of this.#expired.keys()) {
+      if (this.#expired.size <= MAX_EXPIRED) break;
+      this.#expired.delete(oldest);
+    }
+    stream.close();
+  }
+
+  /**
+   * Resolves with the baton's stream, or with a Loss if this node does not have it. Each baton can be used once.
+   * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
+   */
+  async take(baton: string, database: string, user?: string): Promise<HranaStream | Loss> {
+    const kept = this.#kept.get(baton);
+    if (kept === undefined) return this.#lossOf(baton);
+    const { stream, timer } = kept;
+    if (kept.database !== database) throw new Failure('BATON_INVALID', 'the baton belongs to another database');
+    if (user !== undefined && user !== stream.user) {
+      throw new Failure('BATON_INVALID', 'the baton belongs to another client', 403);
+    }
+    this.#kept.delete(baton);
+    if (timer !== undefined) timer.cancel();
+    else {
+      // The client has read only a part of a cursor.
+      await new Promise<void>(resolve => {
+        kept.released = resolve;
+        kept.interrupt();
+      });
+    }
+    stream.resume();
+    return stream;
+  }
+
+  #lossOf(baton: string): Loss {
+    const [node = '', number = '', signature = ''] = baton.split('.');
+    const expected = Buffer.from(this.#sign(`${node}.${number}`));
+    const given = Buffer.from(signature);
+    // After a restart the node has a new key.
+    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return lossElsewhere(baton, GONE);
+    const state = this.#expired.get(baton);
+    if (state === undefined) return { failure: reused(), state: stateIn(baton), wasUsed: true };
+    this.#expired.delete(baton);
+    return { failure: idle(), state, wasUsed: false };
+  }
+
+  close(): void {
+    for (const { stream, timer } of this.#kept.values()) {
+      timer?.cancel();
+      stream.close();
+    }
+    this.#kept.clear();
+  }
+
+  #sign(name: string): string {
+    return createHmac('sha256', this.#key).update(name).digest('base64url').slice(0, 22);
+  }
+}
+
+const GONE = 'the baton does not match any stream on this node: any open transaction was rolled back';
+
+const idle = (): Failure => {
+  const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_MS / 1000} s`;
+  return new Failure(
+    'STREAM_EXPIRED',
+    `the stream expired after being idle (limit: ${limits}): any open transaction was rolled back`,
+  );
+};
+
+/** The message makes no claim about the stream, which may still be open or may have been closed after a COMMIT. */
+const reused = (): Failure =>
+  new Failure(
+    'BATON_REUSED',
+    'the baton was already used, so this request was not executed: the response to the request that first used the baton reports the outcome',
+  );
+
+/** Describes the loss of a stream whose node is unreachable or does not have the stream. */
+export const lossElsewhere = (baton: string, message: string, status?: number): Loss => ({
+  failure: new Failure('STREAM_EXPIRED', message, status),
+  state: stateIn(baton),
+  wasUsed: false,
+});
+
+/** Returns the stream's state when the baton was issued. Batons from older versions do not record it. */
+function stateIn(baton: string): StreamState {
+  const state = /^[^.]*\.[^.]*-([a-z]+)\./.exec(baton)?.[1];
+  return state === 'none' || state === 'transaction' ? state : 'settings';
+}
+
+/** Returns the id of the node that has the stream of a baton; undefined if the text is not a baton. */
+export function holderOf(baton: string): bigint | undefined {
+  const [node] = baton.split('.');
+  if (node === undefined || !/^[0-9a-z]{1,13}$/.test(node)) return undefined;
+  let id = 0n;
+  for (const digit of node) id = id * 36n + BigInt(parseInt(digit, 36));
+  return id;
+}

@@ -1,0 +1,273 @@
+/** Listens for HTTP clients: in plain text, or as HTTPS with the endpoint's own certificate. */
+
+import http, { type IncomingMessage, type OutgoingHttpHeaders, type ServerResponse } from 'node:http';
+import https from 'node:https';
+import net, { type Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import {
+  CLIENT_CERTIFICATES,
+  every,
+  isLoopback,
+  nextTurn,
+  parseAddress,
+  realClock,
+  sleep,
+} from '../../base/host/index.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { EVERYBODY } from '../../core/engine/index.ts';
+import { Access } from './access.ts';
+import { consoleFile, consoleFileName } from '../console/index.ts';
+import { refuseUpgrade, SEEN_HEADER, sendFailure } from './exchange.ts';
+import { Failure, failureOf } from './failure.ts';
+import type { HttpOptions } from './options.ts';
+import type { HttpService } from './service.ts';
+
+const HEADERS_MS = 5000;
+const CHECK_MS = 1000;
+/**
+ * How long an idle connection stays open. This must exceed the load balancer's idle timeout (600 s on Google Cloud), or
+ * a request could arrive just as this node closes the connection.
+ */
+const KEEP_ALIVE_MS = 620_000;
+/** With more than this many open connections, keep-alive is disabled. */
+const MAX_KEPT_CONNECTIONS = 5000;
+/** Idle time before the first TCP keep-alive probe, which detects WebSocket clients that have vanished. */
+const PROBE_MS = 60_000;
+const MAX_CONNECTIONS = 10_000;
+/**
+ * A stopping node keeps serving for this long, with keep-alive disabled. It then closes only the connections that
+ * stayed idle, so few requests are lost in transit.
+ */
+const DRAIN_MS = 1000;
+/** How long a stopping node may spend accepting pending connections. */
+const ACCEPT_MS = 500;
+/** How long a connection that was accepted last may take for its first request. */
+const FIRST_REQUEST_MS = 300;
+/** How long requests may still run afterwards. */
+const CLOSING_MS = 5000;
+const POLL_MS = 20;
+
+/** Probes need no token and may name any host, because Kubernetes sends an IP address. */
+const PROBES = ['/health', '/ready'];
+
+/** The response to a CORS preflight request. */
+const preflight = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
+  'access-control-allow-methods': 'GET, HEAD, POST, PUT',
+  'access-control-allow-headers': headers['access-control-request-headers'] ?? 'authorization, content-type',
+  'access-control-max-age': '86400',
+});
+
+const SETTINGS = {
+  // Java's client asks for HTTP/2 in each request. From Node 24.9 on, this option lets such requests be answered
+  // with HTTP/1.1.
+  shouldUpgradeCallback: (request: IncomingMessage) => isWebSocket(request),
+  headersTimeout: HEADERS_MS,
+  connectionsCheckingInterval: CHECK_MS,
+  keepAliveTimeout: KEEP_ALIVE_MS,
+  // A large upload may take hours.
+  requestTimeout: 0,
+  noDelay: true,
+  keepAlive: true,
+  keepAliveInitialDelay: PROBE_MS,
+};
+
+export class HttpListener {
+  readonly #server: http.Server;
+  readonly #service: HttpService;
+  readonly #access: Access;
+  /** The last response on each connection. */
+  readonly #responses = new Map<Socket, ServerResponse>();
+  /** Connections so far. */
+  #accepted = 0;
+  #isStopping = false;
+  /** Requests that wait until this process has stopped listening. */
+  #held: (() => void)[] | undefined = undefined;
+
+  /** Listens for a moment. Rejects with what the constructor or `listen` would throw. */
+  static async check(options: HttpOptions, isInsecure: boolean): Promise<void> {
+    const server = serverFor(options, isInsecure);
+    server.on('connection', socket => socket.destroy());
+    await listenOn(server, options.address);
+    await new Promise(resolve => server.close(resolve));
+  }
+
+  /** `isInsecure`: everybody in the network may use the endpoint. Throws DqliteError CONFIGURATION. */
+  constructor(service: HttpService, options: HttpOptions, isInsecure: boolean) {
+    this.#server = serverFor(options, isInsecure);
+    this.#service = service;
+    this.#access = new Access(options, isInsecure);
+    this.#server.on('request', (request, response) => this.#answer(request, response));
+    this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
+    this.#server.on('connection', () => this.#accepted++);
+    this.#server.maxConnections = MAX_CONNECTIONS;
+  }
+
+  #answer(request: IncomingMessage, response: ServerResponse): void {
+    if (this.#held !== undefined) return void this.#held.push(() => this.#answer(request, response));
+    this.#track(request, response);
+    useOriginForm(request);
+    const page = request.method === 'GET' ? consoleFileName(request.url ?? '/', request.headers.accept) : undefined;
+    if (page !== undefined) return void this.#sendPage(request, response, page);
+    this.#serve(request, response);
+  }
+
+  /** Sends a console file without authentication: the file has no user data, and browsers load it without a token. */
+  async #sendPage(request: IncomingMessage, response: ServerResponse, name: string): Promise<void> {
+    const file = await consoleFile(name);
+    if (file === undefined) return this.#serve(request, response);
+    response.writeHead(200, { ...file.headers, connection: 'close' }).end(file.body);
+  }
+
+  #serve(request: IncomingMessage, response: ServerResponse): void {
+    let user = EVERYBODY;
+    try {
+      if (this.#access.hasTokens && request.headers.origin !== undefined) {
+        // Any origin is safe, because clients authenticate with a token that browsers never send automatically.
+        response.setHeader('access-control-allow-origin', '*');
+        response.setHeader('access-control-expose-headers', SEEN_HEADER);
+        if (request.method === 'OPTIONS') return void response.writeHead(204, preflight(request)).end();
+      }
+      if (this.#isStopping && request.url === '/ready')
+        throw new Failure('NOT_READY', 'this node is shutting down', 503);
+      // Everybody may send probes, so their connections are not kept open.
+      if (PROBES.includes(request.url ?? '')) response.setHeader('connection', 'close');
+      else user = this.#access.check(request);
+    } catch (error) {
+      return sendFailure({ request, response }, failureOf(error));
+    }
+    return void this.#service.serve({ request, response, user, isForwarded: false });
+  }
+
+  #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    socket.on('error', () => {}); // 'close' follows
+    useOriginForm(request);
+    try {
+      if (!isWebSocket(request)) throw new Failure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
+      this.#access.check(request, true);
+    } catch (error) {
+      return refuseUpgrade(socket, failureOf(error));
+    }
+    return this.#service.upgrade(request, socket, head, this.#access);
+  }
+
+  /** Resolves with the address that the endpoint listens on. Rejects with DqliteError. */
+  listen(address: string): Promise<string> {
+    return listenOn(this.#server, address);
+  }
+
+  /** Replaces the tokens and the certificate. Throws OpenSSL's error if the certificate cannot be used. */
+  renew(options: HttpOptions): void {
+    const { cert, key, clientCa } = options;
+    if (this.#server instanceof https.Server && cert !== undefined) {
+      this.#server.setSecureContext(tlsOptions(cert, key, clientCa));
+    }
+    this.#access.renew(options);
+    this.#service.closeRefused(this.#access);
+  }
+
+  /** Tracks a response. Disables keep-alive if there are too many connections or the node is stopping. */
+  #track({ socket }: IncomingMessage, response: ServerResponse): void {
+    if (!this.#responses.has(socket)) socket.once('close', () => this.#responses.delete(socket));
+    this.#responses.set(socket, response);
+    if (this.#isStopping || this.#responses.size > MAX_KEPT_CONNECTIONS) response.setHeader('connection', 'close');
+  }
+
+  /** Waits up to `DRAIN_MS` for clients to close their connections. */
+  async #drain(): Promise<void> {
+    this.#isStopping = true;
+    for (const response of this.#responses.values()) {
+      if (!response.headersSent) response.setHeader('connection', 'close');
+    }
+    const endMs = realClock.monotonicMs() + DRAIN_MS;
+    while (this.#responses.size > 0 && realClock.monotonicMs() < endMs) {
+      await sleep(realClock, POLL_MS, true);
+    }
+  }
+
+  /**
+   * Accepts pending connections, which the kernel would reset when the listener closes. Node.js accepts one per event
+   * loop turn. Requests are paused in the meantime, because busy clients would otherwise keep opening new connections.
+   */
+  async #acceptAll(): Promise<void> {
+    this.#held = [];
+    const endMs = realClock.monotonicMs() + ACCEPT_MS;
+    for (let accepted = -1; accepted !== this.#accepted && realClock.monotonicMs() < endMs;) {
+      accepted = this.#accepted;
+      await nextTurn();
+    }
+  }
+
+  /** Stops listening. Running requests have 5 s to end. */
+  async close(): Promise<void> {
+    await this.#drain();
+    await this.#acceptAll();
+    const server = this.#server;
+    // `server.close` would end new connections whose first request is on its way.
+    const closed = new Promise(resolve => net.Server.prototype.close.call(server, resolve));
+    const held = this.#held ?? [];
+    this.#held = undefined;
+    for (const serve of held) serve();
+    const firstRequestsMs = realClock.monotonicMs() + FIRST_REQUEST_MS;
+    const closeIdle = (): void => {
+      if (realClock.monotonicMs() > firstRequestsMs) server.closeIdleConnections();
+      // Node counts WebSockets as connections of the server, but does not close them.
+      this.#service.sockets.closeIdle();
+    };
+    const idle = every(realClock, POLL_MS, () => realClock.defer(closeIdle));
+    const closeAll = (): void => {
+      server.closeAllConnections();
+      this.#service.sockets.close();
+    };
+    const limit = realClock.setTimer(CLOSING_MS, closeAll, true);
+    closeIdle();
+    await closed;
+    idle.cancel();
+    limit.cancel();
+    server.close(); // ends its checks of connections
+  }
+}
+
+const isWebSocket = ({ headers }: IncomingMessage): boolean => headers.upgrade?.toLowerCase() === 'websocket';
+
+/** Some proxies send an absolute URL, whose host overrides the Host header (RFC 9112, section 3.2.2). */
+function useOriginForm(request: IncomingMessage): void {
+  const [, host, rest = ''] = /^https?:\/\/([^/?#]+)(.*)$/i.exec(request.url ?? '') ?? [];
+  if (host === undefined) return;
+  request.headers.host = host;
+  request.url = rest.startsWith('/') ? rest : `/${rest}`;
+}
+
+function tlsOptions(cert: string, key: string | undefined, ca: string | undefined): https.ServerOptions {
+  const own = { cert, ...(key === undefined ? {} : { key }), minVersion: 'TLSv1.2' } as const;
+  return ca === undefined ? own : { ...own, ca, ...CLIENT_CERTIFICATES };
+}
+
+function serverFor(options: HttpOptions, isInsecure: boolean): http.Server {
+  const { address, cert, key, clientCa } = options;
+  const isProtected = (options.tokens ?? []).length > 0 || options.clientCa !== undefined;
+  if (!isProtected && !isInsecure && !isLoopback(address)) {
+    throw new DqliteError('CONFIGURATION', `anyone who can reach ${address} could read and write all databases`, {
+      hint: 'put a token of at least 16 characters in a file and pass it with --http-token-file, or accept the risk with --insecure',
+    });
+  }
+  return cert === undefined
+    ? http.createServer(SETTINGS)
+    : https.createServer({ ...SETTINGS, ...tlsOptions(cert, key, clientCa) });
+}
+
+function listenOn(server: http.Server, address: string): Promise<string> {
+  const parsed = parseAddress(address);
+  if (parsed.kind !== 'tcp')
+    throw new DqliteError('CONFIGURATION', `the HTTP address must be host:port, not ${address}`);
+  const { host, port } = parsed;
+  return new Promise((resolve, reject) => {
+    server.once('error', error => {
+      reject(new DqliteError('CONFIGURATION', `HTTP cannot listen on ${address}: ${messageOf(error)}`));
+    });
+    server.listen(port, host, () => {
+      const bound = server.address();
+      const boundPort = typeof bound === 'object' && bound !== null ? bound.port : port;
+      resolve(`${host.includes(':') ? `[${host}]` : host}:${boundPort}`);
+    });
+  });
+}

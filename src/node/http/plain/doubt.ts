@@ -1,0 +1,42 @@
+/**
+ * Remembers that an attempt with an idempotency key may have taken effect. If the retry then fails, the client must get
+ * OUTCOME_UNKNOWN, because any other error implies that nothing was written.
+ */
+
+import { SqliteError } from '../../../core/engine/index.ts';
+import { Failure, failureOf, outcomeUnknown } from '../failure.ts';
+
+const UNKNOWN = outcomeUnknown('the leader changed');
+/** The key was found or stored, for this request (200) or for a different one (422). */
+const SETTLED = [200, 422];
+
+export class Doubt {
+  #isRaised = false;
+
+  /** Must be called with the error of each attempt. Returns whether it leaves the outcome unknown. */
+  note(error: unknown): boolean {
+    const isUnknown = isExpected(error) && failureOf(error).code === UNKNOWN.code;
+    this.#isRaised ||= isUnknown;
+    return isUnknown;
+  }
+
+  /** Returns the error that replaces a response of the leader with this status; undefined if the response is passed on. */
+  insteadOf(status: number): Failure | undefined {
+    if (status === UNKNOWN.status) return UNKNOWN;
+    // `final` turns this into OUTCOME_UNKNOWN. With that code here, the request would be retried again.
+    return this.#hides(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
+  }
+
+  /** Returns the error that the client gets after the last attempt. */
+  final(error: unknown): unknown {
+    if (!isExpected(error)) return error;
+    const { status, message } = failureOf(error);
+    return this.#hides(status) ? outcomeUnknown(`the leader changed, and the retry failed (${message})`) : error;
+  }
+
+  #hides(status: number): boolean {
+    return this.#isRaised && status !== UNKNOWN.status && !SETTLED.includes(status);
+  }
+}
+
+const isExpected = (error: unknown): boolean => error instanceof Failure || error instanceof SqliteError;

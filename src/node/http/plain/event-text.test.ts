@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Table } from '../../../core/feed/index.ts';
+import { encoded, expanded } from './event-text.ts';
+
+test('large values are encoded in bounded slices that form the same JSON', () => {
+  const table = { name: 't', columns: [{ name: 'text' }, { name: 'blob' }] } as unknown as Table;
+  const text = `"${'😀'.repeat(500_000)}\n`;
+  const blob = Buffer.alloc(1_000_001, 'abcdefg');
+  const changes = [{ kind: 'insert' as const, key: [1n], before: undefined, after: [text, blob] }];
+  const flags = { position: '-1', reset: false, partial: false, merged: false, schema: [] };
+  const slices = [...expanded(encoded({ ...flags, tables: [{ before: table, after: table, changes }] }).pieces)];
+  assert.ok(slices.every(({ length }) => length < 500_000));
+  assert.deepEqual(JSON.parse(Buffer.concat(slices).toString().slice('id: -1\ndata: '.length)), {
+    ...flags,
+    changes: [
+      {
+        table: 't',
+        kind: 'insert',
+        key: [1],
+        before: null,
+        after: { text, blob: { base64: blob.toString('base64') } },
+      },
+    ],
+  });
+});

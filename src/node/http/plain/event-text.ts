@@ -1,0 +1,112 @@
+/** Encodes a feed event as a server-sent event. Large values are encoded in slices, as the listener reads them. */
+
+import {
+  LargeValue,
+  oncePer,
+  slicesOfValue,
+  type FeedEvent,
+  type FeedValue,
+  type Table,
+  type TableChanges,
+} from '../../../core/feed/index.ts';
+import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { ascii, json, real } from '../../../base/lib/json-text.ts';
+
+/** A multiple of 3, so that the slices of base64 have no padding between them. */
+const SLICE_BYTES = 3 * 64 * 1024;
+
+/** Finished text, or the content of a JSON string that is not encoded yet. */
+type Piece = Uint8Array | { readonly large: string | Uint8Array | LargeValue };
+
+class EventText {
+  readonly pieces: Piece[] = [];
+  writer: Writer = new Writer(1024);
+  /** The size of the values that are not encoded yet. */
+  largeBytes = 0;
+
+  add(piece: Piece): void {
+    if (piece instanceof Uint8Array) return this.writer.raw(piece);
+    this.finish().pieces.push(piece);
+    this.writer = new Writer(1024);
+    this.largeBytes += piece.large.length;
+  }
+
+  finish(): this {
+    this.pieces.push(this.writer.written());
+    return this;
+  }
+}
+
+export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = oncePer(
+  ({ tables, ...event }: FeedEvent) => {
+    const text = new EventText();
+    ascii(text.writer, `id: ${event.position}\ndata: `);
+    json(text.writer, event);
+    text.writer.offset--; // reopens the object
+    ascii(text.writer, ',"changes":[');
+    for (const [i, table] of tables.entries()) {
+      if (i > 0) ascii(text.writer, ',');
+      for (const piece of tablePieces(table)) text.add(piece);
+    }
+    ascii(text.writer, ']}\n\n');
+    return text.finish();
+  },
+);
+
+export function* expanded(pieces: readonly Piece[]): Generator<Uint8Array, void> {
+  for (const piece of pieces) {
+    if (piece instanceof Uint8Array) yield piece;
+    else for (const slice of slicesOfValue(piece.large, SLICE_BYTES)) yield textOf(slice);
+  }
+}
+
+const textOf = (slice: string | Uint8Array): Uint8Array =>
+  encodeUtf8(typeof slice === 'string' ? JSON.stringify(slice).slice(1, -1) : base64(slice));
+
+const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>
+  Buffer.from(buffer, byteOffset, length).toString('base64');
+
+const tablePieces = oncePer(({ before, after, changes }: TableChanges) => {
+  const text = new EventText();
+  for (const [i, change] of changes.entries()) {
+    ascii(text.writer, i === 0 ? '{"table":' : ',{"table":');
+    json(text.writer, after.name);
+    ascii(text.writer, `,"kind":"${change.kind}","key":[`);
+    for (const [column, value] of change.key.entries()) {
+      if (column > 0) ascii(text.writer, ',');
+      writeValue(text, value);
+    }
+    ascii(text.writer, '],"before":');
+    writeRow(text, before, change.before);
+    ascii(text.writer, ',"after":');
+    writeRow(text, after, change.after);
+    ascii(text.writer, '}');
+  }
+  return text.finish().pieces;
+});
+
+function writeRow(text: EventText, { columns }: Table, values: readonly FeedValue[] | undefined): void {
+  if (values === undefined) return ascii(text.writer, 'null');
+  for (const [column, value] of values.entries()) {
+    ascii(text.writer, column === 0 ? '{' : ',');
+    json(text.writer, columns[column]!.name);
+    ascii(text.writer, ':');
+    writeValue(text, value);
+  }
+  return ascii(text.writer, '}');
+}
+
+/** Writes a value as `/query` does. */
+function writeValue(text: EventText, value: FeedValue): void {
+  const { writer } = text;
+  if (typeof value === 'number') real(writer, value);
+  else if (typeof value === 'bigint')
+    ascii(writer, Number.isSafeInteger(Number(value)) ? `${value}` : `{"integer":"${value}"}`);
+  else if (value instanceof LargeValue || (value !== null && value.length > SLICE_BYTES)) {
+    const isText = value instanceof LargeValue ? value.isText : typeof value === 'string';
+    ascii(writer, isText ? '"' : '{"base64":"');
+    text.add({ large: value });
+    ascii(text.writer, isText ? '"' : '"}');
+  } else if (value === null || typeof value === 'string') json(writer, value);
+  else json(writer, { base64: base64(value) });
+}

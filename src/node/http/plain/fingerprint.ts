@@ -1,0 +1,34 @@
+/**
+ * Identifies a plain JSON request by its endpoint, SQL and argument values, to detect a reused `Idempotency-Key`. The
+ * formatting of the JSON makes no difference. Fingerprints are stored, so their encoding must never change.
+ */
+
+import { createHash } from 'node:crypto';
+import type { SqlValue } from '../../../core/engine/index.ts';
+import { parametersOf, statementOf } from './requests.ts';
+import { list, text, type Fields } from '../shape.ts';
+import type { Turns } from '../turns.ts';
+
+export type Endpoint = 'query' | 'execute' | 'batch';
+
+/** `json`: the raw request body. Rejects with Failure if it is malformed. */
+export async function fingerprintOf(endpoint: Endpoint, fields: Fields, json: string, turns: Turns): Promise<string> {
+  const hash = createHash('sha256').update(endpoint);
+  const add = (value: SqlValue): void => {
+    const bytes = value instanceof Uint8Array ? value : Buffer.from(String(value));
+    hash.update(` ${value === null ? 'null' : typeof value} ${bytes.length} `).update(bytes);
+  };
+  for (const item of endpoint === 'batch' ? list(fields, 'statements') : [fields]) {
+    await turns.next();
+    const statement = statementOf(item);
+    const { positional, named } = parametersOf(statement, json);
+    hash.update(` statement ${positional.length} ${named.size}`);
+    add(text(statement, 'sql'));
+    for (const value of positional) add(value);
+    for (const name of [...named.keys()].sort()) {
+      add(name);
+      add(named.get(name)!);
+    }
+  }
+  return hash.digest('hex');
+}

@@ -1,0 +1,96 @@
+/**
+ * Plain JSON writes with an `Idempotency-Key`, which take effect exactly once. Keys and responses are stored in the
+ * table that the client's `once()` also uses (`client/coordination/once-table.ts`).
+ */
+
+import type { IncomingMessage } from 'node:http';
+import { SqliteError } from '../../../core/engine/index.ts';
+import { KEEP_SECONDS, missingRight, ONCE } from '../../../client/coordination/index.ts';
+import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
+import { Failure, failureOf, Misdirected } from '../failure.ts';
+import type { PlainSql } from './requests.ts';
+import { endsTransaction, onlyReads } from '../forwarding/repeatable.ts';
+import type { Fields } from '../shape.ts';
+import type { Output } from '../statement.ts';
+
+/** Returns the key of a request; undefined if it has none, or only reads. Throws Failure. */
+export function keyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
+  const { 'idempotency-key': key } = headers;
+  if (key === undefined || onlyReads(fields)) return undefined;
+  if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
+    throw new Failure('REQUEST_INVALID', 'the Idempotency-Key must be an ASCII string');
+  }
+  if (!endsTransaction(fields)) return key;
+  const message = 'a request with an Idempotency-Key runs as one transaction: remove BEGIN, COMMIT and ROLLBACK';
+  throw new Failure('REQUEST_INVALID', message);
+}
+
+/** A plain JSON write with a key. */
+export interface KeyedRequest {
+  readonly key: string;
+  /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
+  readonly fingerprint: () => Promise<string>;
+  /** Runs the statements and writes the response. */
+  readonly run: () => Promise<void>;
+}
+
+/**
+ * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with Misdirected if
+ * this node lost leadership and the request definitely had no effect.
+ */
+export async function once(sql: PlainSql, request: KeyedRequest, output: Output): Promise<void> {
+  let isCommitting = false;
+  try {
+    await rowsOf(sql, 'BEGIN IMMEDIATE');
+    await answer(sql, request, output);
+    isCommitting = true;
+    await rowsOf(sql, 'COMMIT');
+  } catch (error) {
+    const { code } = failureOf(error);
+    throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new Misdirected() : error;
+  }
+}
+
+async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: Output): Promise<void> {
+  const [taken] = await withTable(sql, () => rowsOf(sql, ONCE.take, key, KEEP_SECONDS, 0));
+  if (taken === undefined) {
+    const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;
+    // The client's `once`, and nodes of version 0.3.0, store no fingerprint.
+    if (request !== null && request !== (await fingerprint())) {
+      const message =
+        'this Idempotency-Key was already used with a different request, so nothing was executed: use a new key';
+      throw new Failure('IDEMPOTENCY_KEY_REUSED', message, 422);
+    }
+    writer.raw(encodeUtf8(String(stored)));
+    return;
+  }
+  const start = writer.offset;
+  await rowsOf(sql, ONCE.forget);
+  await run();
+  await rowsOf(sql, ONCE.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
+  await rowsOf(sql, ONCE.keepRequest, key, await fingerprint());
+}
+
+async function rowsOf(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
+  const writer = new Writer();
+  await sql.step({ sql: text, args }, { writer, flush() {} });
+  return (JSON.parse(decodeUtf8(writer.written())) as { readonly rows?: unknown[][] }).rows ?? [];
+}
+
+/** Runs work that uses the table of keys, and creates the table if it does not exist. */
+async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    if (!(error instanceof SqliteError) || !error.message.includes(`no such table: ${ONCE.table}`)) throw error;
+  }
+  try {
+    await sql.execute({ sql: ONCE.definition }, { writer: new Writer(), flush() {} });
+  } catch (error) {
+    if (!(error instanceof SqliteError) || error.code !== SQLITE_PERM) throw error;
+    const { message, hint } = missingRight(ONCE.table, ONCE.definition);
+    throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
+  }
+  return work();
+}

@@ -1,0 +1,179 @@
+/** SQL over HTTP for `curl` and scripts: plain values in plain JSON (docs/openapi.yaml). */
+
+import type { Clock } from '../../../base/host/types.ts';
+import { decodeBase64 } from '../base64.ts';
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import {
+  frame,
+  type ExecutionMode,
+  type Parameters,
+  type RowStyle,
+  type Session,
+  type SqlValue,
+} from '../../../core/engine/index.ts';
+import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
+import { ascii } from '../../../base/lib/json-text.ts';
+import { list, object, text, wellFormed, type Fields } from '../shape.ts';
+import { NO_PARAMETERS, run, type Output } from '../statement.ts';
+import { Turns } from '../turns.ts';
+
+export const VALUES: RowStyle['values'] = {
+  integer: frame('', ''),
+  largeInteger: frame('{"integer":"', '"}'),
+  float: frame('', ''),
+  text: frame('', ''),
+  blob: frame('{"base64":"', '"}'),
+  null: encodeUtf8('null'),
+};
+
+const ROWS: RowStyle = {
+  values: VALUES,
+  head: ['"columns":', { columns: 'name' }, ',"types":', { columns: 'decltype' }, ',"rows":['],
+  beforeRow: encodeUtf8('['),
+  afterRow: encodeUtf8(']'),
+  betweenRows: encodeUtf8(','),
+  end: '],',
+};
+
+export class PlainSql {
+  readonly #session: Session;
+  readonly #clock: Clock;
+  readonly #json: string;
+  #hasRun = false;
+
+  /** `json`: the raw request body. */
+  constructor(session: Session, clock: Clock, json: string) {
+    this.#session = session;
+    this.#clock = clock;
+    this.#json = json;
+  }
+
+  /** Runs one statement and writes its rows and effects. */
+  query(statement: unknown, output: Output): Promise<void> {
+    return this.#whole(() => this.step(statement, output));
+  }
+
+  /** Runs one statement of a transaction that the caller ends. */
+  step(statement: unknown, output: Output): Promise<void> {
+    const fields = statementOf(statement);
+    return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
+  }
+
+  /** Runs all statements in an SQL string. Rejects arguments, because they would be ignored and bound as NULL. */
+  async execute(fields: Fields, output: Output): Promise<void> {
+    const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
+    if (other !== undefined) {
+      const message = `"execute" accepts only "sql", not ${JSON.stringify(other)}: use "query" or "batch" to pass "args"`;
+      throw new Failure('REQUEST_INVALID', message);
+    }
+    await this.#whole(() => this.#run(text(fields, 'sql'), 'script', NO_PARAMETERS, output));
+  }
+
+  /** Runs statements in one transaction and writes the results of all. */
+  async batch(fields: Fields, output: Output): Promise<void> {
+    // `list` treats a missing field as an empty array, so a misspelled name would silently do nothing.
+    if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
+    if (this.#session.inTransaction) return this.#statements(fields, output);
+    const { writer } = output;
+    const ignored = writer.offset;
+    await this.step('BEGIN IMMEDIATE', output);
+    writer.offset = ignored;
+    await this.#statements(fields, output);
+    const end = writer.offset;
+    await this.step('COMMIT', output);
+    writer.offset = end;
+  }
+
+  async #statements(fields: Fields, output: Output): Promise<void> {
+    const { writer } = output;
+    ascii(writer, '{"results":[');
+    const turns = new Turns(this.#clock);
+    for (const [position, statement] of list(fields, 'statements').entries()) {
+      await turns.next();
+      if (position > 0) ascii(writer, ',');
+      try {
+        await this.step(statement, output);
+      } catch (error) {
+        const { code, message, status, extendedCode } = failureOf(error);
+        throw new Failure(code, `statement ${position + 1}: ${message}; nothing was changed`, status, extendedCode);
+      }
+      if (!this.#session.inTransaction) {
+        const message = `statement ${position + 1} ended the batch's transaction, so the remaining statements were not executed`;
+        throw new Failure('REQUEST_INVALID', message);
+      }
+    }
+    ascii(writer, ']}');
+  }
+
+  /** Fails if `work` leaves a transaction open: it will be rolled back, so the response must not report success. */
+  async #whole(work: () => Promise<void>): Promise<void> {
+    const { inTransaction } = this.#session;
+    await work();
+    if (inTransaction || !this.#session.inTransaction) return;
+    const message =
+      'the SQL left a transaction open, so it was rolled back: add COMMIT, or send the statements to /batch';
+    throw new Failure('REQUEST_INVALID', message);
+  }
+
+  async #run(sql: string, mode: ExecutionMode, parameters: Parameters, output: Output): Promise<void> {
+    const { writer } = output;
+    ascii(writer, '{');
+    try {
+      const request = { sql, mode, parameters, style: mode === 'query' ? ROWS : { ...ROWS, isWithoutRows: true } };
+      const { affectedRows, lastInsertId } = await run(this.#session, this.#clock, request, output);
+      ascii(writer, `"rowsAffected":${affectedRows},"lastInsertId":"${lastInsertId}"}`);
+      this.#hasRun = true;
+    } catch (error) {
+      throw !this.#hasRun && needsLeader(error, this.#session.isLocal) ? new Misdirected() : error;
+    }
+  }
+}
+
+/** Returns the fields of a statement, which may also be just its SQL. */
+export const statementOf = (statement: unknown): Fields =>
+  typeof statement === 'string' ? { sql: statement } : object(statement, 'statement');
+
+const isEmpty = (args: unknown): boolean =>
+  args === null || (typeof args === 'object' && Object.keys(args).length === 0);
+
+/** Reads `args`: a list of values by position, or an object of values by name. `json`: the whole request. */
+export function parametersOf(fields: Fields, json: string): Parameters {
+  const { args } = fields;
+  if (args === undefined || args === null || Array.isArray(args)) {
+    return { positional: list(fields, 'args').map(value => valueOf(value, json)), named: new Map() };
+  }
+  const named = Object.entries(object(args, 'args')).map(([name, value]) => [name, valueOf(value, json)] as const);
+  return { positional: [], named: new Map(named) };
+}
+
+function valueOf(value: unknown, json: string): SqlValue {
+  if (value === null) return value;
+  if (typeof value === 'string') return wellFormed(value);
+  if (typeof value === 'boolean') return value ? 1n : 0n;
+  if (typeof value === 'number') {
+    if (Number.isSafeInteger(value)) return BigInt(value);
+    if (!Number.isInteger(value) || !hasDigits(json, value)) return value;
+    // The parser may have changed the last digits.
+    const message = `an integer beyond 2^53 in args must be sent as {"integer":"<digits>"} or {"real":${value}}`;
+    throw new Failure('REQUEST_INVALID', message);
+  }
+  const fields = object(value, 'args');
+  const { integer, real, base64 } = fields;
+  if (Object.keys(fields).length === 1) {
+    if (typeof integer === 'string' && /^-?\d{1,20}$/.test(integer)) return BigInt(integer);
+    if (typeof real === 'number') return real;
+    if (typeof base64 === 'string') {
+      const bytes = decodeBase64(base64);
+      if (bytes !== undefined) return bytes;
+      throw new Failure('REQUEST_INVALID', 'a BLOB in args is not valid base64');
+    }
+  }
+  const known = '{"integer":"9007199254740993"}, {"real":1} and {"base64":"..."}';
+  throw new Failure('REQUEST_INVALID', `an object in args is not a valid value: it must be one of ${known}`);
+}
+
+/** Returns whether the JSON contains `value` as an integer literal, rather than as a REAL such as `1e300` or `1.0`. */
+function hasDigits(json: string, value: number): boolean {
+  for (const [digits] of json.matchAll(/-?(?<![\d.])\d{16,}(?![\d.eE])/g)) if (Number(digits) === value) return true;
+  return false;
+}

@@ -1,0 +1,72 @@
+/** Streams the rows of a statement as they are produced, one per line. */
+
+import type { Clock } from '../../../base/host/types.ts';
+import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
+import { noDatabase, UnreadAnswer, type Engine, type RowStyle } from '../../../core/engine/index.ts';
+import { peerOf } from '../access.ts';
+import { sendPiece, type Exchange } from '../exchange.ts';
+import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
+import { databaseKey } from '../hrana/requests.ts';
+import { keyOf } from './once.ts';
+import { parametersOf, VALUES } from './requests.ts';
+import { text, type Fields } from '../shape.ts';
+import { run } from '../statement.ts';
+
+const LINES: RowStyle = {
+  values: VALUES,
+  head: ['{"columns":', { columns: 'name' }, ',"types":', { columns: 'decltype' }, '}\n'],
+  beforeRow: encodeUtf8('['),
+  afterRow: encodeUtf8(']\n'),
+  betweenRows: encodeUtf8(''),
+  end: '',
+};
+
+/** Whether the statement may change something. */
+export const allowsChanges = (fields: Fields): boolean => fields['changes'] === true;
+
+/**
+ * The first line contains the columns, and the last contains the change counters or the error. If an error occurs
+ * before anything has been sent, the promise rejects instead. `json` is the raw request body.
+ */
+export async function streamRows(
+  exchange: Exchange,
+  engine: Engine,
+  clock: Clock,
+  database: string,
+  fields: Fields,
+  json: string,
+): Promise<void> {
+  const { response, user } = exchange;
+  if (allowsChanges(fields) && keyOf(exchange.request, fields) !== undefined) {
+    const message =
+      '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
+    throw new Failure('REQUEST_INVALID', message);
+  }
+  const dialect = { storedValues: true, strictNames: true, isReader: !allowsChanges(fields) };
+  const request = { sql: text(fields, 'sql'), mode: 'query', style: LINES } as const;
+  const parameters = parametersOf(fields, json);
+  const session = engine.open(databaseKey(database), dialect, user, peerOf(exchange.request, exchange.isForwarded));
+  const gone = (): void => session.disconnected();
+  response.once('close', gone);
+  const writer = new Writer(1024);
+  const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+  const flush = async (): Promise<void> => {
+    if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
+    if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
+    if (writer.offset > 0) await sendPiece(response, writer, unread);
+  };
+  const last = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
+  try {
+    const { affectedRows, lastInsertId } = await run(session, clock, { ...request, parameters }, { writer, flush });
+    last({ rowsAffected: affectedRows, lastInsertId: String(lastInsertId) });
+  } catch (error) {
+    if (!response.headersSent) throw needsLeader(error, false) ? new Misdirected() : error;
+    writer.clear();
+    last({ error: failureOf(error).report });
+  } finally {
+    response.off('close', gone);
+    session.forget(noDatabase());
+  }
+  await flush();
+  response.end();
+}

@@ -1,0 +1,425 @@
+/**
+ * Serves HTTP requests, both directly from clients and forwarded by other members. The first path segment names the
+ * database, and the rest selects the protocol.
+ */
+
+import http, { type IncomingMessage } from 'node:http';
+import type { Duplex } from 'node:stream';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { messageOf } from '../../base/lib/errors.ts';
+import { nameDefect, noDatabase } from '../../core/engine/index.ts';
+import type { Feeds } from '../../core/feed/index.ts';
+import type { Connection, Logger } from '../../base/host/types.ts';
+import type { Successor } from '../../core/server/index.ts';
+import { forwardedUser, peerOf, type Access } from './access.ts';
+import { withJson } from './body.ts';
+import { Buffered } from './buffered.ts';
+import { ConnectionStream } from './forwarding/connection-stream.ts';
+import { refuseUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
+import { Failure, failureOf, LeaderGone, Misdirected, NoHttp } from './failure.ts';
+import { receiveFile, sendFile } from './admin/files.ts';
+import { fingerprintOf, type Endpoint } from './plain/fingerprint.ts';
+import { cursor, pipeline, single, type StreamKeeper } from './hrana/pipeline.ts';
+import { HranaStream, databaseKey } from './hrana/requests.ts';
+import type { Loss } from './hrana/loss.ts';
+import { Leadership, NO_BODY } from './forwarding/leadership.ts';
+import { HttpMemory } from './memory.ts';
+import { streamChanges } from './plain/changes.ts';
+import { keyOf, once } from './plain/once.ts';
+import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
+import { Operators, type OperatedNode } from './admin/operators.ts';
+import { answerPast, type PastReader } from './admin/point-in-time.ts';
+import { PlainSql } from './plain/requests.ts';
+import { mayReadLocally, onlyReads, runsSql } from './forwarding/repeatable.ts';
+import { processFigures, type ProcessFigures } from './admin/process.ts';
+import { allowsChanges, streamRows } from './plain/rows.ts';
+import { text, type Fields } from './shape.ts';
+import { Sockets } from './hrana/sockets.ts';
+import { sharedCall } from './shared-call.ts';
+import { holderOf, lossElsewhere, Streams, type Lease } from './hrana/streams.ts';
+import { Turns } from './turns.ts';
+
+/** What the HTTP endpoint needs from the node. */
+export interface HttpNode extends OperatedNode {
+  readonly logger: Logger;
+  /** Undefined if the node has no archive. */
+  readonly past: PastReader | undefined;
+  /** Returns the metrics of this node in Prometheus' text format. */
+  metrics(process: ProcessFigures): Promise<string>;
+  /** Resolves with the state of the whole cluster as JSON. */
+  status(): Promise<string>;
+  readonly replica: ReplicaState;
+  readonly feeds: Feeds;
+}
+
+const READY_MS = 2000;
+const VERSIONS = ['v2', 'v3'];
+
+export class HttpService {
+  readonly sockets: Sockets;
+  readonly #node: HttpNode;
+  readonly #baseUrl: string | undefined;
+  readonly #streams: Streams;
+  readonly #memory: HttpMemory;
+  readonly #leadership: Leadership;
+  /** Parses the requests that other members forward. */
+  readonly #inner: http.Server;
+  readonly #members = new Set<ConnectionStream>();
+  readonly #feedClients = new Set<Exchange>();
+  readonly #operators: Operators;
+  readonly #status: () => Promise<string>;
+  readonly #followerReads: FollowerReads;
+
+  /** `baseUrl`: the URL at which clients reach this node, if the operator has set one. */
+  constructor(node: HttpNode, baseUrl: string | undefined) {
+    this.#node = node;
+    this.#baseUrl = baseUrl;
+    this.#streams = new Streams(node.id, node.clock);
+    this.#memory = new HttpMemory(node.clock);
+    this.#leadership = new Leadership(node);
+    this.#operators = new Operators(node, this.#leadership, this.#memory);
+    this.#status = sharedCall(() => node.status());
+    this.#followerReads = new FollowerReads(node.replica, node.clock);
+    this.#inner = http.createServer({ requestTimeout: 0 }, (request, response) => {
+      void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
+    });
+    this.#inner.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
+    const defect = (error: unknown): void =>
+      node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed');
+    this.sockets = new Sockets({
+      engine: node.engine,
+      clock: node.clock,
+      memory: this.#memory,
+      net: node.net,
+      defect,
+    });
+  }
+
+  /** Takes over a connection on which another member forwards HTTP requests. */
+  accept(connection: Connection): Successor {
+    const stream = new ConnectionStream();
+    stream.attach(connection);
+    this.#members.add(stream);
+    stream.on('error', () => {}); // 'close' follows
+    stream.on('close', () => this.#members.delete(stream));
+    this.#inner.emit('connection', stream);
+    const { received, drained, ended } = stream.handlers;
+    return { received, drained, close: ended };
+  }
+
+  close(): void {
+    this.#streams.close();
+    this.sockets.close();
+    this.#leadership.close();
+    this.#followerReads.close();
+    for (const stream of this.#members) stream.destroy();
+  }
+
+  /** Opens a WebSocket. `access` is undefined if another member has forwarded the request and checked the client. */
+  upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, access?: Access): void {
+    socket.on('error', () => {}); // 'close' follows
+    try {
+      const [database = ''] = segmentsOf(request.url ?? '/');
+      checkDatabase(database);
+      const target = (): ReturnType<Leadership['find']> => this.#leadership.find(access === undefined);
+      this.sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
+    } catch (error) {
+      refuseUpgrade(socket, failureOf(error));
+    }
+  }
+
+  /** Serves a request, or responds with an error. Never rejects. */
+  async serve(client: Omit<Exchange, 'seen'>): Promise<void> {
+    const exchange: Exchange = { ...client, seen: () => this.#followerReads.token };
+    const { request, response } = exchange;
+    try {
+      await this.#route(exchange);
+    } catch (error) {
+      if (response.destroyed) return;
+      let failure: Failure;
+      try {
+        failure = failureOf(error);
+      } catch {
+        this.#node.logger.error({ error: messageOf(error), url: request.url }, 'an HTTP request failed');
+        failure = new Failure('INTERNAL', "internal error: see the node's log", 500);
+      }
+      if (response.headersSent) response.destroy();
+      else sendFailure(exchange, failure);
+    }
+  }
+
+  async #route(exchange: Exchange): Promise<void> {
+    const { method: sent = '', url = '/' } = exchange.request;
+    // Node's HTTP code leaves out the body of a response to HEAD.
+    const method = sent === 'HEAD' ? 'GET' : sent;
+    const [first = '', ...rest] = segmentsOf(url);
+    const { engine } = this.#node;
+    const answered = rest.length === 0 ? this.#aboutNode(exchange, method, first) : undefined;
+    if (answered !== undefined) return answered;
+    checkDatabase(first);
+    switch (`${method} ${rest.join('/')}`) {
+      case 'GET v2':
+      case 'GET v3':
+        return sendText(exchange, 200, '');
+      case 'POST v1/execute':
+        return this.#hrana(exchange, first, 1, single('execute'));
+      case 'POST v1/batch':
+        return this.#hrana(exchange, first, 1, single('batch'));
+      case 'POST v2/pipeline':
+        return this.#hrana(exchange, first, 2, pipeline);
+      case 'POST v3/pipeline':
+        return this.#hrana(exchange, first, 3, pipeline);
+      case 'POST v3/cursor':
+        return this.#hrana(exchange, first, 3, cursor);
+      case 'POST query':
+        return this.#plain(exchange, first, 'query');
+      case 'POST read':
+        return this.#plain(exchange, first, 'query', true);
+      case 'POST rows':
+        return withJson(exchange, this.#memory, ({ fields, json, body }) => {
+          const here = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
+          return this.#leadership.run(exchange, { body, here, isRepeatable: () => !allowsChanges(fields) });
+        });
+      case 'POST past':
+        return withJson(exchange, this.#memory, ({ fields }) =>
+          answerPast(exchange, engine, this.#node.past, first, fields),
+        );
+      case 'POST execute':
+        return this.#plain(exchange, first, 'execute');
+      case 'POST batch':
+        return this.#plain(exchange, first, 'batch');
+      case 'GET changes':
+        return this.#changes(exchange, first);
+      case 'GET file':
+        return this.#leadership.run(exchange, {
+          ...NO_BODY,
+          here: () => sendFile(exchange, engine, databaseKey(first)),
+        });
+      case 'PUT file':
+        return this.#leadership.run(exchange, {
+          body: exchange.request,
+          here: () => receiveFile(exchange, engine, this.#memory, databaseKey(first)),
+          isRepeatable: () => false,
+        });
+      default:
+        throw new Failure('NOT_FOUND', `no route for ${sent} ${url}: see docs/reference/http-api.md`, 404);
+    }
+  }
+
+  /** Serves a node-level or cluster-level request. Returns undefined for a database request. */
+  #aboutNode(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+    const operated = this.#operators.answer(exchange, method, name);
+    if (operated !== undefined || method !== 'GET') return operated;
+    const send = async (text: string, type?: string): Promise<void> => sendText(exchange, 200, text, type);
+    switch (name) {
+      case 'health':
+        return send('ok\n');
+      case 'ready': {
+        const here = (): Promise<void> => this.#ready(exchange);
+        return this.#leadership.run(exchange, { ...NO_BODY, here, limitMs: READY_MS }).catch((error: unknown) => {
+          throw error instanceof NoHttp ? new Failure('NOT_READY', error.message, 503) : error;
+        });
+      }
+      case 'metrics':
+        return this.#node.metrics(processFigures()).then(text => send(text, 'text/plain; version=0.0.4'));
+      case 'status':
+        return this.#status().then(status => send(status, 'application/json'));
+      default:
+        return VERSIONS.includes(name) ? send('') : undefined;
+    }
+  }
+
+  /** Reports whether a write would succeed now. */
+  async #ready(exchange: Exchange): Promise<void> {
+    const { engine, clock } = this.#node;
+    const refusal = engine.writeRefusal();
+    if (refusal !== undefined) throw new Failure('NOT_READY', refusal.message, 503);
+    await new Promise<void>((resolve, reject) => {
+      const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
+      const timer = clock.setTimer(READY_MS, () => reject(late));
+      engine.whenSendable(error => {
+        timer.cancel();
+        if (error === undefined) resolve();
+        else reject(new Failure('NOT_READY', error.message, 503));
+      });
+    });
+    sendText(exchange, 200, 'ready\n');
+  }
+
+  // --- Hrana ----------------------------------------------------------------------------------------------------
+
+  /** Serves a Hrana request with its stream: a new one, one that this node has kept, or one on another node. */
+  async #hrana(exchange: Exchange, database: string, version: number, serve: typeof pipeline): Promise<void> {
+    const { isForwarded, user } = exchange;
+    const { engine, clock, id } = this.#node;
+    await withJson(exchange, this.#memory, async ({ fields, body }) => {
+      const on = (stream: HranaStream): Promise<void> =>
+        this.#withStream(exchange, stream, database, keeper => serve(exchange, stream, fields, keeper));
+      const onNew = (loss?: Loss, isLocal = false): Promise<void> => {
+        const stream = new HranaStream({
+          engine,
+          clock,
+          memory: this.#memory,
+          user,
+          database: databaseKey(database),
+          version,
+          isLocal,
+          peer: peerOf(exchange.request, isForwarded),
+        });
+        if (loss !== undefined) stream.replace(loss);
+        return on(stream);
+      };
+      const atLeader = (loss?: Loss): Promise<void> => {
+        // The lost stream had no state, so a new one can replace it.
+        const here = (): Promise<void> => onNew(loss?.state === 'none' ? undefined : loss);
+        return this.#leadership.run(exchange, { body, here, isRepeatable: () => onlyReads(fields) });
+      };
+      if ((fields['baton'] ?? undefined) === undefined) {
+        if (await this.#isServedHere(exchange, fields, () => onNew(undefined, true))) return;
+        return atLeader();
+      }
+      const baton = text(fields, 'baton');
+      const holder = holderOf(baton);
+      const address = holder === undefined ? undefined : this.#node.addressOf(holder);
+      if (holder === id || isForwarded || address === undefined) {
+        const found = await this.#streams.take(baton, database, engine.rights.state.isOn ? user : undefined);
+        if (found instanceof HranaStream) {
+          try {
+            return await on(found);
+          } catch (error) {
+            // Another node is the leader, and nothing was executed.
+            if (!(error instanceof Misdirected) || isForwarded) throw error;
+            return atLeader(found.loss);
+          }
+        }
+        // The leader cannot know that the baton was used.
+        return found.wasUsed && runsSql(fields) ? onNew(found) : atLeader(found);
+      }
+      try {
+        if (await this.#leadership.forward(exchange, address, body)) return;
+      } catch (error) {
+        if (!(error instanceof LeaderGone) || !onlyReads(fields)) throw error;
+      }
+      return atLeader(lossElsewhere(baton, `cannot reach ${address}, the node that holds the stream`, 502));
+    });
+  }
+
+  /** Calls `serve`, and then closes the stream unless `serve` has kept it for the next request. */
+  async #withStream(
+    { response }: Exchange,
+    stream: HranaStream,
+    database: string,
+    serve: (keeper: StreamKeeper) => Promise<void>,
+  ): Promise<void> {
+    let lease: Lease | undefined;
+    const gone = (): void => stream.disconnected();
+    response.once('close', gone);
+    try {
+      await serve({
+        admit: () => this.#streams.admit(stream),
+        keep: (state, interrupt = () => {}) => {
+          response.off('close', gone);
+          lease = this.#streams.keep(stream, database, state, interrupt);
+          return lease.baton;
+        },
+        turns: new Turns(this.#node.clock),
+        unread: this.#node.engine.unread,
+        // Clients append `v2/pipeline` to the base URL.
+        baseUrl: this.#baseUrl && new URL(`${encodeURIComponent(database)}/`, this.#baseUrl).href,
+      });
+    } finally {
+      response.off('close', gone);
+      if (lease === undefined) stream.close();
+      else lease.release();
+    }
+  }
+
+  /** Serves a request from the local replica, if requested and possible. Resolves with true if it was served. */
+  async #isServedHere(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
+    const { isForwarded, request } = exchange;
+    if (
+      isForwarded ||
+      !wantsLocalRead(request) ||
+      !mayReadLocally(fields) ||
+      !(await this.#followerReads.serves(request))
+    )
+      return false;
+    await new Promise<void>(resolve => this.#node.engine.whenReadable(resolve));
+    try {
+      await serve();
+      return true;
+    } catch (error) {
+      if (error instanceof Misdirected) return false;
+      throw error;
+    }
+  }
+
+  // --- Plain requests -------------------------------------------------------------------------------------------
+
+  /** A change feed comes from this node's replica, so it is never forwarded. */
+  #changes(exchange: Exchange, database: string): Promise<void> {
+    const { feeds, engine } = this.#node;
+    this.#feedClients.add(exchange);
+    return streamChanges(exchange, feeds, engine, database).finally(() => this.#feedClients.delete(exchange));
+  }
+
+  /** Disconnects the WebSockets and change feeds of clients whose token was withdrawn. */
+  closeRefused(access: Access): void {
+    this.sockets.closeRefused(access);
+    for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();
+  }
+
+  #plain(exchange: Exchange, database: string, endpoint: Endpoint, isReader = false): Promise<void> {
+    const { engine, clock } = this.#node;
+    const { response, user } = exchange;
+    return withJson(exchange, this.#memory, async ({ fields, json, body }) => {
+      const key = isReader ? undefined : keyOf(exchange.request, fields);
+      const run = async (isLocal: boolean): Promise<void> => {
+        const dialect = { storedValues: true, strictNames: true, isReader, isLocal };
+        const peer = peerOf(exchange.request, exchange.isForwarded);
+        const session = engine.open(databaseKey(database), dialect, user, peer);
+        const gone = (): void => session.disconnected();
+        response.once('close', gone);
+        try {
+          const output = Buffered.for(exchange, engine.unread);
+          const sql = new PlainSql(session, clock, json);
+          const serve = (): Promise<void> => sql[endpoint](fields, output);
+          const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new Turns(clock));
+          await (key === undefined ? serve() : once(sql, { key, fingerprint, run: serve }, output));
+          sendJson(exchange, output.writer);
+        } finally {
+          response.off('close', gone);
+          session.forget(noDatabase());
+        }
+      };
+      if (await this.#isServedHere(exchange, fields, () => run(true))) return;
+      const isRepeatable = (): boolean => isReader || key !== undefined || onlyReads(fields);
+      await this.#leadership.run(exchange, { body, here: () => run(false), isRepeatable, hasKey: key !== undefined });
+    });
+  }
+}
+
+/** Returns the decoded parts of a path. Throws Failure. */
+function segmentsOf(url: string): string[] {
+  const [path = ''] = url.split('?', 1);
+  try {
+    // The Go client always appends a slash to the URL, even if it already ends in one.
+    return path
+      .split('/')
+      .filter(part => part !== '')
+      .map(decodeURIComponent);
+  } catch {
+    throw new Failure('REQUEST_INVALID', `the path ${path} has invalid percent-encoding`);
+  }
+}
+
+/** Throws Failure if this part of the path cannot be the name of a database. */
+function checkDatabase(name: string): void {
+  if (name === '' || /^v\d(?:-protobuf)?$/.test(name)) {
+    const example = 'http://127.0.0.1:8081/app/';
+    const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;
+    throw new Failure('NO_DATABASE', message, 404);
+  }
+  const defect = nameDefect(encodeUtf8(name));
+  if (defect !== undefined) throw new Failure('NO_DATABASE', defect, 404);
+}

@@ -1,0 +1,106 @@
+/** Runs SQL of an HTTP client on the engine, and writes the result as JSON. */
+
+import type { Clock } from '../../base/host/types.ts';
+import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
+import {
+  executionRequest,
+  type Answer,
+  type ExecutionMode,
+  type Parameters,
+  type RowSource,
+  type RowStyle,
+  type Session,
+  type StatementDescription,
+} from '../../core/engine/index.ts';
+
+/** Receives the JSON of results. */
+export interface Output {
+  readonly writer: Writer;
+  /** Called after each piece of a result. Resolves when more may be written, rejects if the result cannot be sent. */
+  flush(): Promise<void> | void;
+}
+
+export interface StatementRequest {
+  readonly sql: string;
+  readonly mode: ExecutionMode;
+  readonly parameters: Parameters;
+  readonly style: RowStyle;
+  readonly compiled?: ((statement: StatementDescription) => void) | undefined;
+}
+
+export interface Effect {
+  /** Whether the statement has columns. Without columns, nothing is written to the output. */
+  readonly hasRows: boolean;
+  readonly affectedRows: number;
+  readonly lastInsertId: bigint;
+}
+
+export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
+
+/** The rows of a result are produced in pieces of about this many bytes. Other clients have their turn in between. */
+const PIECE_SIZE = 64 * 1024;
+
+/** Runs one request. Rejects with SqliteError, or with the error of `flush`. */
+export function run(session: Session, clock: Clock, request: StatementRequest, output: Output): Promise<Effect> {
+  return new Promise((resolve, reject) => {
+    const { mode, parameters, style, compiled } = request;
+    const form = { parameters, style, compiled };
+    const before = session.counters.totalChanges;
+    const effect = (hasRows: boolean): Effect => {
+      const { totalChanges, changes, lastInsertId } = session.counters;
+      return { hasRows, affectedRows: totalChanges === before ? 0 : changes, lastInsertId };
+    };
+    const answer: Answer = {
+      prepared: () => resolve(effect(false)),
+      result: () => resolve(effect(false)),
+      failed: reject,
+      rows: source => {
+        fetchRows(source, clock, output).then(
+          () => {
+            const result = effect(true);
+            source.close();
+            resolve(result);
+          },
+          (error: unknown) => {
+            source.close();
+            reject(error);
+          },
+        );
+      },
+    };
+    const text = session.text(encodeUtf8(request.sql));
+    session.execute(executionRequest(text, mode, undefined, { form }), answer);
+  });
+}
+
+/** Promise-based version of `whenSendable`. */
+export function sendable(source: Pick<RowSource, 'whenSendable'>): Promise<void> {
+  return new Promise((resolve, reject) =>
+    source.whenSendable(error => (error === undefined ? resolve() : reject(error))),
+  );
+}
+
+async function fetchRows(source: RowSource, clock: Clock, output: Output): Promise<void> {
+  const { writer } = output;
+  let isDone = false;
+  let failure: unknown = undefined;
+  const fill = (): void => {
+    try {
+      isDone = source.fill(writer, writer.offset + PIECE_SIZE);
+    } catch (error) {
+      isDone = true;
+      failure = error;
+    }
+  };
+  fill();
+  // An error must wait too, because it can be caused by data that is not committed yet.
+  await sendable(source);
+  while (!isDone) {
+    await output.flush();
+    await new Promise<void>(resolve =>
+      source.whenMore === undefined ? clock.defer(resolve) : source.whenMore(resolve),
+    );
+    fill();
+  }
+  if (failure !== undefined) throw failure;
+}

@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { UnreadAnswers, type Engine, type Session } from '../../core/engine/index.ts';
+import { nodeHost, silentLogger } from '../../base/host/index.ts';
+import type { Clock } from '../../base/host/types.ts';
+import { Writer } from '../../base/lib/bytes.ts';
+import type { Exchange } from './exchange.ts';
+import { pipeline } from './hrana/pipeline.ts';
+import { HranaStream } from './hrana/requests.ts';
+import { HttpMemory } from './memory.ts';
+import { PlainSql } from './plain/requests.ts';
+import { Turns } from './turns.ts';
+
+const COUNT = 100;
+
+test('others have their turn between two statements, or two requests, when 10 ms have passed', async () => {
+  let nowMs = 0;
+  let turns = 0;
+  const clock = {
+    monotonicMs: () => (nowMs += 10),
+    defer: (callback: () => void) => {
+      turns++;
+      callback();
+    },
+  } as Clock;
+  const unread = new UnreadAnswers(1e6, nodeHost().clock, silentLogger);
+  const stream = new HranaStream({
+    ...{ engine: {} as Engine, clock, memory: new HttpMemory(clock) },
+    ...{ database: 'app', user: 'everybody', version: 3 },
+  });
+
+  // None of these steps runs, because a condition without alternatives never holds.
+  const steps = Array.from({ length: COUNT }, () => ({ stmt: {}, condition: { type: 'or', conds: [] } }));
+  await stream.serve({ type: 'batch', batch: { steps } }, { writer: new Writer(), flush: () => {} });
+  assert.equal(turns, COUNT);
+
+  const response = { once: () => {}, writeHead: () => response, end: () => {} };
+  const exchange = { response, seen: () => undefined } as unknown as Exchange;
+  const keeper = { turns: new Turns(clock), unread, admit: () => {}, keep: () => '', baseUrl: undefined };
+  await pipeline(exchange, stream, { requests: Array(COUNT).fill({ type: 'get_autocommit' }) }, keeper);
+  assert.equal(turns, 2 * COUNT);
+
+  const counters = { totalChanges: 0, changes: 0, lastInsertId: 0n };
+  const execute: Session['execute'] = (_request, answer) => answer.result(0n, 0);
+  const session = { counters, inTransaction: true, text: () => ({}), execute } as unknown as Session;
+  const statements = Array(COUNT).fill('SELECT 1');
+  await new PlainSql(session, clock, '').batch({ statements }, { writer: new Writer(), flush: () => {} });
+  assert.equal(turns, 3 * COUNT);
+});

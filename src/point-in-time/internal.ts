@@ -1,6 +1,0 @@
-/** Exports for the command line, in addition to those of `dqlite-node/past`. */
-
-export type { EntryRow } from '../admin/index.ts';
-export { entryJson, rowJson } from './history-pages.ts';
-export { historyWindows, openEntry, type HistoryDatabases, type HistoryOptions } from './history.ts';
-export type { PastOptions } from './locate.ts';

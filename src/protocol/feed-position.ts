@@ -1,0 +1,104 @@
+/**
+ * A position in a change feed. Between two events it is a read token: the cluster id and a log index. Inside a step that
+ * is sent in parts, it also names the end of the step and the next part. It ends with the term of its last entry, if that
+ * is known. Positions are untrusted input.
+ */
+
+import { patternDefect } from '../base/lib/name-pattern.ts';
+import { formatToken, parseToken, type ReadToken } from './read-token.ts';
+
+/** A point inside a step. */
+export interface PartPosition {
+  /** Whether the step delivers the initial rows. Then the position's index is the same as `to`. */
+  readonly isInitial: boolean;
+  /** The index at which the step ends. */
+  readonly to: number;
+  /** The number of parts that the listener has received. */
+  readonly parts: number;
+  /** Identifies the listener's tables, because other tables give other parts. */
+  readonly filter: number;
+}
+
+export interface FeedPosition extends ReadToken {
+  readonly inside: PartPosition | undefined;
+  /** A cluster that was recovered from a lost quorum uses indexes again, but in other terms. */
+  readonly term: number | undefined;
+}
+
+const POSITION = /^([^._]*)(?:\.([ci])([0-9]{1,15})\.([0-9]{1,15})\.([0-9]{1,10}))?(?:_([0-9]{1,16}))?$/;
+
+/** Returns undefined for an invalid position. */
+export function parsePosition(text: string): FeedPosition | undefined {
+  const [, start = '', kind, to, parts, filter, term] = POSITION.exec(text) ?? [];
+  const token = parseToken(start);
+  const inside =
+    kind === undefined
+      ? undefined
+      : { isInitial: kind === 'i', to: Number(to), parts: Number(parts), filter: Number(filter) };
+  if (token === undefined || (inside !== undefined && inside.to < token.index)) return undefined;
+  return { ...token, inside, term: term === undefined ? undefined : Number(term) };
+}
+
+export function formatPosition(
+  clusterId: string | undefined,
+  index: number,
+  inside?: PartPosition,
+  term?: number,
+): string {
+  const step =
+    inside === undefined ? '' : `.${inside.isInitial ? 'i' : 'c'}${inside.to}.${inside.parts}.${inside.filter}`;
+  return `${formatToken(clusterId, index)}${step}${term === undefined ? '' : `_${term}`}`;
+}
+
+const MAX_TABLES = 1000;
+const MAX_NAME_LENGTH = 1000;
+
+/** What a listener asks for. */
+export interface FeedOptions {
+  readonly tables?: readonly string[] | undefined;
+  readonly after?: string | undefined;
+  readonly initial?: boolean | undefined;
+}
+
+/** Returns what is wrong with a listener's options, or undefined. */
+export function feedOptionsDefect({
+  tables,
+  after,
+  initial,
+}: { [Name in keyof FeedOptions]: unknown }): string | undefined {
+  if (tables !== undefined) {
+    const isName = (name: unknown): boolean =>
+      typeof name === 'string' && name !== '' && name.length <= MAX_NAME_LENGTH;
+    if (!Array.isArray(tables) || tables.length === 0 || tables.length > MAX_TABLES || !tables.every(isName))
+      return `"tables" must list 1 to ${MAX_TABLES} table names: omit it to receive all tables`;
+  }
+  if (after !== undefined && (typeof after !== 'string' || parsePosition(after) === undefined)) {
+    const given = typeof after === 'string' ? JSON.stringify(after.slice(0, 100)) : `a value of type ${typeof after}`;
+    return `"after" must be the position of an earlier event or a read token, not ${given}`;
+  }
+  return initial === undefined || typeof initial === 'boolean' ? undefined : '"initial" must be true or false';
+}
+
+/** What a subscriber to the names of changed databases asks for. */
+export interface DatabaseWatchOptions {
+  readonly match: string;
+  readonly after?: string | undefined;
+}
+
+/** The databases that have changed since the previous event. A name can be reported again without another change. */
+export interface DatabaseChanges {
+  /** The databases that were written to or created. */
+  readonly changed: readonly string[];
+  readonly deleted: readonly string[];
+  /** If true, `changed` lists all matching databases, and any other one has been deleted or is not readable. */
+  readonly reset: boolean;
+  /** Pass it as `after` to continue after this event. It is also a read token. */
+  readonly position: string;
+}
+
+/** Returns what is wrong with such a subscriber's options, or undefined. */
+export function databaseWatchDefect({ match, after, ...others }: DatabaseWatchOptions): string | undefined {
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) return `unknown option ${JSON.stringify(unknown.slice(0, 100))}`;
+  return patternDefect(match) ?? feedOptionsDefect({ after });
+}

@@ -1,0 +1,15 @@
+export { Arbiter, type Assignment } from './arbiter.ts';
+export { epochText, isApplicationName, parseEpoch, type Epoch } from '../../base/lib/epoch.ts';
+export {
+  readLeaseRequest,
+  withinLimits,
+  type ApplicationStatus,
+  type Concern,
+  type LeaseAnswer,
+  type LeaseRequest,
+  type MachineSetup,
+  type MachineState,
+  type MachineStatus,
+  type Renewal,
+} from './messages.ts';
+export { leaseTimes, type LeaseTimes } from './times.ts';

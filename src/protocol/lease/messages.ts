@@ -1,0 +1,158 @@
+/** The JSON in a LEASE request and in its response (wire spec section 3.41). */
+
+import { isApplicationName } from '../../base/lib/epoch.ts';
+
+/**
+ * What a supervisor is doing. Only a machine in `standby` can get the lease. `running`: the application accepts
+ * connections. `backoff`: it has failed on this machine recently, or the machine has an obstacle.
+ * `leaving`: the supervisor is shutting down.
+ */
+export type MachineState = 'standby' | 'starting' | 'running' | 'stopping' | 'backoff' | 'leaving';
+
+const STATES: readonly MachineState[] = ['standby', 'starting', 'running', 'stopping', 'backoff', 'leaving'];
+
+export interface MachineStatus {
+  /** The address of the machine's node. */
+  readonly address: string;
+  readonly state: MachineState;
+  /** The address at which other machines reach its `--listen` port. */
+  readonly listen?: string | undefined;
+  /** Why the application last failed on this machine. */
+  readonly failure?: string | undefined;
+  /** The version of the application that runs on this machine, or that would start there. Missing if it is unknown. */
+  readonly version?: string | undefined;
+  /** A digest of the machine's `--replicate-files`. Missing without that option. */
+  readonly files?: string | undefined;
+  /** Missing if the supervisor is older than version 0.8.0. */
+  readonly setup?: MachineSetup | undefined;
+  /** What endangers the application's data, or keeps it from running on this machine. Missing if there is nothing. */
+  readonly concerns?: readonly Concern[] | undefined;
+}
+
+/** Digests of how a machine runs the application. Setups match if `paths` and `command` are equal at one position. */
+export interface MachineSetup {
+  /** The database names of `--replicate`, and their exceptions in `--local`. */
+  readonly databases: string;
+  /** The working directory and the replicated paths: absolute, and relative to that directory. */
+  readonly paths: readonly string[];
+  /** The application's command, in the same two forms. */
+  readonly command: readonly string[];
+  /** Whether the application has run with these paths and this command, and has opened no unlisted database. */
+  readonly isVerified: boolean;
+}
+
+export interface Concern {
+  /** An `obstacle` is a problem that also keeps the application from running on the machine. */
+  readonly severity: 'warning' | 'problem' | 'obstacle';
+  readonly message: string;
+}
+
+/** An application that `dqlite-node run` supervises, as the leader sees it. */
+export interface ApplicationStatus {
+  readonly name: string;
+  /** Whether it runs on all machines. The lease then only permits a start. */
+  readonly isEverywhere: boolean;
+  readonly epoch: number;
+  /** The address of the node whose machine holds the lease. */
+  readonly active?: string | undefined;
+  /** The machine that an operator has chosen as the next holder. */
+  readonly movingTo?: string | undefined;
+  /** Why the leader grants no lease. */
+  readonly obstacle?: string | undefined;
+  /** The machines whose supervisors have reported recently. */
+  readonly machines: readonly MachineStatus[];
+}
+
+/** The periodic report of a supervisor. It renews the lease if the supervisor holds it. */
+export interface Renewal extends MachineStatus {
+  readonly kind: 'renew';
+  readonly application: string;
+  /** A random id of the supervisor's process. A restarted supervisor does not inherit the lease. */
+  readonly supervisor: string;
+  readonly isEverywhere: boolean;
+  /** The supervisor has released all epochs up to this one. */
+  readonly released: number;
+  /** Whether it wants the next epoch too, instead of giving another machine its turn. */
+  readonly stays: boolean;
+}
+
+interface Move {
+  readonly kind: 'move';
+  /** May be omitted if there is only one. */
+  readonly application?: string | undefined;
+  readonly address: string;
+}
+
+export type LeaseRequest = Renewal | Move;
+
+export interface LeaseAnswer extends ApplicationStatus {
+  /** Whether the supervisor that sent the request holds `epoch`. */
+  readonly isHolder: boolean;
+}
+
+const MAX_TEXT_LENGTH = 500;
+const MAX_MESSAGE_LENGTH = 2000;
+const MAX_CONCERNS = 10;
+const MAX_DIGESTS = 4;
+
+const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
+
+type Texts = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
+
+/** Shortens the texts of a report, so that the leader accepts it. */
+export const withinLimits = ({ failure, version, concerns = [] }: Texts): Texts => ({
+  version: version && oneLine(version, MAX_TEXT_LENGTH),
+  failure: failure && oneLine(failure, MAX_TEXT_LENGTH),
+  concerns:
+    concerns.length === 0
+      ? undefined
+      : concerns
+          .slice(0, MAX_CONCERNS)
+          .map(({ severity, message }) => ({ severity, message: oneLine(message, MAX_MESSAGE_LENGTH) })),
+});
+
+const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
+  typeof value === 'string' && value !== '' && value.length <= length && !/\p{Cc}/u.test(value);
+/** A later version may add severities. They count as problems. */
+const isConcern = (value: Partial<Concern> | null): boolean =>
+  isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
+const isFlag = (value: unknown): boolean => typeof value === 'boolean';
+const isDigests = (value: unknown): boolean =>
+  Array.isArray(value) && value.length <= MAX_DIGESTS && value.every(digest => isText(digest));
+const isSetup = (value: Partial<MachineSetup> | null): boolean =>
+  isText(value?.databases) && isDigests(value?.paths) && isDigests(value?.command) && isFlag(value?.isVerified);
+const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
+
+const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (value: unknown) => boolean>>>> = {
+  move: { application: isOptionalText, address: isText },
+  renew: {
+    application: isApplicationName,
+    address: isText,
+    supervisor: isText,
+    state: value => STATES.includes(value as MachineState),
+    listen: isOptionalText,
+    failure: isOptionalText,
+    version: isOptionalText,
+    files: isOptionalText,
+    setup: value => value === undefined || isSetup(value),
+    concerns: value =>
+      value === undefined || (Array.isArray(value) && value.length <= MAX_CONCERNS && value.every(isConcern)),
+    isEverywhere: isFlag,
+    released: Number.isSafeInteger,
+    stays: isFlag,
+  },
+};
+
+/** Validates a request and drops unknown fields. Throws Error. */
+export function readLeaseRequest(value: unknown): LeaseRequest {
+  const given = (value ?? {}) as Readonly<Record<string, unknown>>;
+  const { kind } = given;
+  if (kind !== 'renew' && kind !== 'move') throw new Error('"kind" must be "renew" or "move"');
+  const request: Record<string, unknown> = { kind };
+  for (const [name, isValid] of Object.entries(FIELDS[kind])) {
+    if (!isValid(given[name])) throw new Error(`"${name}" is missing or invalid`);
+    if (!['concerns', 'version', 'files', 'setup'].includes(name) || given[name] !== undefined)
+      request[name] = given[name];
+  }
+  return request as unknown as LeaseRequest;
+}

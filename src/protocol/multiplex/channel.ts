@@ -1,0 +1,175 @@
+/**
+ * One connection on a multiplexed socket, with credit-based flow control in both directions. A paused channel withholds
+ * credit instead of pausing the socket, so up to one window of bytes may still arrive.
+ */
+
+import type { Connection, ConnectionHandlers } from '../../base/host/types.ts';
+import { ByteQueue } from '../../base/lib/byte-queue.ts';
+import { smallBytes } from '../../base/lib/small-bytes.ts';
+import { frameType, MAX_PAYLOAD_BYTES, MAX_WINDOW_BYTES } from './frames.ts';
+
+/** What a channel needs from its multiplexer. */
+export interface Carrier {
+  readonly socket: Connection;
+  /** Whether the socket has room, and no other channel is waiting for it. */
+  readonly isFree: boolean;
+  /** Returns false if the socket still needs the payload's memory. */
+  writeData(id: number, payload: Uint8Array): boolean;
+  writeControl(type: number, id: number, value: number): void;
+  /** Queues the channel for a call of `takeTurn`. */
+  schedule(channel: Channel): void;
+  /** Closes the channel, and notifies the other end. */
+  remove(channel: Channel): void;
+}
+
+/** Unsent bytes up to this size are copied, so that the sender can keep its buffer. */
+const MAX_COPIED_BYTES = 2 * MAX_PAYLOAD_BYTES;
+
+export class Channel implements Connection {
+  readonly id: number;
+  readonly peer: string;
+  readonly kind: Connection['kind'];
+  readonly client: string | undefined;
+  readonly defect: string | undefined;
+  readonly #carrier: Carrier;
+  readonly #windowBytes: number;
+  readonly #handlers: ConnectionHandlers;
+  readonly #unsent = new ByteQueue();
+  /** The number of bytes that this end may still send. */
+  #credit: number;
+  /** The number of bytes that the other end may still send. */
+  #granted: number;
+  #isPaused = false;
+  #state: 'open' | 'ending' | 'closed' = 'open';
+
+  /** `windowBytes` and `credit` are the initial credit of the other end and of this end. */
+  constructor(
+    carrier: Carrier,
+    id: number,
+    { windowBytes, credit }: { readonly windowBytes: number; readonly credit: number },
+    attach: (channel: Channel) => ConnectionHandlers,
+  ) {
+    const { peer, kind, client, defect } = carrier.socket;
+    this.id = id;
+    this.peer = peer;
+    this.kind = kind;
+    this.client = client;
+    this.defect = defect;
+    this.#carrier = carrier;
+    this.#windowBytes = this.#granted = windowBytes;
+    this.#credit = credit;
+    this.#handlers = attach(this);
+  }
+
+  /** Bytes that wait for credit or for room in the socket. */
+  get pendingBytes(): number {
+    return this.#unsent.size;
+  }
+
+  /** If this returns false, the caller must give up the memory: the socket may still need it after `drained`. */
+  send(bytes: Uint8Array): boolean {
+    if (this.#state !== 'open') return true;
+    const carrier = this.#carrier;
+    let isReusable = true;
+    let offset = 0;
+    while (offset < bytes.length && this.#unsent.size === 0 && this.#credit > 0 && carrier.isFree) {
+      const size = Math.min(bytes.length - offset, this.#credit, MAX_PAYLOAD_BYTES);
+      const payload = size === bytes.length ? bytes : bytes.subarray(offset, offset + size);
+      this.#credit -= size;
+      offset += size;
+      if (!carrier.writeData(this.id, payload)) isReusable = false;
+    }
+    return offset === bytes.length ? isReusable : this.#queue(bytes.subarray(offset)) && isReusable;
+  }
+
+  /** Returns whether the bytes were copied. */
+  #queue(bytes: Uint8Array): boolean {
+    const isCopied = bytes.length <= MAX_COPIED_BYTES;
+    const kept = isCopied ? smallBytes(bytes.length) : bytes;
+    if (isCopied) kept.set(bytes);
+    this.#unsent.push(kept);
+    if (this.#credit > 0) this.#carrier.schedule(this);
+    return isCopied;
+  }
+
+  pause(): void {
+    this.#isPaused = true;
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    this.#replenish();
+  }
+
+  /** Widens the window for a large message, of which `size` bytes are still missing. */
+  expect(size: number): void {
+    if (this.#granted < Math.min(size, MAX_WINDOW_BYTES / 2)) this.#grant(Math.min(size, MAX_WINDOW_BYTES));
+  }
+
+  end(): void {
+    if (this.#state !== 'open') return;
+    this.#state = 'ending';
+    if (this.#unsent.size === 0) this.destroy();
+  }
+
+  destroy(): void {
+    if (this.#state === 'closed') return;
+    this.#discard();
+    this.#carrier.remove(this);
+  }
+
+  #replenish(): void {
+    if (this.#granted <= this.#windowBytes / 2) this.#grant(this.#windowBytes);
+  }
+
+  #grant(total: number): void {
+    if (this.#isPaused || this.#state === 'closed') return;
+    this.#carrier.writeControl(frameType.credit, this.id, total - this.#granted);
+    this.#granted = total;
+  }
+
+  #discard(): void {
+    this.#state = 'closed';
+    this.#unsent.skip(this.#unsent.size);
+  }
+
+  // --- Called by the multiplexer --------------------------------------------------------------------------------
+
+  /** Whether the other end has enough credit for a frame of this size. */
+  mayReceive(size: number): boolean {
+    return size <= this.#granted;
+  }
+
+  receive(bytes: Uint8Array): void {
+    this.#granted -= bytes.length;
+    this.#handlers.received(bytes);
+    this.#replenish();
+  }
+
+  /** Returns false if the credit would exceed the maximum window. */
+  addCredit(size: number): boolean {
+    this.#credit += size;
+    if (this.#unsent.size > 0) this.#carrier.schedule(this);
+    return this.#credit <= MAX_WINDOW_BYTES;
+  }
+
+  /** Sends one frame of the unsent bytes. */
+  takeTurn(): void {
+    const payload = this.#unsent.takeSome(Math.min(this.#credit, MAX_PAYLOAD_BYTES));
+    if (payload === undefined) return;
+    this.#credit -= payload.length;
+    this.#carrier.writeData(this.id, payload);
+    if (this.#unsent.size > 0) {
+      if (this.#credit > 0) this.#carrier.schedule(this);
+    } else if (this.#state === 'ending') {
+      this.destroy();
+    } else {
+      this.#handlers.drained();
+    }
+  }
+
+  closed(error: Error | undefined): void {
+    this.#discard();
+    this.#handlers.closed(error);
+  }
+}

@@ -1,0 +1,86 @@
+/** The frames of a multiplexed socket (wire spec section 3.34). Only DATA has a payload. */
+
+import { uint32At } from '../../base/lib/bytes.ts';
+import { smallBytes } from '../../base/lib/small-bytes.ts';
+
+export const frameType = { data: 0, open: 1, close: 2, credit: 3 } as const;
+
+export const HEADER_BYTES = 8;
+export const MAX_PAYLOAD_BYTES: number = 64 * 1024;
+export const MAX_CHANNEL_ID = 0xffff_ffff;
+/** The credit with which a client starts on each channel. It is small because a server has many channels. */
+export const REQUEST_WINDOW_BYTES: number = 128 * 1024;
+/** The credit with which a server starts on each channel, and the most that either side may have. */
+export const MAX_WINDOW_BYTES: number = 1024 * 1024;
+
+/** A payload is copied if a view of it would keep a chunk alive that is this many times larger. */
+const MAX_WASTE = 4;
+/** Chunks up to this size share their memory with other chunks anyway. */
+const SMALL_CHUNK_BYTES = 4096;
+
+/** `value`: the payload size of DATA, or the amount of CREDIT, in bytes. */
+export function encodeHeader(header: Uint8Array, type: number, id: number, value: number): void {
+  header[0] = id;
+  header[1] = id >>> 8;
+  header[2] = id >>> 16;
+  header[3] = id >>> 24;
+  header[4] = value;
+  header[5] = value >>> 8;
+  header[6] = value >>> 16;
+  header[7] = type;
+}
+
+export interface FrameHandler {
+  /** Handles a header. Returns false to stop reading. */
+  frame(type: number, id: number, value: number): boolean;
+  /** Handles the next part of a DATA frame's payload. */
+  payload(id: number, bytes: Uint8Array): void;
+}
+
+/** Passes payloads on as they arrive, so it never buffers more than a header. */
+export class FrameReader {
+  readonly #handler: FrameHandler;
+  readonly #header = new Uint8Array(HEADER_BYTES);
+  #headerBytes = 0;
+  #id = 0;
+  #missingBytes = 0;
+
+  constructor(handler: FrameHandler) {
+    this.#handler = handler;
+  }
+
+  read(chunk: Uint8Array): void {
+    for (let offset = 0; offset < chunk.length;) {
+      if (this.#missingBytes > 0) {
+        const size = Math.min(this.#missingBytes, chunk.length - offset);
+        this.#missingBytes -= size;
+        this.#handler.payload(this.#id, partOf(chunk, offset, size));
+        offset += size;
+      } else if (this.#headerBytes === 0 && chunk.length - offset >= HEADER_BYTES) {
+        if (!this.#begin(chunk, offset)) return;
+        offset += HEADER_BYTES;
+      } else {
+        this.#header[this.#headerBytes] = chunk[offset++]!;
+        this.#headerBytes = (this.#headerBytes + 1) % HEADER_BYTES;
+        if (this.#headerBytes === 0 && !this.#begin(this.#header, 0)) return;
+      }
+    }
+  }
+
+  #begin(bytes: Uint8Array, offset: number): boolean {
+    const type = bytes[offset + 7]!;
+    const value = uint32At(bytes, offset + 4) & 0xff_ffff;
+    this.#id = uint32At(bytes, offset);
+    if (type === frameType.data) this.#missingBytes = value;
+    return this.#handler.frame(type, this.#id, value);
+  }
+}
+
+/** Receivers account only for the bytes that they get, so a small part must not keep a large chunk in memory. */
+function partOf(chunk: Uint8Array, offset: number, size: number): Uint8Array {
+  const part = chunk.subarray(offset, offset + size);
+  if (chunk.length <= SMALL_CHUNK_BYTES || size * MAX_WASTE >= chunk.length) return part;
+  const copy = smallBytes(size);
+  copy.set(part);
+  return copy;
+}

@@ -1,0 +1,211 @@
+/**
+ * One end of a multiplexed socket. Frames go straight to the socket, which combines the writes of one event loop turn.
+ * While the socket is full, channels take turns, one frame at a time.
+ */
+
+import type { Clock, Connection, ConnectionHandlers } from '../../base/host/types.ts';
+import { assert } from '../../base/lib/assert.ts';
+import { Channel, type Carrier } from './channel.ts';
+import {
+  encodeHeader,
+  FrameReader,
+  frameType,
+  HEADER_BYTES,
+  MAX_CHANNEL_ID,
+  MAX_PAYLOAD_BYTES,
+  MAX_WINDOW_BYTES,
+  REQUEST_WINDOW_BYTES,
+  type FrameHandler,
+} from './frames.ts';
+
+/** No DATA is written while the socket has this many unsent bytes, so that other channels can get ahead of the rest. */
+const FULL_BYTES = 256 * 1024;
+/** Control frames are written even to a full socket. This limit stops a peer that provokes them without reading. */
+const MAX_PENDING_BYTES = 2 * FULL_BYTES;
+
+const CLIENT_WINDOWS = { windowBytes: MAX_WINDOW_BYTES, credit: REQUEST_WINDOW_BYTES };
+const SERVER_WINDOWS = { windowBytes: REQUEST_WINDOW_BYTES, credit: MAX_WINDOW_BYTES };
+
+export interface ChannelServer {
+  /** If this returns false, a new channel is closed at once, so that a flood of them takes no memory. */
+  mayAccept(): boolean;
+  accept(channel: Channel): ConnectionHandlers;
+  /** Called before the socket is closed because the client has violated the protocol. */
+  complain(reason: string): void;
+}
+
+export class Multiplexer implements Carrier, FrameHandler {
+  readonly socket: Connection;
+  readonly #clock: Clock;
+  readonly #server: ChannelServer | undefined;
+  readonly #reader = new FrameReader(this);
+  readonly #channels = new Map<number, Channel>();
+  /** The channels that have unsent bytes and credit, in the order of their turns. */
+  readonly #waiting = new Set<Channel>();
+  #header = new Uint8Array(HEADER_BYTES);
+  #lastId = 0;
+  #isClosed = false;
+  /** The number of frames being read or written. Meanwhile, an in-process stream can deliver bytes synchronously. */
+  #depth = 0;
+  /** The number of such deliveries that wait for the next turn. */
+  #postponed = 0;
+
+  /** Without `server`, this is the client's end. It opens the channels, and closes the socket with the last one. */
+  constructor(socket: Connection, clock: Clock, server?: ChannelServer) {
+    this.socket = socket;
+    this.#clock = clock;
+    this.#server = server;
+  }
+
+  get canOpen(): boolean {
+    return !this.#isClosed && this.#lastId < MAX_CHANNEL_ID;
+  }
+
+  open(handlers: ConnectionHandlers): Connection {
+    assert(this.canOpen, 'the socket can carry another channel');
+    const id = ++this.#lastId;
+    const channel = new Channel(this, id, CLIENT_WINDOWS, () => handlers);
+    this.#channels.set(id, channel);
+    this.writeControl(frameType.open, id, 0);
+    return channel;
+  }
+
+  // --- Socket events --------------------------------------------------------------------------------------------
+
+  received(bytes: Uint8Array): void {
+    if (this.#depth === 0 && this.#postponed === 0) return this.#read(bytes);
+    this.#postponed++;
+    this.#clock.defer(() => {
+      this.#postponed--;
+      this.#read(bytes);
+    });
+  }
+
+  #read(bytes: Uint8Array): void {
+    if (this.#isClosed) return;
+    this.#depth++;
+    try {
+      this.#reader.read(bytes);
+    } finally {
+      this.#depth--;
+    }
+    if (this.#waiting.size > 0) this.drained();
+  }
+
+  drained(): void {
+    for (const channel of this.#waiting) {
+      if (this.#isClosed || this.socket.pendingBytes >= FULL_BYTES) return;
+      this.#waiting.delete(channel);
+      channel.takeTurn();
+    }
+  }
+
+  /** Closes the socket and all its channels. */
+  close(error?: Error): void {
+    this.#closeSocket();
+    for (const channel of this.#channels.values()) this.#drop(channel, error);
+  }
+
+  #closeSocket(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.socket.destroy();
+  }
+
+  // --- Incoming frames ------------------------------------------------------------------------------------------
+
+  frame(type: number, id: number, value: number): boolean {
+    if (this.#isClosed) return false;
+    const violation = this.#handle(type, id, value);
+    if (violation === undefined) return true;
+    const reason = `invalid frame for channel ${id}: ${violation}`;
+    this.#server?.complain(reason);
+    this.close(new Error(reason));
+    return false;
+  }
+
+  /** Returns how the frame violates the protocol, if it does. */
+  #handle(type: number, id: number, value: number): string | undefined {
+    if (type > frameType.credit) return `unknown type ${type}`;
+    const hasValue = type === frameType.data || type === frameType.credit;
+    if (hasValue !== value > 0) return `type ${type} cannot have the value ${value}`;
+    if (type === frameType.open) return this.#accept(id);
+    if (id === 0 || id > this.#lastId) return 'the channel was never opened';
+    // Frames for a closed channel are ignored: they may have been sent before its CLOSE arrived.
+    const channel = this.#channels.get(id);
+    if (type === frameType.data) {
+      if (value > MAX_PAYLOAD_BYTES) return `${value} bytes exceed the frame size limit`;
+      if (channel?.mayReceive(value) === false) return `${value} bytes exceed the sender's credit`;
+    } else if (type === frameType.credit) {
+      if (channel?.addCredit(value) === false) return 'the credit exceeds the maximum window';
+    } else if (channel !== undefined) {
+      this.#drop(channel, undefined);
+    }
+    return undefined;
+  }
+
+  #accept(id: number): string | undefined {
+    const server = this.#server;
+    if (server === undefined) return 'only clients can open channels';
+    if (id !== this.#lastId + 1) return `the next channel must be ${this.#lastId + 1}`;
+    this.#lastId = id;
+    if (server.mayAccept())
+      this.#channels.set(id, new Channel(this, id, SERVER_WINDOWS, opened => server.accept(opened)));
+    else this.writeControl(frameType.close, id, 0);
+    return undefined;
+  }
+
+  payload(id: number, bytes: Uint8Array): void {
+    this.#channels.get(id)?.receive(bytes);
+  }
+
+  #drop(channel: Channel, error: Error | undefined): void {
+    this.#forget(channel);
+    channel.closed(error);
+  }
+
+  #forget(channel: Channel): void {
+    this.#channels.delete(channel.id);
+    this.#waiting.delete(channel);
+    if (this.#server === undefined && this.#channels.size === 0) this.#closeSocket();
+  }
+
+  // --- Called by channels ---------------------------------------------------------------------------------------
+
+  get isFree(): boolean {
+    return this.#waiting.size === 0 && this.socket.pendingBytes < FULL_BYTES;
+  }
+
+  writeData(id: number, payload: Uint8Array): boolean {
+    if (this.#isClosed) return true;
+    this.#depth++;
+    this.#writeHeader(frameType.data, id, payload.length);
+    const isReusable = this.socket.send(payload);
+    this.#depth--;
+    return isReusable;
+  }
+
+  writeControl(type: number, id: number, value: number): void {
+    // The socket's `closed` event then closes the channels.
+    if (this.socket.pendingBytes > MAX_PENDING_BYTES) this.#closeSocket();
+    if (this.#isClosed) return;
+    this.#depth++;
+    this.#writeHeader(type, id, value);
+    this.#depth--;
+  }
+
+  #writeHeader(type: number, id: number, value: number): void {
+    encodeHeader(this.#header, type, id, value);
+    if (!this.socket.send(this.#header)) this.#header = new Uint8Array(HEADER_BYTES);
+  }
+
+  schedule(channel: Channel): void {
+    this.#waiting.add(channel);
+  }
+
+  remove(channel: Channel): void {
+    this.writeControl(frameType.close, channel.id, 0);
+    this.#forget(channel);
+    this.#clock.defer(() => channel.closed(undefined));
+  }
+}

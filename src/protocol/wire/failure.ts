@@ -1,0 +1,34 @@
+/**
+ * Decodes FAILURE messages (wire spec sections 4.2 and 4.3). Usually the body has a code and a message. But if a query
+ * fails after its first row, C servers put code and message behind the rows that they have already written. So the body
+ * is read from its end. Only the last word of the message has a NUL, so the message begins after the last NUL before
+ * that word. The word before the message is the code, whose highest byte is always 0.
+ */
+
+import { DecodeError, Reader, WORD_SIZE, decodeUtf8, pad8, textLength } from '../../base/lib/bytes.ts';
+
+export interface Failure {
+  readonly code: number;
+  readonly message: string;
+  /**
+   * Rows that the statement changed before its error stay changed. Only servers that have granted the feature state
+   * this.
+   */
+  readonly keptRows?: true;
+}
+
+/** The schema of a FAILURE for a statement that has changed rows which stay. */
+export const KEPT_ROWS_SCHEMA = 1;
+
+/** Throws `DecodeError` if the body does not end with a code and a text. */
+export function decodeFailure(body: Uint8Array, schema = 0): Failure {
+  const lastWord = body.length - WORD_SIZE;
+  const length = lastWord < 0 ? -1 : textLength(body, lastWord, body.length);
+  if (length === -1) throw new DecodeError('failure response without a message', Math.max(0, lastWord));
+  const nul = lastWord === 0 ? -1 : body.lastIndexOf(0, lastWord - 1);
+  if (nul === -1) throw new DecodeError('failure response without a code', 0);
+  const start = pad8(nul + 1);
+  const code = new Reader(body, start - WORD_SIZE).safeUint64('failure code');
+  const message = decodeUtf8(body.subarray(start, lastWord + length));
+  return schema === KEPT_ROWS_SCHEMA ? { code, message, keptRows: true } : { code, message };
+}

@@ -1,0 +1,203 @@
+/**
+ * The types of fields in messages, each with its JavaScript type, decoder and encoder (wire spec sections 2, 3.0 and
+ * 4.1). `requests.ts` and `responses.ts` list the fields of each message, and `messages.ts` makes codecs from these
+ * lists. Decoders throw `DecodeError`. Encoders throw `DqliteError` USAGE if a text has a NUL.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { type Reader, type Writer, decodeHex, encodeHex, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { ParameterTuple } from './parameters.ts';
+import { writeText } from './text.ts';
+
+export interface ServerAddress {
+  readonly id: bigint;
+  readonly address: string;
+}
+
+export interface ServerInfo extends ServerAddress {
+  /** One of `clientRole`, unless the server violates the protocol. */
+  readonly role: number;
+}
+
+export interface DumpedFile {
+  readonly name: Uint8Array;
+  /** A database or a WAL file. Its size is a multiple of 8. */
+  readonly content: Uint8Array;
+}
+
+export interface FieldTypes {
+  uint32: number;
+  uint64: bigint;
+  int64: bigint;
+  /** 64 bits for a number that is always small: a database id, a code, a count or a format. */
+  word: number;
+  /** A word at the end of the body, which may be missing. */
+  optionalWord: number | undefined;
+  /**
+   * The identity of a cluster, as 32 hexadecimal digits. In the message it has 16 bytes at the end, which may be
+   * missing.
+   */
+  clusterId: string | undefined;
+  /** A text that is decoded: an address or a message. */
+  text: string;
+  /** A text that stays as bytes, whatever its encoding is: SQL or a name. */
+  textBytes: Uint8Array;
+  parameters: ParameterTuple;
+  /** The schema from the message's header, for messages whose sender chooses it. */
+  schema: number;
+  /** A word that only schema 1 of the message has. */
+  schema1Word: number | undefined;
+  servers: readonly ServerInfo[];
+  serversV0: readonly ServerAddress[];
+  files: readonly DumpedFile[];
+  /** The rest of the body as bytes. */
+  rest: Uint8Array;
+  /** Zeros in the message, which the JavaScript type does not have. */
+  unused32: undefined;
+  unused64: undefined;
+}
+
+export interface FieldCodec<T> {
+  /** `name` is for error messages. The result may refer to the reader's bytes. */
+  decode(reader: Reader, name: string, schema: number): T;
+  encode(writer: Writer, value: T): void;
+  /** Returns the schema that a value needs. Only fields whose encoding depends on the schema have this function. */
+  schemaOf?(value: T): number;
+}
+
+/** Numbers above 2^53 are rounded. That does no harm: no valid number is so large. */
+function decodeWord(reader: Reader, name: string): number {
+  const low = reader.uint32(name);
+  return low + reader.uint32(name) * 2 ** 32;
+}
+
+function encodeWord(writer: Writer, value: number): void {
+  assert(Number.isSafeInteger(value) && value >= 0, 'a word is a non-negative safe integer');
+  writer.safeUint64(value);
+}
+
+const CLUSTER_ID_SIZE = 16;
+
+function encodeText(writer: Writer, value: string): void {
+  writeText(writer, encodeUtf8(value));
+}
+
+/** The count may be wrong, so memory is allocated only for items that exist. */
+function decodeList<T>(reader: Reader, name: string, decodeItem: () => T): T[] {
+  const count = decodeWord(reader, name);
+  const items: T[] = [];
+  while (items.length < count) items.push(decodeItem());
+  return items;
+}
+
+export const fieldCodecs: { readonly [Name in keyof FieldTypes]: FieldCodec<FieldTypes[Name]> } = {
+  uint32: {
+    decode: (reader, name) => reader.uint32(name),
+    encode: (writer, value) => writer.uint32(value),
+  },
+  uint64: {
+    decode: (reader, name) => reader.uint64(name),
+    encode: (writer, value) => writer.uint64(value),
+  },
+  int64: {
+    decode: (reader, name) => reader.int64(name),
+    encode: (writer, value) => writer.int64(value),
+  },
+  word: {
+    decode: decodeWord,
+    encode: encodeWord,
+  },
+  optionalWord: {
+    decode: (reader, name) => (reader.remaining === 0 ? undefined : decodeWord(reader, name)),
+    encode: (writer, value) => {
+      if (value !== undefined) encodeWord(writer, value);
+    },
+  },
+  clusterId: {
+    decode: (reader, name) =>
+      reader.remaining < CLUSTER_ID_SIZE ? undefined : encodeHex(reader.slice(CLUSTER_ID_SIZE, name)),
+    encode: (writer, value) => {
+      if (value !== undefined) writer.raw(decodeHex(value));
+    },
+  },
+  text: {
+    decode: (reader, name) => reader.text(name),
+    encode: encodeText,
+  },
+  textBytes: {
+    decode: (reader, name) => reader.textBytes(name),
+    encode: writeText,
+  },
+  parameters: {
+    decode: (reader, _name, schema) => ParameterTuple.decode(reader, schema),
+    encode: (writer, value) => value.encode(writer),
+    schemaOf: value => value.schema,
+  },
+  schema: {
+    decode: (_reader, _name, schema) => schema,
+    encode: () => {},
+    schemaOf: value => value,
+  },
+  schema1Word: {
+    decode: (reader, name, schema) => (schema === 0 ? undefined : decodeWord(reader, name)),
+    encode: (writer, value) => {
+      if (value !== undefined) encodeWord(writer, value);
+    },
+    schemaOf: value => (value === undefined ? 0 : 1),
+  },
+  servers: {
+    decode: (reader, name) =>
+      decodeList(reader, name, () => ({
+        id: reader.uint64('server id'),
+        address: reader.text('server address'),
+        role: decodeWord(reader, 'server role'),
+      })),
+    encode: (writer, servers) => {
+      writer.safeUint64(servers.length);
+      for (const { id, address, role } of servers) {
+        writer.uint64(id);
+        encodeText(writer, address);
+        encodeWord(writer, role);
+      }
+    },
+  },
+  serversV0: {
+    decode: (reader, name) =>
+      decodeList(reader, name, () => ({ id: reader.uint64('server id'), address: reader.text('server address') })),
+    encode: (writer, servers) => {
+      writer.safeUint64(servers.length);
+      for (const { id, address } of servers) {
+        writer.uint64(id);
+        encodeText(writer, address);
+      }
+    },
+  },
+  files: {
+    decode: (reader, name) =>
+      decodeList(reader, name, () => ({
+        name: reader.textBytes('file name'),
+        content: reader.slice(reader.safeUint64('file size'), 'file content'),
+      })),
+    encode: (writer, files) => {
+      writer.safeUint64(files.length);
+      for (const { name, content } of files) {
+        assert(content.length % 8 === 0, 'the size of a dumped file is a multiple of 8');
+        writeText(writer, name);
+        writer.safeUint64(content.length);
+        writer.raw(content);
+      }
+    },
+  },
+  rest: {
+    decode: (reader, name) => reader.slice(reader.remaining, name),
+    encode: (writer, value) => writer.raw(value),
+  },
+  unused32: {
+    decode: (reader, name) => void reader.skip(4, name),
+    encode: writer => writer.zeros(4),
+  },
+  unused64: {
+    decode: (reader, name) => void reader.skip(8, name),
+    encode: writer => writer.zeros(8),
+  },
+};

@@ -1,0 +1,147 @@
+/**
+ * Messages in a stream of bytes (wire spec sections 1.2 and 1.4): a header of 8 bytes with body size, type and schema,
+ * and the body. `FrameParser` splits a stream into messages. `beginMessage` and `endMessage` write the header of a
+ * message.
+ */
+
+import { assert } from '../../base/lib/assert.ts';
+import { Reader, WORD_SIZE, type Writer } from '../../base/lib/bytes.ts';
+import { ByteQueue } from '../../base/lib/byte-queue.ts';
+import { transactionStatusOf, type TransactionStatus } from './transaction-status.ts';
+
+const HEADER_SIZE = WORD_SIZE;
+
+/** The header has 32 bits for the number of words. */
+export const MAX_BODY_WORDS = 0xffffffff;
+
+export interface FrameHeader {
+  readonly type: number;
+  readonly schema: number;
+  /** The size in bytes, a multiple of 8. It is 0 only if the sender violates the protocol. */
+  readonly bodySize: number;
+}
+
+export interface Frame {
+  readonly type: number;
+  readonly schema: number;
+  readonly body: Uint8Array;
+}
+
+/** The body of a message is above the limit. Nothing more can be read from the stream. */
+export class MessageTooLargeError extends Error {
+  override readonly name = 'MessageTooLargeError';
+  /** The size of the body in bytes. */
+  readonly size: number;
+
+  constructor(size: number, limit: number) {
+    super(`message body of ${size} bytes exceeds the limit of ${limit}`);
+    this.size = size;
+  }
+}
+
+function wordsOf(bodySize: number): number {
+  const words = bodySize / WORD_SIZE;
+  assert(Number.isInteger(words), 'a message body consists of whole words');
+  assert(words <= MAX_BODY_WORDS, 'a message body has less than 2^32 words');
+  return words;
+}
+
+/** Writes the header of a message whose size is already known. */
+export function writeHeader(writer: Writer, { type, schema, bodySize }: FrameHeader): void {
+  writer.uint32(wordsOf(bodySize));
+  writer.uint8(type);
+  writer.uint8(schema);
+  writer.uint16(0);
+}
+
+/** Begins a message. The caller then writes the body, and passes the result to `endMessage`. */
+export function beginMessage(writer: Writer, type: number, schema = 0): number {
+  const start = writer.offset;
+  writeHeader(writer, { type, schema, bodySize: 0 });
+  return start;
+}
+
+/** Completes the header of the message that began at `start`. */
+export function endMessage(writer: Writer, start: number): void {
+  const words = wordsOf(writer.offset - start - HEADER_SIZE);
+  assert(words > 0, 'a message body is not empty');
+  writer.view.setUint32(start, words, true);
+}
+
+export class FrameParser {
+  readonly #bytes = new ByteQueue();
+  readonly #maxBodySize: number;
+  #statusCode = 0;
+
+  /** `maxBodySize`: the limit in bytes. */
+  constructor(maxBodySize: number) {
+    this.#maxBodySize = maxBodySize;
+  }
+
+  /** Bytes that have arrived but were not taken. */
+  get bufferedBytes(): number {
+    return this.#bytes.size;
+  }
+
+  /** The number of bytes that the next message is still missing, or 0 if its header has not arrived. */
+  get missingBytes(): number {
+    const header = this.#header();
+    return header === undefined ? 0 : Math.max(0, HEADER_SIZE + header.bodySize - this.#bytes.size);
+  }
+
+  /** The transaction status in the message that `next` returned last, if that message reports one. */
+  get transactionStatus(): TransactionStatus | undefined {
+    return transactionStatusOf(this.#statusCode);
+  }
+
+  /** Adds a chunk of bytes. It must not change afterwards, because messages refer to it. */
+  push(chunk: Uint8Array): void {
+    this.#bytes.push(chunk);
+  }
+
+  /** Takes the protocol version, with which each connection begins. Returns undefined if it has not arrived yet. */
+  handshake(): bigint | undefined {
+    if (this.#bytes.size < WORD_SIZE) return undefined;
+    return new Reader(this.#bytes.take(WORD_SIZE)).uint64('protocol version');
+  }
+
+  /**
+   * Takes the next message. Returns undefined if it has not arrived completely. Throws `MessageTooLargeError` as soon
+   * as the header has arrived.
+   */
+  next(): Frame | undefined {
+    const header = this.#header();
+    if (header === undefined) return undefined;
+    const { type, schema, bodySize } = header;
+    if (bodySize > this.#maxBodySize) throw new MessageTooLargeError(bodySize, this.#maxBodySize);
+    if (!this.#hasArrived(header)) return undefined;
+    this.#statusCode = (this.#bytes.uint32(4) >>> 16) & 0xff;
+    this.#bytes.skip(HEADER_SIZE);
+    return { type, schema, body: this.#bytes.take(bodySize) };
+  }
+
+  /**
+   * Returns the header of the next message without taking it; undefined if the message has not arrived completely. Does
+   * not check the limit.
+   */
+  peek(): FrameHeader | undefined {
+    const header = this.#header();
+    return header !== undefined && this.#hasArrived(header) ? header : undefined;
+  }
+
+  /** Takes all remaining bytes, because another protocol follows. */
+  rest(): Uint8Array {
+    return this.#bytes.take(this.#bytes.size);
+  }
+
+  #header(): FrameHeader | undefined {
+    if (this.#bytes.size < HEADER_SIZE) return undefined;
+    const bodySize = this.#bytes.uint32(0) * WORD_SIZE;
+    const kind = this.#bytes.uint32(4);
+    return { type: kind & 0xff, schema: (kind >>> 8) & 0xff, bodySize };
+  }
+
+  #hasArrived({ bodySize }: FrameHeader): boolean {
+    return this.#bytes.size >= HEADER_SIZE + bodySize;
+  }
+}

@@ -1,0 +1,141 @@
+/**
+ * Encodes and decodes requests (wire spec section 3).
+ *
+ * The reason for a decoding error matters to a server (wire spec sections 1.5 and 4.7). It answers an
+ * `UnsupportedRequestError` with the failure in it. After any other `DecodeError`, such as `ParameterHeaderError`, it
+ * closes the connection without an answer.
+ */
+
+import { DecodeError, type Writer } from '../../base/lib/bytes.ts';
+import { DQLITE_PARSE, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { type RequestKind, requestType } from './codes.ts';
+import type { Failure } from './failure.ts';
+import { type MessageOf, byType, codecsOf } from './messages.ts';
+
+const requestFields = {
+  leader: { unused: 'unused64' },
+  client: { id: 'uint64', features: 'optionalWord' },
+  heartbeat: { timestamp: 'uint64' },
+  open: { name: 'textBytes', flags: 'uint64', vfs: 'textBytes' },
+  prepare: { schema: 'schema', database: 'word', sql: 'textBytes' },
+  exec: { database: 'uint32', statement: 'uint32', parameters: 'parameters' },
+  query: { database: 'uint32', statement: 'uint32', parameters: 'parameters' },
+  finalize: { database: 'uint32', statement: 'uint32' },
+  execSql: { database: 'word', sql: 'textBytes', parameters: 'parameters' },
+  querySql: { database: 'word', sql: 'textBytes', parameters: 'parameters' },
+  interrupt: { database: 'word' },
+  // C dqlite sends no identity of its cluster, and ignores it.
+  connect: { id: 'uint64', address: 'text', cluster: 'clusterId' },
+  add: { id: 'uint64', address: 'text' },
+  // Without a role this is the PROMOTE request of old clients, which means voter.
+  assign: { id: 'uint64', role: 'optionalWord' },
+  remove: { id: 'uint64' },
+  dump: { name: 'textBytes' },
+  cluster: { format: 'word' },
+  transfer: { id: 'uint64' },
+  describe: { format: 'word' },
+  weight: { weight: 'uint64' },
+  /** Sets the cluster's witness, or turns it off if `location` is empty. */
+  witness: { location: 'text' },
+  /** Members exchange what they know about the witness. */
+  witnessSync: { json: 'text' },
+  /** States the epoch of the application that this connection belongs to, such as `app:7`. */
+  epoch: { epoch: 'text' },
+  /** Renews the lease of an application, or moves it. `json`: `LeaseRequest`. */
+  lease: { json: 'text' },
+  /** Turns the connection into a socket for channels. Their frames follow. */
+  multiplex: { unused: 'unused64' },
+  /** Asks for the committed commands of a database after the entry with this index and term. */
+  log: { cluster: 'text', index: 'word', term: 'word', name: 'textBytes' },
+  /** Founds a cluster. With `isQuestion` 1, only asks whether the node waits for a cluster to be founded. */
+  found: { isQuestion: 'word' },
+  report: { unused: 'unused64' },
+  /** A member forwards HTTP requests to the leader. They follow on this connection. */
+  http: { unused: 'unused64' },
+  /** Asks the leader how far the member with this id must be to have everything that is committed now. */
+  readIndex: { id: 'uint64' },
+  /** Changes the rights of clients if `change` is not empty. It is JSON. */
+  rights: { change: 'text' },
+  /** Asks the leader which databases there are. */
+  databases: { unused: 'unused64' },
+  /** Asks a server for its statement statistics. `json`: a `StatisticsFilter`, or `{"reset":true}`. */
+  statistics: { json: 'text' },
+  /** Asks a server to compare the archive of its cluster with its databases. */
+  prove: { unused: 'unused64' },
+  /** Sends the next piece of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */
+  upload: { name: 'textBytes', options: 'word', content: 'rest' },
+  /**
+   * Adds pages that the client has changed to its open transaction. `size`: that of the database, in pages. `base`: the
+   * last log entry that the client's replica had applied. `pages`: for each one its number and its content.
+   */
+  changes: {
+    database: 'word',
+    size: 'word',
+    lastInsertId: 'int64',
+    changes: 'word',
+    totalChanges: 'word',
+    base: 'schema1Word',
+    pages: 'rest',
+  },
+  /** Asks for a copy of a database, if it has at most `maxBytes`, and for all changes from then on. */
+  follow: { name: 'textBytes', maxBytes: 'word' },
+  /** Sets options and counters of the open database. `options`: `sessionOption`. */
+  session: { options: 'word', lastInsertId: 'int64', changes: 'word' },
+  /** Tags the requests that follow, so that their commits get receipts. */
+  tag: { writer: 'uint64', sequence: 'word' },
+  /** Asks what became of a tagged request that was sent after the log entry `since` was committed. */
+  outcome: { writer: 'uint64', sequence: 'word', since: 'word' },
+  /** Asks for the changed rows of a database, once the server has applied `notBefore`. `json`: `FeedOptions`. */
+  watch: { name: 'textBytes', notBefore: 'word', json: 'text' },
+  /** Asks a member to retain recent versions of databases. `json`: their names as byte strings. */
+  retain: { json: 'text' },
+  /** Makes the empty database `name` a copy of the current state of `source`. */
+  fork: { name: 'textBytes', source: 'textBytes' },
+  /** Controls live queries. `action`: `liveAction`. `after`: a read token. `digest`: that of the client's last result. */
+  live: {
+    action: 'word',
+    id: 'word',
+    name: 'textBytes',
+    after: 'text',
+    digest: 'text',
+    sql: 'textBytes',
+    parameters: 'parameters',
+  },
+} as const;
+
+export type Request = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];
+
+const codecs = codecsOf(requestType, requestFields);
+
+/** The requests that servers understand. No version of dqlite has implemented HEARTBEAT. */
+const served = byType(Object.values(codecs).filter(codec => codec !== codecs.heartbeat));
+
+/** The server does not know this type of request, or this schema of it. The connection can still be used. */
+export class UnsupportedRequestError extends DecodeError {
+  /** The answer to the client. */
+  readonly failure: Failure;
+
+  constructor(code: number, message: string) {
+    super(message, 0);
+    this.failure = { code, message };
+  }
+}
+
+/**
+ * Decodes a request on a server. The result refers to `body`. Values of parameters are decoded later, by
+ * `ParameterCursor`. Throws `UnsupportedRequestError`, `ParameterHeaderError` or another `DecodeError`.
+ */
+export function decodeRequest(type: number, schema: number, body: Uint8Array): Request {
+  const codec = served[type];
+  if (codec === undefined) throw new UnsupportedRequestError(DQLITE_PARSE, 'unrecognized request type');
+  if (schema > codec.maxSchema) {
+    const code = codec.maxSchema === 0 ? DQLITE_PARSE : SQLITE_ERROR;
+    throw new UnsupportedRequestError(code, 'unrecognized schema version');
+  }
+  return codec.decode(body, schema) as Request;
+}
+
+/** Writes a request with its header. Throws `DqliteError` USAGE if a text has a NUL. */
+export function encodeRequest(writer: Writer, request: Request): void {
+  codecs[request.kind].encode(writer, request);
+}

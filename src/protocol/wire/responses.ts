@@ -1,0 +1,116 @@
+/**
+ * Encodes and decodes responses (wire spec section 4). ROWS messages have their own functions in `rows.ts` and
+ * `rows-reader.ts`. `writeResult`, `writeEmpty` and `writeFailure` are for the most frequent responses: they need no
+ * object.
+ */
+
+import { DecodeError, type Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { type ResponseKind, responseType } from './codes.ts';
+import { decodeFailure, KEPT_ROWS_SCHEMA } from './failure.ts';
+import { beginMessage, endMessage } from './framing.ts';
+import { type MessageOf, byType, codecsOf } from './messages.ts';
+import { writeTextCut } from './text.ts';
+
+const responseFields = {
+  failure: { code: 'word', message: 'text' },
+  server: { id: 'uint64', address: 'text' },
+  legacyServer: { address: 'text' },
+  welcome: { heartbeatTimeoutMs: 'word', features: 'optionalWord', cluster: 'clusterId' },
+  servers: { servers: 'servers' },
+  serversV0: { servers: 'serversV0' },
+  db: { database: 'uint32', unused: 'unused32' },
+  stmt: { database: 'uint32', statement: 'uint32', parameterCount: 'word', tailOffset: 'schema1Word' },
+  result: { lastInsertId: 'int64', rowsAffected: 'word' },
+  rows: { body: 'rest' },
+  empty: { unused: 'unused64' },
+  files: { files: 'files' },
+  metadata: { failureDomain: 'uint64', weight: 'uint64' },
+  /** `index` and `term`: the last entry that was read. `commands`: for each one its size and its bytes. */
+  log: { index: 'word', term: 'word', committed: 'word', commands: 'rest' },
+  /** The state of a node and what it knows of its cluster, as JSON. */
+  report: { json: 'text' },
+  readIndex: { index: 'word' },
+  /**
+   * Changed pages of a database, each with its number. `member`: who sends them. `index`: the last entry of the log that they
+   * show. `options`: `copyOption`.
+   */
+  copy: { member: 'uint64', index: 'word', size: 'word', options: 'word', pages: 'rest' },
+  /** `index`: the last committed log entry. The counters are those of the connection. */
+  tagged: { index: 'word', lastInsertId: 'int64', changes: 'word' },
+  /** `state`: `outcomeState`. `index`: the last committed log entry. `tail` and `response` are those of the receipt. */
+  outcome: { state: 'word', index: 'word', tail: 'word', response: 'rest' },
+  /** An event of a change feed. `json`: `EventHeader`. */
+  event: { json: 'text', rows: 'rest' },
+  /** A result of a live query. `text`: its digest, or the error message if `code` is not 0. `position`: a read token. */
+  live: { id: 'word', code: 'word', text: 'text', position: 'text', rows: 'rest' },
+} as const;
+
+/** A heartbeat has only the position. */
+export interface EventHeader {
+  readonly position: string;
+  readonly reset?: boolean;
+  readonly partial?: boolean;
+  readonly merged?: boolean;
+  readonly schema?: readonly string[];
+  /** `kinds` has one letter for each change: `i`, `u` or `d`. */
+  readonly tables?: readonly { readonly name: string; readonly kinds: string }[];
+}
+
+export type Response = { [Kind in ResponseKind]: MessageOf<Kind, (typeof responseFields)[Kind]> }[ResponseKind];
+
+/** Responses that have the same type as another one. The client knows from its request which one to expect. */
+export type ResponseVariant = 'legacyServer' | 'serversV0';
+
+const codecs = codecsOf(responseType, responseFields);
+
+const usual = byType(
+  Object.values(codecs).filter(codec => codec !== codecs.legacyServer && codec !== codecs.serversV0),
+);
+
+/**
+ * Decodes a response on a client. `variant`: the expected form, for types that have two: `legacyServer` after a legacy
+ * handshake, `serversV0` after CLUSTER with format 0. The result refers to `body`. Throws `DecodeError`.
+ */
+export function decodeResponse(type: number, schema: number, body: Uint8Array, variant?: ResponseVariant): Response {
+  const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : usual[type];
+  if (codec === undefined) throw new DecodeError(`unknown response type ${type}`, 0);
+  const maxSchema = codec === codecs.failure ? KEPT_ROWS_SCHEMA : codec.maxSchema;
+  if (schema > maxSchema) throw new DecodeError(`unknown schema ${schema} for response type ${type}`, 0);
+  if (codec === codecs.failure) return { kind: 'failure', ...decodeFailure(body, schema) };
+  return codec.decode(body, schema) as Response;
+}
+
+/** Writes a response with its header. Throws `DqliteError` USAGE if a text has a NUL. */
+export function encodeResponse(writer: Writer, response: Response): void {
+  codecs[response.kind].encode(writer, response);
+}
+
+export function writeResult(
+  writer: Writer,
+  lastInsertId: bigint,
+  rowsAffected: number,
+  newRowids?: readonly bigint[],
+): void {
+  const start = beginMessage(writer, responseType.result);
+  writer.int64(lastInsertId);
+  writer.safeUint64(rowsAffected);
+  if (newRowids !== undefined) for (const rowid of newRowids) writer.int64(rowid);
+  endMessage(writer, start);
+}
+
+export function writeEmpty(writer: Writer): void {
+  const start = beginMessage(writer, responseType.empty);
+  writer.zeros(8);
+  endMessage(writer, start);
+}
+
+/**
+ * Cuts the message at its first NUL. It can have one, because it can quote the client's text. `keptRows` is only for
+ * clients that have asked for this feature.
+ */
+export function writeFailure(writer: Writer, code: number, message: string, keptRows = false): void {
+  const start = beginMessage(writer, responseType.failure, keptRows ? KEPT_ROWS_SCHEMA : 0);
+  writer.safeUint64(code);
+  writeTextCut(writer, encodeUtf8(message));
+  endMessage(writer, start);
+}

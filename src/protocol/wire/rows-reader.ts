@@ -1,0 +1,94 @@
+/**
+ * Reads ROWS messages row by row and value by value (wire spec sections 2.4 and 4.4). A message may have no rows, and a
+ * result no columns. The last word must be a marker. The constructor and the methods that move to another row or value
+ * throw `DecodeError`. After that the reader cannot be used any more.
+ *
+ *     const rows = new RowsReader(body);
+ *     while (rows.nextRow()) while (rows.nextValue()) use(rows.type, rows.int64());
+ *     if (!rows.done) another message follows
+ */
+
+import { DecodeError, Reader, WORD_SIZE, decodeUtf8 } from '../../base/lib/bytes.ts';
+import { rowsMarker } from './codes.ts';
+import { rowHeaderSize } from './rows.ts';
+import { ValueCursor, type WireValue } from './values.ts';
+
+interface Preamble {
+  readonly names: readonly Uint8Array[];
+  readonly done: boolean;
+  /** The offset of the first row, or of the marker. */
+  readonly rowsOffset: number;
+  readonly markerOffset: number;
+}
+
+function readMarker(body: Uint8Array, offset: number): boolean {
+  const marker = body[offset];
+  const whole = body.subarray(offset).every(byte => byte === marker);
+  if (!whole || (marker !== rowsMarker.done && marker !== rowsMarker.part)) {
+    throw new DecodeError('the rows have no end marker', offset);
+  }
+  return marker === rowsMarker.done;
+}
+
+function readPreamble(body: Uint8Array): Preamble {
+  const markerOffset = body.length - WORD_SIZE;
+  const reader = new Reader(body, 0, Math.max(0, markerOffset));
+  const columnCount = reader.safeUint64('column count');
+  const names: Uint8Array[] = [];
+  for (let column = 0; column < columnCount; column++) names.push(reader.textBytes('column name'));
+  return { names, done: readMarker(body, markerOffset), rowsOffset: reader.offset, markerOffset };
+}
+
+export class RowsReader extends ValueCursor {
+  readonly columnCount: number;
+  /** Whether the result is complete. Otherwise another ROWS message follows. */
+  readonly done: boolean;
+  readonly #names: readonly Uint8Array[];
+  #header = 0;
+  /** The next column. */
+  #column: number;
+
+  constructor(body: Uint8Array) {
+    const { names, done, rowsOffset, markerOffset } = readPreamble(body);
+    super(body, rowsOffset, markerOffset);
+    this.#names = names;
+    this.columnCount = names.length;
+    this.#column = names.length;
+    this.done = done;
+  }
+
+  /** Decodes the names at each call. All messages of a result repeat them, so callers need them only once. */
+  columnNames(): string[] {
+    return this.#names.map(decodeUtf8);
+  }
+
+  /** Moves to the next row, even if values of the current one were not read. Returns false after the last row. */
+  nextRow(): boolean {
+    while (this.nextValue());
+    if (this.position === this.end) return false;
+    if (this.columnCount === 0) throw new DecodeError('unexpected row in a result without columns', this.position);
+    const size = rowHeaderSize(this.columnCount);
+    if (size > this.end - this.position) throw new DecodeError('truncated row header', this.position);
+    this.#header = this.position;
+    this.position += size;
+    this.#column = 0;
+    return true;
+  }
+
+  /** Moves to the next value of the row. Returns false after the last value. */
+  nextValue(): boolean {
+    if (this.#column === this.columnCount) return false;
+    const pair = this.bytes[this.#header + (this.#column >> 1)] as number;
+    this.enter(this.#column % 2 === 0 ? pair & 0x0f : pair >> 4);
+    this.#column++;
+    return true;
+  }
+
+  /** Returns the next row as objects; undefined after the last row. */
+  row(): WireValue[] | undefined {
+    if (!this.nextRow()) return undefined;
+    const values: WireValue[] = [];
+    while (this.nextValue()) values.push(this.value());
+    return values;
+  }
+}

@@ -1,0 +1,72 @@
+/**
+ * Writes ROWS messages (wire spec sections 2.4 and 4.4): column names, rows, and a marker at the end. A server calls
+ * `beginRow`, and then for each column `setColumnType` and a method that writes the value. So values go directly from
+ * SQLite into the response. `RowsReader` (rows-reader.ts) reads these messages.
+ */
+
+import { WORD_SIZE, type Writer, pad8 } from '../../base/lib/bytes.ts';
+import { type ValueType, rowsMarker } from './codes.ts';
+import { writeTextCut } from './text.ts';
+import { type WireValue, writeValue } from './values.ts';
+
+/** Returns the size of a row's header, which has 4 bits for the type of each column, in whole words. */
+export function rowHeaderSize(columnCount: number): number {
+  return pad8(Math.ceil(columnCount / 2));
+}
+
+/** The schema of messages with stored values. The declared types follow the names of the columns. */
+export const STORED_ROWS_SCHEMA = 1;
+
+/** Writes the beginning of each message of a result. `types`: the declared types, empty for columns without one. */
+export function writeColumns(writer: Writer, names: readonly Uint8Array[], types: readonly Uint8Array[] = []): void {
+  writer.safeUint64(names.length);
+  for (const name of names) writeTextCut(writer, name);
+  for (const type of types) writeTextCut(writer, type);
+}
+
+/** Declared types that change how values are sent or shown. */
+export const declaredKind = { other: 0, date: 1, boolean: 2 } as const;
+
+export type DeclaredKind = (typeof declaredKind)[keyof typeof declaredKind];
+
+const DATE_TYPE = /^(?:datetime|date|timestamp)$/i;
+const BOOLEAN_TYPE = /^boolean$/i;
+
+export function declaredKindOf(type: string | undefined): DeclaredKind {
+  if (type === undefined) return declaredKind.other;
+  if (DATE_TYPE.test(type)) return declaredKind.date;
+  return BOOLEAN_TYPE.test(type) ? declaredKind.boolean : declaredKind.other;
+}
+
+/**
+ * Writes the header of a row, without types. Returns its offset. To drop the row, the caller sets the writer's offset
+ * back to it.
+ */
+export function beginRow(writer: Writer, columnCount: number): number {
+  const header = writer.offset;
+  writer.zeros(rowHeaderSize(columnCount));
+  return header;
+}
+
+/** Sets the type of a column in the row header at `header`. Must be called only once for each column. */
+export function setColumnType(writer: Writer, header: number, column: number, type: ValueType): void {
+  const position = header + (column >> 1);
+  // Columns with an even index use the lower half of the byte.
+  writer.bytes[position] = (writer.bytes[position] as number) | (column % 2 === 0 ? type : type << 4);
+}
+
+/** Throws `DqliteError` USAGE if a text has a NUL. */
+export function writeRow(writer: Writer, values: readonly WireValue[]): void {
+  const header = beginRow(writer, values.length);
+  for (const [column, value] of values.entries()) {
+    setColumnType(writer, header, column, value.type);
+    writeValue(writer, value);
+  }
+}
+
+/** Ends the message. `done`: the result is complete. Otherwise another message must follow. */
+export function writeRowsEnd(writer: Writer, done: boolean): void {
+  writer.reserve(WORD_SIZE);
+  writer.bytes.fill(done ? rowsMarker.done : rowsMarker.part, writer.offset, writer.offset + WORD_SIZE);
+  writer.offset += WORD_SIZE;
+}

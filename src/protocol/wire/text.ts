@@ -1,0 +1,24 @@
+/**
+ * Writes texts (wire spec section 2.1). A text ends at its first NUL, and padding follows. A NUL inside a text would
+ * end it early, and the receiver would misread all later fields. So `writeText` refuses a NUL, and `writeTextCut`
+ * writes only the bytes before it.
+ */
+
+import type { Writer } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+
+/** Throws `DqliteError` USAGE if the text has a NUL. */
+export function writeText(writer: Writer, text: Uint8Array): void {
+  if (text.includes(0)) {
+    throw new DqliteError('USAGE', 'text that contains a NUL character cannot be sent', {
+      hint: 'Send it as a BLOB.',
+    });
+  }
+  writer.textBytes(text);
+}
+
+/** Writes the text up to its first NUL, as C dqlite does with texts from SQLite. */
+export function writeTextCut(writer: Writer, text: Uint8Array): void {
+  const end = text.indexOf(0);
+  writer.textBytes(end === -1 ? text : text.subarray(0, end));
+}

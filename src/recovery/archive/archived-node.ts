@@ -1,0 +1,87 @@
+/** The interfaces through which the archiver uses its node and the host. */
+
+import type { Clock, Logger, Objects, Random, Threads } from '../../base/host/types.ts';
+import type { Log } from '../../core/log/index.ts';
+import type { Index, ServerId, Term } from '../../core/raft/index.ts';
+
+/** The node's databases at one entry, pinned until `release`. */
+export interface PinnedDatabases {
+  readonly index: Index;
+  pieces(): Iterable<Uint8Array>;
+  release(): void;
+}
+
+/** The source cluster and log entry from which a cluster was restored. */
+export interface RestoredFrom {
+  readonly cluster: string;
+  readonly entry: Index;
+  /** The timeline of `entry`. Undefined if version 0.3.0 did the restore, because it restarts log indexes at 1. */
+  readonly timeline?: number | undefined;
+}
+
+/** What a member reports about itself. */
+export interface MemberAnswer {
+  readonly id: ServerId;
+  readonly address: string;
+  /** `unknown`: the member did not respond. `other`: it runs C dqlite, which never accesses the archive. */
+  readonly format: number | 'unknown' | 'other';
+  /** Whether the member receives the log, has an archive configured, and can write to it. */
+  readonly canArchive: boolean;
+  /** The member's retention period. Undefined if it has no archive, or runs version 0.6.0 or earlier. */
+  readonly days?: number | undefined;
+  readonly clusterId: string | undefined;
+  /** The ID under which the member archives a cluster that has no identity yet. */
+  readonly provisionalId: string | undefined;
+  readonly restoredFrom: RestoredFrom | undefined;
+}
+
+export interface ArchivedNode {
+  readonly id: ServerId;
+  readonly clusterId: string | undefined;
+  /** See `MemberAnswer`. It survives a restart once `keepProvisionalId` has resolved. */
+  readonly provisionalId: string | undefined;
+  keepProvisionalId(id: string): Promise<void>;
+  readonly restoredFrom: RestoredFrom | undefined;
+  readonly term: Term;
+  readonly leaderId: ServerId | undefined;
+  /** Whether this node believes that it is the leader, and has applied all entries committed in earlier terms. */
+  readonly isLeading: boolean;
+  /** Resolves with true if a majority confirms this node's leadership after the call. */
+  confirmLeadership(): Promise<boolean>;
+  /** Whether this node is the leader and could leave archive verification to another voter. */
+  readonly isBusy: boolean;
+  /** The addresses of all members in the committed configuration. */
+  readonly addresses: readonly string[];
+  /** Queries all members, including this node. */
+  askMembers(): Promise<readonly MemberAnswer[]>;
+  /** The last entry that this node has committed and applied. */
+  readonly appliedIndex: Index;
+  readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
+  /** Returns the term of an entry, if the node has it. */
+  termAt(index: Index): Term | undefined;
+  /** Requests a snapshot at this index or later. */
+  wantSnapshot(index: Index): void;
+  /** Returns undefined while a large transaction is incomplete, or if the node has no data yet. */
+  pin(): PinnedDatabases | undefined;
+}
+
+export interface ArchiverOptions {
+  readonly objects: Objects;
+  readonly node: ArchivedNode;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly threads: Threads;
+  readonly logger: Logger;
+  /** Measures the free space of the disk that holds the log, if the host can. */
+  readonly freeBytes?: (() => Promise<number>) | undefined;
+  /** The cluster secrets that encrypt the archive's key. Without any, the archive is not encrypted. */
+  readonly secrets: () => readonly Uint8Array[];
+  /** This node's retention period, in days. The longest among the members applies. */
+  readonly days: number;
+}
+
+/** Background reads share the archive with the chunk writer, so few may run concurrently. */
+export const BACKGROUND_REQUESTS = 8;
+export const MINUTE_MS = 60_000;
+export const HOUR_MS: number = 60 * MINUTE_MS;
+export const DAY_MS: number = 24 * HOUR_MS;

@@ -1,0 +1,412 @@
+/**
+ * Keeps a cluster's archive up to date. The leader, or its deputy (`duty.ts`), archives committed entries within a
+ * second. Any other node archives entries that are still missing after a minute. Maintenance (`upkeep.ts`) runs
+ * concurrently on another thread and never delays these writes.
+ *
+ * Entries are read from the log on disk. If the archive is unreachable, the log acts as a queue for as long as it
+ * retains them. Client writes never wait for the archive.
+ */
+
+import type { ArchiveProof } from '../../client/index.ts';
+import type { ArchiveReport } from '../../client/cluster/index.ts';
+import type { Timer } from '../../base/host/types.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import type { Finding } from '../../base/lib/finding.ts';
+import type { Index, Term } from '../../core/raft/index.ts';
+import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
+import { MemberFormats } from './member-formats.ts';
+import { Packer } from './packer.ts';
+import { KeyCheck } from './upkeep/key-check.ts';
+import { Proofs } from './upkeep/proofs.ts';
+import { Upkeep } from './upkeep/upkeep.ts';
+import { WatchedObjects } from './watched-objects.ts';
+import { ChunkWriter } from './write/chunk-writer.ts';
+import { Duty } from './write/duty.ts';
+import { Lag, type Age } from './write/lag.ts';
+import { Queue } from './write/queue.ts';
+import { RestoreCheck } from './write/restore-check.ts';
+import { Stamps } from './write/stamps.ts';
+
+/** A chunk is written at most this often, which limits the number of requests. */
+const INTERVAL_MS = 700;
+/** Any node may archive entries that are still missing after this long. */
+const OVERDUE_MS = MINUTE_MS;
+/** How often a follower checks the end of the archive: with unarchived entries (busy) and without (idle). */
+const BUSY_CHECK_MS = OVERDUE_MS / 2;
+const IDLE_CHECK_MS = 10 * MINUTE_MS;
+/** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
+const AHEAD_MS = 2 * MINUTE_MS;
+/** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
+const ALONE_MS = 15 * MINUTE_MS;
+/** Followers may take turns, so a follower assumes that the leader is archiving only after being idle this long. */
+const TURN_MS = 5 * MINUTE_MS;
+/** After a failure, the pause before the next attempt doubles up to this time. */
+const MAX_PAUSE_MS = MINUTE_MS;
+/** The archive is unhealthy if a commit has not been restorable for this long. */
+const MAX_LAG_MS = MINUTE_MS;
+/** A request that the writer has waited for this long is reported as an outage. */
+const HUNG_MS = 30_000;
+/** A repair is too quick for anyone to see the problem, so a warning remains for this long. */
+const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
+/** How long a node keeps archiving during shutdown. */
+const LAST_WRITES_MS = 3000;
+const NOT_SHARED =
+  'this archive location is at least a minute behind, because the leader does not write to it: use the same bucket or shared directory on all nodes';
+
+export class Archiver {
+  readonly #options: ArchiverOptions;
+  /** The writer's requests are small, so they are watched separately from those of maintenance. */
+  readonly #writerObjects: WatchedObjects;
+  readonly #upkeepObjects: WatchedObjects;
+  readonly #lag: Lag;
+  readonly #queue: Queue;
+  readonly #packer: Packer;
+  readonly #stamps: Stamps;
+  readonly #formats: MemberFormats;
+  readonly #duty: Duty;
+  readonly #proofs: Proofs;
+  /** Undefined until the cluster has an identity. */
+  #cluster: Readonly<{ writer: ChunkWriter; upkeep: Upkeep; check: RestoreCheck }> | undefined = undefined;
+  #keyCheck: KeyCheck | undefined = undefined;
+  #problem: string | undefined = undefined;
+  /** The term in which this node has been writing as leader or deputy. */
+  #termOnDuty: Term | undefined = undefined;
+  #checkedMs = -Infinity;
+  /** When this node last noticed that objects had disappeared. */
+  #lossMs = -Infinity;
+  #aheadSinceMs: number | undefined = undefined;
+  /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
+  #alone: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined = undefined;
+  #roundMs = -Infinity;
+  #pauseMs = 0;
+  #timer: Timer | undefined = undefined;
+  /** Which events start the next round early: any event, only becoming leader, or none. */
+  #wakesOn: 'anything' | 'leadership' | 'nothing' = 'nothing';
+  #isStopped = false;
+  /** Whether `stop` has left nothing to archive. */
+  #isDrained = false;
+  #running: Promise<void> = Promise.resolve();
+
+  constructor(options: ArchiverOptions) {
+    this.#options = options;
+    this.#writerObjects = new WatchedObjects(options.objects, options.clock);
+    this.#upkeepObjects = new WatchedObjects(options.objects, options.clock);
+    this.#lag = new Lag(options);
+    this.#queue = new Queue(options);
+    this.#packer = new Packer(options.threads);
+    this.#stamps = new Stamps(options.node.log.lastIndex);
+    this.#formats = new MemberFormats(options.node);
+    this.#duty = new Duty(options, this.#formats, () => this.#wake());
+    this.#proofs = new Proofs(
+      { ...options, objects: this.#upkeepObjects },
+      {
+        isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
+        onMissing: () => {
+          this.#cluster?.writer.distrust();
+          this.#wake();
+        },
+        onUnreadable: index => this.#cluster?.upkeep.wantSnapshot(index),
+      },
+    );
+  }
+
+  start(): void {
+    this.#schedule(INTERVAL_MS, 'leadership');
+    this.#proofs.start();
+  }
+
+  /** The first entry that the log must keep for the archive. */
+  get neededFrom(): Index | undefined {
+    return this.#isDrained ? undefined : this.#queue.firstKept(this.#cluster?.writer.end ?? 0);
+  }
+
+  /** See `Duty.hasAsked`. */
+  get hasAskedMembers(): boolean {
+    return this.#duty.hasAsked;
+  }
+
+  /** Compares the archive with the databases now. Rejects with DqliteError if it cannot be read. */
+  async prove(): Promise<ArchiveProof> {
+    if (this.#problem !== undefined) {
+      throw new DqliteError(
+        'IO',
+        `the archive cannot be written, so it is missing the latest log entries: ${this.#problem}`,
+      );
+    }
+    return this.#proofs.prove();
+  }
+
+  /** Must be called when the node has loaded other secrets. */
+  secretsChanged(): void {
+    this.#keyCheck?.secretsChanged();
+  }
+
+  /** Must be called when entries were applied. */
+  applied(index: Index): void {
+    const { node, clock } = this.#options;
+    this.#stamps.note(index, clock.wallMs());
+    this.#lag.applied(index);
+    this.#queue.measure();
+    // A leader without an identity proposes one only after it has asked the members.
+    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#duty.tick();
+    if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
+    else this.#wake();
+  }
+
+  get report(): ArchiveReport {
+    const { objects, node, clock } = this.#options;
+    const { writer, upkeep } = this.#cluster ?? {};
+    const end = writer?.end;
+    const [oldest] =
+      end !== undefined && end < node.appliedIndex ? this.#stamps.between(end + 1, node.appliedIndex) : [];
+    const waitedMs = oldest === undefined ? 0 : Math.max(0, clock.wallMs() - oldest.ms);
+    return {
+      place: objects.name,
+      cluster: node.clusterId ?? node.provisionalId,
+      restoredFrom: node.restoredFrom,
+      days: this.#options.days,
+      entry: end,
+      lagMs: this.#isOnDuty ? this.#unarchivedAge.ms : waitedMs,
+      problem: this.#writeProblem,
+      gap: writer?.gap,
+      proof: this.#proofs.last,
+      isDeputy: this.#duty.isDeputy || undefined,
+      ...(this.#termOnDuty === undefined ? {} : upkeep?.report),
+    };
+  }
+
+  /** What is wrong with the archive, apart from the failures in `report`. */
+  get findings(): Finding[] {
+    const { node, clock } = this.#options;
+    const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#proofs.findings];
+    findings.push(...(this.#cluster?.upkeep.findings ?? []));
+    if (clock.monotonicMs() - this.#lossMs < LOSS_WARNING_MS) {
+      const message =
+        'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
+      findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
+    }
+    if (this.#alone?.isLasting === true)
+      findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED });
+    // A new leader is responsible before it has applied the earlier terms' entries, because no other node is.
+    const isResponsible = this.#isOnDuty || node.leaderId === node.id;
+    // A write failure is the cause of whatever else the node would report here.
+    const risk = isResponsible && this.#writeProblem === undefined ? this.#risk : undefined;
+    if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
+    if (this.#writeProblem !== undefined) findings.push(...this.#queue.outageFindings);
+    return findings;
+  }
+
+  get #writeProblem(): string | undefined {
+    const isHung = this.#writerObjects.waitingMs >= HUNG_MS;
+    const { name } = this.#options.objects;
+    return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_MS / 1000} s` : undefined);
+  }
+
+  /** The age of the oldest commit after the end of the archive. A gap before that end is a finding of its own. */
+  get #unarchivedAge(): Age {
+    const writer = this.#cluster?.writer;
+    return this.#lag.ageOf((writer?.end ?? 0) + 1, writer?.floorMs);
+  }
+
+  /** Why a restore may not reach a recent state. Only the node on duty has the evidence. */
+  get #risk(): Omit<Finding, 'severity'> | undefined {
+    const check = this.#cluster?.check;
+    if (check === undefined) return { kind: 'archive-unchecked', message: 'archiving has not started yet' };
+    const { first, last } = check.shortfall ?? {};
+    if (first !== undefined) {
+      const message =
+        first === 1
+          ? 'nothing can be restored until the archive has a complete base snapshot'
+          : `entries ${first} to ${last} are missing from the archive: later commits cannot be restored until it is repaired`;
+      return { kind: 'archive-incomplete', message };
+    }
+    const doubt = check.doubtIn(this.#options.node.term);
+    if (doubt !== undefined) {
+      return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${doubt}` };
+    }
+    const { ms, isKnown } = this.#unarchivedAge;
+    if (isKnown && ms <= MAX_LAG_MS) return undefined;
+    const state = isKnown ? `more than ${MAX_LAG_MS / 1000} s behind` : 'missing entries of unknown age';
+    return { kind: 'archive-behind', message: `the archive is ${state}` };
+  }
+
+  /** Archives the remaining entries, then stops. Never rejects. */
+  async stop(): Promise<void> {
+    const { clock } = this.#options;
+    this.#isStopped = true;
+    this.#timer?.cancel();
+    this.#cluster?.check.setTerm(undefined);
+    const written = this.#running.then(() => this.#writeLast()).catch(() => {});
+    let limit: Timer | undefined;
+    await Promise.race([
+      Promise.all([written, this.#cluster?.upkeep.stop(), this.#proofs.stop()]),
+      new Promise<void>(resolve => (limit = clock.setTimer(LAST_WRITES_MS, resolve, true))),
+    ]);
+    limit?.cancel();
+    this.#writerObjects.abandon();
+    this.#upkeepObjects.abandon();
+    this.#packer.close();
+    await this.#options.objects.close?.();
+  }
+
+  /** A follower does this too, because its log may drop entries at shutdown only if they are archived. */
+  async #writeLast(): Promise<void> {
+    const { node } = this.#options;
+    const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
+    if (writer === undefined || this.#problem !== undefined) return;
+    const wasOnDuty = this.#termOnDuty !== undefined;
+    if (writer.isStale || (!wasOnDuty && writer.end! < node.appliedIndex)) await writer.findEnd();
+    // A follower would leave a gap that the leader may be about to fill.
+    if (!wasOnDuty && !this.#isOnDuty && writer.end! < node.log.firstIndex - 1) return;
+    this.#isDrained = (writer.isOnTimeline && writer.end! >= node.appliedIndex) || (await writer.write());
+  }
+
+  #wake(): void {
+    if (this.#wakesOn !== 'anything') return;
+    this.#schedule(Math.max(0, this.#roundMs + INTERVAL_MS - this.#options.clock.monotonicMs()), 'leadership');
+  }
+
+  #schedule(delayMs: number, wakesOn: 'anything' | 'leadership' | 'nothing'): void {
+    if (this.#isStopped) return;
+    this.#timer?.cancel();
+    this.#wakesOn = wakesOn;
+    this.#timer = this.#options.clock.setTimer(delayMs, () => {
+      this.#wakesOn = 'nothing';
+      this.#running = this.#round();
+    });
+  }
+
+  async #round(): Promise<void> {
+    const { logger, objects, clock } = this.#options;
+    this.#roundMs = clock.monotonicMs();
+    try {
+      await this.#work();
+      if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive is writable again');
+      [this.#problem, this.#pauseMs] = [undefined, 0];
+    } catch (error) {
+      this.#failed(error);
+    }
+    if (this.#isStopped) return;
+    this.#lag.archived(this.#cluster?.writer.end ?? 0);
+    this.#cluster?.check.tick();
+    const keysMs = this.#keyCheck?.tick() ?? Infinity;
+    // Maintenance continues while writes fail, because it frees space on a full disk.
+    const dueMs = Math.min(keysMs, this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
+    const earliestMs = this.#roundMs + INTERVAL_MS;
+    const nowMs = clock.monotonicMs();
+    if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#pauseMs, 'leadership');
+    else if (this.#isNewLeader) this.#schedule(0, 'nothing');
+    else this.#schedule(Math.max(0, earliestMs - nowMs, Math.min(IDLE_CHECK_MS, dueMs - nowMs)), 'anything');
+  }
+
+  get #isNewLeader(): boolean {
+    const { node } = this.#options;
+    return node.isLeading && node.term !== this.#termOnDuty && node.clusterId !== undefined;
+  }
+
+  get #isOnDuty(): boolean {
+    return this.#options.node.isLeading || this.#duty.isDeputy;
+  }
+
+  /** The monotonic time at which `#work` is next due, unless more entries are applied first. */
+  get #nextWorkMs(): number {
+    const { node } = this.#options;
+    const writer = this.#cluster?.writer;
+    if (writer === undefined) return node.clusterId === undefined ? this.#roundMs + INTERVAL_MS : 0;
+    if (writer.isStale) return 0;
+    if (this.#isOnDuty) return writer.end === node.appliedIndex && this.#termOnDuty === node.term ? Infinity : 0;
+    return this.#checkedMs + (writer.end! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
+  }
+
+  #failed(error: unknown): void {
+    if (this.#isStopped) return;
+    const { logger, objects } = this.#options;
+    const problem = messageOf(error);
+    const hint = error instanceof DqliteError ? error.hint : undefined;
+    if (problem !== this.#problem) {
+      logger.error({ place: objects.name, error: problem, hint }, 'the archive cannot be written: retrying');
+    }
+    this.#problem = problem;
+    this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs + INTERVAL_MS);
+  }
+
+  async #work(): Promise<void> {
+    const { node, clock } = this.#options;
+    const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
+    if (writer === undefined) return;
+    const term = this.#isOnDuty ? node.term : undefined;
+    // Another node may have written in the meantime.
+    const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
+    if (isCheckDue || (term !== undefined && term !== this.#termOnDuty)) writer.distrust();
+    if (term !== this.#termOnDuty) {
+      this.#aheadSinceMs = undefined;
+      this.#lag.dutyBegan();
+    }
+    this.#cluster!.check.setTerm(term);
+    this.#termOnDuty = term;
+    if (term === undefined && !writer.isStale) return;
+    // Start the worker thread while the first requests are in flight.
+    if (term !== undefined) this.#packer.start();
+    if (writer.isStale) {
+      await writer.findEnd();
+      this.#checkedMs = clock.monotonicMs();
+    }
+    const isRelieved = writer.end !== this.#alone?.end && clock.monotonicMs() - (this.#alone?.lastMs ?? 0) >= TURN_MS;
+    if (term !== undefined || isRelieved) this.#alone = undefined;
+    if (term === undefined) return this.#writeOverdue(writer);
+    const isAhead = !(await writer.write());
+    this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
+    if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < AHEAD_MS) return;
+    writer.distrust();
+    throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
+      hint: 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
+    });
+  }
+
+  /** If each node has a separate archive directory, followers fill theirs this way and must also maintain it. */
+  async #writeOverdue(writer: ChunkWriter): Promise<void> {
+    const { clock, logger, objects } = this.#options;
+    if (this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
+    const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#alone ?? {};
+    const isLasting = clock.monotonicMs() - sinceMs >= ALONE_MS;
+    this.#alone = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
+    if (!isLasting || wasLasting) return;
+    logger.warn({ place: objects.name }, NOT_SHARED);
+  }
+
+  /** Returns the writer for `cluster`. It creates a new one if the provisional identity has changed. */
+  #writerOf(cluster: string | undefined): ChunkWriter | undefined {
+    if (cluster !== undefined && cluster !== this.#cluster?.writer.cluster) {
+      void this.#cluster?.upkeep.stop();
+      this.#cluster?.check.setTerm(undefined);
+      const options = { ...this.#options, objects: this.#writerObjects };
+      const run = this.#packer.runPromptly;
+      const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#stamps, run, index => {
+        check.skipped({ first: writer.end! + 1, last: index });
+        upkeep.wantSnapshot(index);
+      });
+      const check: RestoreCheck = new RestoreCheck(options, writer, {
+        run,
+        isSnapshotWanted: () => upkeep.isSnapshotWanted,
+        wantSnapshot: index => upkeep.wantSnapshot(index),
+        distrust: suspect => {
+          writer.distrust(suspect);
+          this.#wake();
+        },
+        onLoss: () => {
+          this.#lossMs = options.clock.monotonicMs();
+          upkeep.checkRecord();
+        },
+      });
+      const upkeep: Upkeep = new Upkeep({ ...this.#options, objects: this.#upkeepObjects }, writer, {
+        onSnapshot: () => check.again(),
+        formats: this.#formats,
+        isOnDuty: () => this.#isOnDuty || this.#alone?.isLasting === true,
+        wake: () => this.#wake(),
+      });
+      this.#cluster = { writer, upkeep, check };
+      this.#keyCheck = new KeyCheck(this.#options, writer, () => this.#wake());
+    }
+    return this.#cluster?.writer;
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * The index of a large chunk (docs/internals/archive-format.md, "Chunk indexes"). It has the format of a merged
+ * object's index, with the whole chunk as its only block. The commit table follows it, where version 0.5.0 ignores it.
+ */
+
+import { Reader } from '../../../base/lib/bytes.ts';
+import type { FramesCommand } from '../../../core/disk-format/index.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { BoundaryFinder } from './boundaries.ts';
+import { ENTRY_TYPES, type Chunk } from './chunk.ts';
+import { framesOf, joined } from './merged-builder.ts';
+import { checkCommits, checkRange } from './merged-content.ts';
+import {
+  decodeCommits,
+  encodeCommits,
+  encodeIndex,
+  FIRST_DATABASE,
+  readIndex,
+  type Boundary,
+  type CommitTable,
+  type MergedIndex,
+} from './merged-index.ts';
+import type { LogRange } from './names.ts';
+
+/** No smaller chunk has an index, so readers need not look for one. This is the stored size. */
+export const MIN_INDEXED_BYTES: number = 4096;
+/** An index pays for its request only if it spares a reader this many distinct pages (1 MiB). */
+const MIN_PAGES = 256;
+
+interface ChunkDatabase {
+  readonly name: Uint8Array;
+  readonly commands: [Index, FramesCommand][];
+}
+
+/** Returns the commands of each database, in the order in which the index lists the databases. */
+export function databasesIn({ first, entries }: Chunk): ChunkDatabase[] {
+  const databases = new Map<string, ChunkDatabase>();
+  for (const [position, entry] of entries.entries()) {
+    const command = framesOf(entry);
+    if (command === undefined) continue;
+    const key = String.fromCharCode(...command.name);
+    if (!databases.has(key)) databases.set(key, { name: command.name, commands: [] });
+    databases.get(key)!.commands.push([first + position, command]);
+  }
+  return [...databases.values()];
+}
+
+/** Returns undefined if the chunk is better read whole. `size` is its stored size. */
+export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undefined {
+  const { first, previousTerm, entries } = chunk;
+  // Readers must see other commands, in case they cannot apply them.
+  const isPlain = entries.every(entry => entry.type !== 'command' || framesOf(entry) !== undefined);
+  if (size < MIN_INDEXED_BYTES || !isPlain) return undefined;
+  const contents = databasesIn(chunk);
+  const databases = contents.map(({ name, commands }) => {
+    const [finder, written] = [new BoundaryFinder(), new Set<number>()];
+    const boundaries = commands.flatMap(([entry, command]): Boundary | [] => finder.next(entry, command) ?? []);
+    for (const [, command] of commands) for (let i = 0; i < command.count; i++) written.add(command.pageNumber(i));
+    const pages = [...written].sort((a, b) => a - b);
+    return { name, boundaries, pages, blocks: pages.map(() => 0) };
+  });
+  if (databases.reduce((sum, { pages }) => sum + pages.length, 0) < MIN_PAGES) return undefined;
+  const terms = { starts: [first - 1], values: [previousTerm] };
+  for (const [position, { term }] of entries.entries()) {
+    if (term === terms.values.at(-1)) continue;
+    terms.starts.push(first + position);
+    terms.values.push(term);
+  }
+  const last = first + entries.length - 1;
+  const index = { first, last, sum: 0, lastSum: 0, terms, commitsSize: 0, blockSizes: [size], databases };
+  return joined([encodeIndex(index), encodeCommits(commitsOf(chunk, contents))]);
+}
+
+function commitsOf({ first, moments, entries }: Chunk, databases: readonly ChunkDatabase[]): CommitTable {
+  const kinds = entries.map(({ type }) => ENTRY_TYPES.indexOf(type));
+  for (const [number, { commands }] of databases.entries()) {
+    for (const [entry] of commands) kinds[entry - first] = FIRST_DATABASE + number;
+  }
+  const all = databases.flatMap(({ commands }) => commands).sort(([a], [b]) => a - b);
+  const pages = all.flatMap(([, command]) => Array.from({ length: command.count }, (_, i) => command.pageNumber(i)));
+  return { moments, kinds, counts: all.map(([, { count }]) => count), pages, rest: new Uint8Array() };
+}
+
+export interface ChunkIndex {
+  readonly index: MergedIndex;
+  /** Undefined if version 0.5.0 wrote the index. */
+  readonly commits: CommitTable | undefined;
+}
+
+/** Throws DecodeError if the index is invalid or does not match its name. */
+export function decodeChunkIndex(name: LogRange, content: Uint8Array): ChunkIndex {
+  const reader = new Reader(content);
+  const index = checkRange(name, readIndex(reader));
+  if (reader.remaining === 0) return { index, commits: undefined };
+  return { index, commits: checkCommits(name, decodeCommits(content.subarray(reader.offset))) };
+}

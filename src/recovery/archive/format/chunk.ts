@@ -1,0 +1,93 @@
+/** A log chunk: consecutive committed entries and their commit times. It is packed as a whole (`base/host/packing.ts`). */
+
+import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { isFork } from '../../../core/disk-format/index.ts';
+import type { Entry, EntryType, Index, Term } from '../../../core/raft/index.ts';
+
+const FORMAT = 1;
+/** The same layout. Version 0.4.0 would merge a fork as an entry without effect, so it must not read such a chunk. */
+const FORMAT_WITH_FORKS = 3;
+/** Readers rely on this limit to find the chunk that contains an entry. */
+export const MAX_CHUNK_ENTRIES = 2048;
+export const ENTRY_TYPES: readonly EntryType[] = ['command', 'barrier', 'change'];
+
+/** From this entry on, up to the next moment, entries were committed at this time. */
+export interface Moment {
+  readonly index: Index;
+  readonly ms: number;
+}
+
+export interface Chunk {
+  readonly first: Index;
+  readonly previousTerm: Term;
+  /** Times ascend. The first moment is that of the first entry. */
+  readonly moments: readonly Moment[];
+  readonly entries: readonly Entry[];
+}
+
+/** The result has its own buffer, which can be transferred to another thread. */
+export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): Uint8Array {
+  const dataSize = entries.reduce((sum, { data }) => sum + data.length + 24, 0);
+  const writer = new Writer(dataSize + 16 * moments.length + 40);
+  const format = entries.some(({ type, data }) => type === 'command' && isFork(data)) ? FORMAT_WITH_FORKS : FORMAT;
+  for (const value of [format, first, previousTerm, moments.length, entries.length]) writer.safeUint64(value);
+  for (const { index, ms } of moments) {
+    writer.safeUint64(index);
+    writer.safeUint64(ms);
+  }
+  for (const { term, type, data } of entries) {
+    writer.safeUint64(term);
+    writer.safeUint64(ENTRY_TYPES.indexOf(type));
+    writer.safeUint64(data.length);
+    writer.raw(data);
+  }
+  return writer.written();
+}
+
+/** Throws DecodeError. */
+export function decodeChunk(bytes: Uint8Array): Chunk {
+  const reader = new Reader(bytes);
+  const format = reader.safeUint64('format');
+  if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
+    throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
+  const first = reader.safeUint64('first entry');
+  const previousTerm = reader.safeUint64('term');
+  const momentCount = countOf(reader, 16, 'commit times');
+  const entryCount = countOf(reader, 24, 'entries');
+  const moments: Moment[] = [];
+  for (let i = 0; i < momentCount; i++) {
+    moments.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
+  }
+  const entries: Entry[] = [];
+  for (let i = 0; i < entryCount; i++) {
+    const term = reader.safeUint64('term');
+    const type = ENTRY_TYPES[reader.safeUint64('type')];
+    if (type === undefined) throw new DecodeError('unknown entry type', reader.offset - 8);
+    entries.push({ term, type, data: reader.slice(reader.safeUint64('size'), 'data') });
+  }
+  if (reader.remaining > 0) throw new DecodeError('unexpected bytes after the last entry', reader.offset);
+  return { first, previousTerm, moments, entries };
+}
+
+/** Reads the number of things that need at least `size` bytes each. */
+function countOf(reader: Reader, size: number, what: string): number {
+  const start = reader.offset;
+  const count = reader.safeUint64(`number of ${what}`);
+  if (count * size > reader.remaining) throw new DecodeError(`not enough data for ${count} ${what}`, start);
+  return count;
+}
+
+/** Returns the term of an entry in a chunk, or of the entry before its first one. */
+export function termInChunk({ first, previousTerm, entries }: Chunk, index: Index): Term | undefined {
+  return index === first - 1 ? previousTerm : entries[index - first]?.term;
+}
+
+/** Returns a function that looks up an entry's commit time. It is fastest for nearly sequential lookups. */
+export function commitTimes(moments: readonly Moment[]): (index: Index) => number {
+  let position = 0;
+  return index => {
+    while (position > 0 && moments[position]!.index > index) position--;
+    while ((moments[position + 1]?.index ?? Infinity) <= index) position++;
+    return moments[position]?.ms ?? 0;
+  };
+}

@@ -1,0 +1,226 @@
+/** Builds one merged object from consecutive entries, losslessly and in bounded memory. */
+
+import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';
+import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import { decodeCommand, framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
+import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import { BoundaryFinder } from './boundaries.ts';
+import { ENTRY_TYPES, type Moment } from './chunk.ts';
+import { applyDelta, writeDelta } from './delta.ts';
+import {
+  encodeCommits,
+  encodeIndex,
+  entrySum,
+  FIRST_DATABASE,
+  type Boundary,
+  type DatabaseIndex,
+} from './merged-index.ts';
+import type { MergedName } from './names.ts';
+import { writeVersions } from './page-block.ts';
+import { writeBytes, writeVarint } from './varint.ts';
+
+/** An object is full when it reaches any of these limits. Entries are never split, so one entry can exceed them. */
+const MAX_DELTA_BYTES = 24 * 1024 * 1024;
+const MAX_PAGES = 8192;
+const MAX_VERSIONS = 500_000;
+/** The target uncompressed size of a block. All versions of a page are always in the same block. */
+const BLOCK_BYTES = 256 * 1024;
+/** A block with few pages may be larger: often-written pages exchange cells, which compress only within a block. */
+const FEW_PAGES = 48;
+const FEW_PAGES_BLOCK_BYTES = 1024 * 1024;
+/** The Brotli quality level. Higher levels save a few percent but take several times as long. */
+const QUALITY = 5;
+
+export interface BuiltObject {
+  readonly name: Omit<MergedName, 'node' | 'writtenMs'>;
+  readonly bytes: Uint8Array;
+}
+
+interface PageHistory {
+  /** The newest version, from the second one on. A bulk load writes most pages only once. */
+  image?: Uint8Array;
+  readonly entries: Index[];
+  readonly deltas: Writer;
+}
+
+class DatabaseHistory {
+  readonly number: number;
+  readonly name: Uint8Array;
+  readonly pages = new Map<number, PageHistory>();
+  readonly boundaries: Boundary[] = [];
+  /** The previous command without its page numbers and pages. */
+  envelope: Uint8Array = new Uint8Array();
+  readonly finder = new BoundaryFinder();
+
+  constructor(number: number, name: Uint8Array) {
+    this.number = number;
+    this.name = new Uint8Array(name);
+  }
+}
+
+export class MergedBuilder {
+  readonly #first: Index;
+  readonly #terms: { starts: Index[]; values: Term[] };
+  readonly #databases = new Map<string, DatabaseHistory>();
+  readonly #moments: Moment[] = [];
+  readonly #kinds: number[] = [];
+  readonly #counts: number[] = [];
+  readonly #pages: number[] = [];
+  readonly #rest = new Writer();
+  readonly #scratch = { image: new Uint8Array(PAGE_SIZE), delta: new Writer() };
+  #lastSum = 0;
+  #sum = 0;
+  #isLate = false;
+  #pageCount = 0;
+  #deltaBytes = 0;
+
+  constructor(first: Index, previousTerm: Term) {
+    this.#first = first;
+    this.#terms = { starts: [first - 1], values: [previousTerm] };
+  }
+
+  get last(): Index {
+    return this.#first + this.#kinds.length - 1;
+  }
+
+  get term(): Term {
+    return this.#terms.values.at(-1)!;
+  }
+
+  get isFull(): boolean {
+    return this.#load >= 1;
+  }
+
+  /** Whether the object is too large to be merged again. Ending it here halves the memory that a bulk load needs. */
+  get isHalfFull(): boolean {
+    return 2 * (this.#deltaBytes + this.#rest.offset) > MAX_DELTA_BYTES;
+  }
+
+  get #load(): number {
+    const bytes = (this.#deltaBytes + this.#rest.offset) / MAX_DELTA_BYTES;
+    return Math.max(bytes, this.#pageCount / MAX_PAGES, (this.#kinds.length + this.#pages.length) / MAX_VERSIONS);
+  }
+
+  /** Keeps no reference to the entry's data. */
+  add(entry: Entry, ms: number, isLate: boolean): void {
+    const index = this.last + 1;
+    if (entry.term !== this.term) {
+      this.#terms.starts.push(index);
+      this.#terms.values.push(entry.term);
+    }
+    if (this.#moments.at(-1)?.ms !== ms) this.#moments.push({ index, ms });
+    this.#isLate ||= isLate;
+    this.#sum = entrySum(entry, this.#sum);
+    this.#lastSum = entrySum(entry);
+    const command = framesOf(entry);
+    if (command !== undefined) return this.#addFrames(index, command, entry.data);
+    this.#kinds.push(ENTRY_TYPES.indexOf(entry.type));
+    writeBytes(this.#rest, entry.data);
+  }
+
+  #addFrames(index: Index, command: FramesCommand, data: Uint8Array): void {
+    const { name, count } = command;
+    const key = String.fromCharCode(...name);
+    const database = this.#databases.get(key) ?? new DatabaseHistory(this.#databases.size, name);
+    this.#databases.set(key, database);
+    const boundary = database.finder.next(index, command);
+    if (boundary !== undefined) database.boundaries.push(boundary);
+    this.#kinds.push(FIRST_DATABASE + database.number);
+    this.#counts.push(count);
+    const envelope = joined([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);
+    if (envelope.length !== database.envelope.length) database.envelope = new Uint8Array(envelope.length);
+    writeVarint(this.#rest, envelope.length);
+    writeDelta(this.#rest, database.envelope, envelope);
+    for (let i = 0; i < count; i++) {
+      const page = command.pageNumber(i);
+      this.#pages.push(page);
+      this.#addVersion(database, page, index, command.pageData(i));
+    }
+  }
+
+  #addVersion({ pages }: DatabaseHistory, page: number, index: Index, content: Uint8Array): void {
+    const { image, delta } = this.#scratch;
+    let history = pages.get(page);
+    if (history !== undefined && history.image === undefined)
+      applyDelta(new Reader(history.deltas.written()), (history.image = new Uint8Array(PAGE_SIZE)));
+    delta.clear();
+    writeDelta(delta, history?.image ?? image.fill(0), content);
+    if (history === undefined) {
+      pages.set(page, (history = { entries: [], deltas: new Writer(delta.offset) }));
+      this.#pageCount++;
+    }
+    history.entries.push(index);
+    history.deltas.raw(delta.written());
+    this.#deltaBytes += delta.offset;
+  }
+
+  /** Requires at least one entry. Frees the pages, so it can be called only once. */
+  finish(key: Uint8Array | undefined): BuiltObject {
+    const [first, last, terms, moments] = [this.#first, this.last, this.#terms, this.#moments];
+    const table = { moments, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
+    const commits = pack(encodeCommits(table), QUALITY, key);
+    const { databases, blocks } = this.#packPages(key);
+    const sums = { sum: this.#sum, lastSum: this.#lastSum };
+    const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
+    const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), QUALITY, key);
+    const bytes = joined([index, commits, ...blocks]);
+    freeBuffers(largeBuffers(blocks));
+    return {
+      bytes,
+      name: {
+        ...{ kind: 'merged', first, last, previousTerm: terms.values[0]!, term: this.term, isLate: this.#isLate },
+        fromMs: moments.reduce((earliest, { ms }) => Math.min(earliest, ms), Infinity),
+        toMs: moments.reduce((latest, { ms }) => Math.max(latest, ms), 0),
+        ...{ load: Math.min(100, Math.ceil(100 * this.#load)), indexSize: index.length },
+      },
+    };
+  }
+
+  #packPages(key: Uint8Array | undefined): { databases: DatabaseIndex[]; blocks: Uint8Array[] } {
+    const blocks: Uint8Array[] = [];
+    const block = new Writer();
+    let pageCount = 0;
+    const copied: ArrayBuffer[] = [];
+    const endBlock = (): void => {
+      // The packed blocks then reuse this memory.
+      freeBuffers(copied.splice(0));
+      if (block.offset > 0) blocks.push(pack(block.written(), QUALITY, key));
+      block.clear();
+      pageCount = 0;
+    };
+    const databases = [...this.#databases.values()].map(({ number, name, boundaries, pages: histories }) => {
+      const pages = [...histories.keys()].toSorted((a, b) => a - b);
+      const blockOfPage = pages.map(page => {
+        const { image, entries, deltas } = histories.get(page)!;
+        if (block.offset + deltas.offset > (pageCount < FEW_PAGES ? FEW_PAGES_BLOCK_BYTES : BLOCK_BYTES)) endBlock();
+        pageCount++;
+        writeVersions(block, { database: number, page, entries, deltas: deltas.written() });
+        copied.push(deltas.bytes.buffer as ArrayBuffer);
+        if (image !== undefined) copied.push(image.buffer as ArrayBuffer);
+        return blocks.length;
+      });
+      return { name, boundaries, pages, blocks: blockOfPage };
+    });
+    endBlock();
+    return { databases, blocks };
+  }
+}
+
+/** Returns undefined if the entry is not a FRAMES command, or if this version cannot decode it. */
+export function framesOf({ type, data }: Entry): FramesCommand | undefined {
+  if (type !== 'command') return undefined;
+  try {
+    const command = decodeCommand(data);
+    return command.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}
+
+export function joined(parts: readonly Uint8Array[]): Uint8Array {
+  const writer = new Writer(parts.reduce((sum, { length }) => sum + length, 0));
+  for (const part of parts) writer.raw(part);
+  return writer.bytes;
+}

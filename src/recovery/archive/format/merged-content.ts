@@ -1,0 +1,211 @@
+/** Decodes a merged object: into the original entries, or into fewer entries with the same effect. */
+
+import { DecodeError, Reader } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import { framesSize, writeFrames } from '../../../core/disk-format/index.ts';
+import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import { ENTRY_TYPES } from './chunk.ts';
+import { applyDelta } from './delta.ts';
+import {
+  decodeCommits,
+  decodeIndex,
+  entrySum,
+  FIRST_DATABASE,
+  type Boundary,
+  type CommitTable,
+  type DatabaseIndex,
+  type MergedIndex,
+} from './merged-index.ts';
+import type { LogRange, MergedName } from './names.ts';
+import { decodeBlock, PageCursor, type PageVersions } from './page-block.ts';
+import { readBytes, readVarint } from './varint.ts';
+
+/** Limits how long it takes to apply one combined command. */
+const COMBINED_PAGES = 256;
+const PAGE_NUMBER_SIZE = 8;
+
+/** The state of one database during a pass over the entries. */
+interface DatabaseState {
+  readonly name: Uint8Array;
+  readonly boundaries: ReadonlyMap<Index, Boundary>;
+  readonly cursors: Map<number, PageCursor>;
+  envelope: Uint8Array;
+}
+
+/** An entry that has not been applied to the page cursors yet. The consumer must call `advance` or `entryOf`. */
+type Step = { readonly index: Index; readonly term: Term } & (
+  | { readonly database: undefined; readonly entry: Entry }
+  | { readonly database: DatabaseState; readonly pages: readonly number[] }
+);
+
+/** The constructor and all methods throw DecodeError. */
+export class MergedContent {
+  readonly index: MergedIndex;
+  readonly commits: CommitTable;
+  readonly #blocks: readonly (PageVersions[] | undefined)[];
+  readonly #only: number | undefined;
+
+  /**
+   * With `only`, the position of a database in the index, the commands of other databases are decoded as barriers.
+   * `blocks` then needs only the blocks of the pages that the requested entries write.
+   */
+  constructor(
+    index: MergedIndex,
+    commits: CommitTable,
+    blocks: readonly (PageVersions[] | undefined)[],
+    only?: number,
+  ) {
+    this.index = index;
+    this.commits = checkCommits(index, commits);
+    this.#blocks = blocks;
+    this.#only = only;
+  }
+
+  static whole(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
+    const reader = new Reader(bytes);
+    const index = checkedIndex(name, unpack(reader.slice(name.indexSize, 'index')));
+    const commits = decodeCommits(unpack(reader.slice(index.commitsSize, 'commit table')));
+    const blocks = index.blockSizes.map(size => decodeBlock(unpack(reader.slice(size, 'page block'))));
+    return new MergedContent(index, commits, blocks);
+  }
+
+  /** Checks that decoding yields the entries from which the object was built. */
+  verify(): void {
+    let sum = 0;
+    for (const entry of this.entries(this.index.first, this.index.last)) sum = entrySum(entry, sum);
+    if (sum !== this.index.sum) throw new DecodeError('the entries differ from those that were merged', 0);
+  }
+
+  *entries(first: Index, last: Index): Generator<Entry> {
+    for (const step of this.#steps(first, last)) yield entryOf(step);
+  }
+
+  /**
+   * Returns commands that have the same effect on the databases as the entries from `first` to `last`. Overwritten page
+   * versions are skipped, so restore time depends on the amount of changed data, not on the number of commits.
+   */
+  *combined(first: Index, last: Index): Generator<Entry> {
+    const changed = new Map<DatabaseState, Set<number>>();
+    let term = 0;
+    for (const step of this.#steps(first, last)) {
+      const { index, database } = step;
+      ({ term } = step);
+      if (database === undefined) {
+        if (step.entry.type === 'command') yield step.entry;
+      } else if (database.boundaries.has(index)) {
+        // A fork also depends on the pages of its source.
+        for (const due of database.boundaries.get(index)!.source === undefined ? [database] : [...changed.keys()]) {
+          yield* newestVersions(due, changed.get(due) ?? [], term);
+          changed.delete(due);
+        }
+        yield entryOf(step);
+      } else {
+        advance(step);
+        if (!changed.has(database)) changed.set(database, new Set());
+        for (const page of step.pages) changed.get(database)!.add(page);
+      }
+    }
+    for (const [database, pages] of changed) yield* newestVersions(database, pages, term);
+  }
+
+  *#steps(first: Index, last: Index): Generator<Step> {
+    const { kinds, counts, pages } = this.commits;
+    const { starts, values } = this.index.terms;
+    const databases = this.index.databases.map((database, number) => this.#stateOf(database, number));
+    const rest = new Reader(this.commits.rest);
+    let [termRun, command, pageOffset] = [0, 0, 0];
+    for (let index = this.index.first; index <= last; index++) {
+      if (starts[termRun + 1] === index) termRun++;
+      const term = values[termRun]!;
+      const kind = kinds[index - this.index.first]!;
+      const database = databases[kind - FIRST_DATABASE];
+      let step: Step;
+      if (database === undefined) {
+        const type = ENTRY_TYPES[kind];
+        if (type === undefined) throw new DecodeError(`entry ${index} does not belong to any database`, 0);
+        step = { index, term, database, entry: { term, type, data: readBytes(rest, 'entry data') } };
+      } else {
+        const size = readVarint(rest, 'command size');
+        if (size !== database.envelope.length) database.envelope = new Uint8Array(size);
+        applyDelta(rest, database.envelope);
+        const written = pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0));
+        if (this.#only === undefined) step = { index, term, database, pages: written };
+        else if (this.#only !== kind - FIRST_DATABASE) {
+          step = { index, term, database: undefined, entry: { term, type: 'barrier', data: new Uint8Array() } };
+        } else
+          step = { index, term, database, pages: written.filter(page => index >= first || database.cursors.has(page)) };
+      }
+      if (index >= first) yield step;
+      else advance(step);
+    }
+  }
+
+  /** Looks up pages through the index, like `PageIndex`, so that `verify` also checks the index. */
+  #stateOf({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
+    const cursors = new Map<number, PageCursor>();
+    const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));
+    for (const block of new Set(blocks)) {
+      for (const versions of this.#blocks[block] ?? []) {
+        const { database, page } = versions;
+        if (database === number && blockOfPage.get(page) === block) cursors.set(page, new PageCursor(versions));
+      }
+    }
+    return { name, boundaries: new Map(boundaries.map(one => [one.entry, one])), cursors, envelope: new Uint8Array() };
+  }
+}
+
+/** Decodes the index of a merged object. Throws DecodeError if it is invalid or does not match the object's name. */
+export const checkedIndex = (name: LogRange, content: Uint8Array): MergedIndex =>
+  checkRange(name, decodeIndex(content));
+
+export function checkRange({ first, last }: LogRange, index: MergedIndex): MergedIndex {
+  if (index.first !== first || index.last !== last) {
+    throw new DecodeError(`it contains entries ${index.first} to ${index.last}, which does not match its name`, 0);
+  }
+  return index;
+}
+
+export function checkCommits({ first, last }: Pick<LogRange, 'first' | 'last'>, commits: CommitTable): CommitTable {
+  if (commits.kinds.length !== last - first + 1) throw new DecodeError('entries are missing', 0);
+  return commits;
+}
+
+function cursorOf({ cursors }: DatabaseState, page: number): PageCursor {
+  const cursor = cursors.get(page);
+  if (cursor === undefined) throw new DecodeError(`page ${page} is missing`, 0);
+  return cursor;
+}
+
+function advance(step: Step): void {
+  if (step.database !== undefined) for (const page of step.pages) cursorOf(step.database, page).advance(step.index);
+}
+
+function entryOf(step: Step): Entry {
+  if (step.database === undefined) return step.entry;
+  const { index, term, database, pages } = step;
+  const headerSize = framesSize(database.name, 0);
+  if (database.envelope.length < headerSize) throw new DecodeError(`the command in entry ${index} is truncated`, 0);
+  const data = new Uint8Array(database.envelope.length + pages.length * (PAGE_NUMBER_SIZE + PAGE_SIZE));
+  const view = new DataView(data.buffer);
+  data.set(database.envelope.subarray(0, headerSize));
+  data.set(database.envelope.subarray(headerSize), framesSize(database.name, pages.length));
+  const pagesOffset = headerSize + pages.length * PAGE_NUMBER_SIZE;
+  for (const [i, page] of pages.entries()) {
+    view.setUint32(headerSize + i * PAGE_NUMBER_SIZE, page, true);
+    const offset = pagesOffset + i * PAGE_SIZE;
+    cursorOf(database, page).advanceInto(index, data.subarray(offset, offset + PAGE_SIZE));
+  }
+  return { term, type: 'command', data };
+}
+
+/** Pages are in ascending order, so page 1 sets the database size before later commands write the other pages. */
+function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<Entry> {
+  const all = [...changed].toSorted((a, b) => a - b);
+  for (let start = 0; start < all.length; start += COMBINED_PAGES) {
+    const pages = all.slice(start, start + COMBINED_PAGES);
+    const data = new Uint8Array(framesSize(database.name, pages.length));
+    const pageData = (i: number): Uint8Array => cursorOf(database, pages[i]!).image;
+    writeFrames(data, 0, database.name, { count: pages.length, pageNumber: i => pages[i]!, pageData });
+    yield { term, type: 'command', data };
+  }
+}

@@ -1,0 +1,194 @@
+/**
+ * The index and the commit table of a merged object (docs/internals/archive-format.md, "Merged objects"). Decoders
+ * throw DecodeError.
+ */
+
+import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
+import { crc32 } from '../../../core/disk-format/index.ts';
+import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import { ENTRY_TYPES, type Moment } from './chunk.ts';
+import {
+  readBytes,
+  readCount,
+  readList,
+  readSeries,
+  readVarint,
+  writeBytes,
+  writeList,
+  writeSeries,
+  writeVarint,
+} from './varint.ts';
+
+const FORMAT = 2;
+/** Adds the source of each boundary. Only objects with a fork have this format, which version 0.4.0 rejects. */
+const FORMAT_WITH_FORKS = 3;
+
+/**
+ * A command that does more than overwrite pages and grow its database: it may shrink or delete the database, or it is
+ * a fork or part of a large transaction. Between two such commands, only the newest version of each page matters.
+ */
+export interface Boundary {
+  readonly entry: Index;
+  /** `isFirst` and `isLast` are both true if the command is a complete transaction. */
+  readonly isFirst: boolean;
+  readonly isLast: boolean;
+  /** The size in pages to which the transaction truncates the database, or 0 if this command does not set it. */
+  readonly size: number;
+  /** Set for a fork: the name of the database that has all its pages except page 1. */
+  readonly source?: Uint8Array;
+}
+
+export interface DatabaseIndex {
+  readonly name: Uint8Array;
+  readonly boundaries: readonly Boundary[];
+  /** The page numbers stored in this object, in ascending order. `blocks` has the block that holds each page. */
+  readonly pages: readonly number[];
+  readonly blocks: readonly number[];
+}
+
+/** Entries from `starts[i]` onward have the term `values[i]`. `starts[0]` is the entry just before the object. */
+export interface Terms {
+  readonly starts: readonly Index[];
+  readonly values: readonly Term[];
+}
+
+export interface MergedIndex {
+  readonly first: Index;
+  readonly last: Index;
+  /** The running `entrySum` of all entries, computed from the source objects before encoding. */
+  readonly sum: number;
+  /** `entrySum` of the last entry alone. */
+  readonly lastSum: number;
+  readonly terms: Terms;
+  /** The stored sizes of the commit table and of the page blocks, which follow the index in this order. */
+  readonly commitsSize: number;
+  readonly blockSizes: readonly number[];
+  readonly databases: readonly DatabaseIndex[];
+}
+
+export interface CommitTable {
+  readonly moments: readonly Moment[];
+  /** For each entry, its index in `ENTRY_TYPES`. For a FRAMES command, `FIRST_DATABASE` plus the database's index. */
+  readonly kinds: readonly number[];
+  /** The page count of each FRAMES command. `pages` has all their page numbers, in order. */
+  readonly counts: readonly number[];
+  readonly pages: readonly number[];
+  /** The remaining bytes of each entry, which are not covered by the other fields or the page blocks. */
+  readonly rest: Uint8Array;
+}
+
+export const FIRST_DATABASE: number = ENTRY_TYPES.length;
+
+/** Yields the entry, the page numbers and the database of each command of some databases, given by their positions in the index. */
+export function* commandsOf(
+  { first }: MergedIndex,
+  { kinds, counts, pages }: CommitTable,
+  databases: ReadonlySet<number>,
+  range: { readonly first: Index; readonly last: Index },
+): Generator<[Index, number[], number]> {
+  for (let entry = first, command = 0, offset = 0; entry <= range.last; entry++) {
+    const kind = kinds[entry - first]!;
+    if (kind < FIRST_DATABASE) continue;
+    const start = offset;
+    offset += counts[command++]!;
+    const database = kind - FIRST_DATABASE;
+    if (entry >= range.first && databases.has(database)) yield [entry, pages.slice(start, offset), database];
+  }
+}
+
+export function entrySum({ term, type, data }: Entry, previous = 0): number {
+  const header = new Writer(16);
+  header.safeUint64(term);
+  header.safeUint64(ENTRY_TYPES.indexOf(type));
+  return crc32(data, crc32(header.written(), previous));
+}
+
+export function termIn({ starts, values }: Terms, index: Index): Term | undefined {
+  return values[starts.findLastIndex(start => start <= index)];
+}
+
+export function encodeIndex(index: MergedIndex): Uint8Array {
+  const writer = new Writer();
+  const hasForks = index.databases.some(({ boundaries }) => boundaries.some(({ source }) => source !== undefined));
+  const format = hasForks ? FORMAT_WITH_FORKS : FORMAT;
+  for (const value of [format, index.first, index.last, index.sum, index.lastSum]) writeVarint(writer, value);
+  writeSeries(writer, index.terms.starts);
+  writeList(writer, index.terms.values);
+  writeVarint(writer, index.commitsSize);
+  writeList(writer, index.blockSizes);
+  writeVarint(writer, index.databases.length);
+  for (const { name, boundaries, pages, blocks } of index.databases) {
+    writeBytes(writer, name);
+    const details = boundaries.map(({ isFirst, isLast, size }) => 4 * size + (isLast ? 2 : 0) + (isFirst ? 1 : 0));
+    writeSeries(
+      writer,
+      boundaries.map(({ entry }) => entry),
+    );
+    writeList(writer, details);
+    if (hasForks) for (const { source = new Uint8Array() } of boundaries) writeBytes(writer, source);
+    writeSeries(writer, pages);
+    writeSeries(writer, blocks);
+  }
+  return writer.written();
+}
+
+export const decodeIndex = (bytes: Uint8Array): MergedIndex => readIndex(new Reader(bytes));
+
+export function readIndex(reader: Reader): MergedIndex {
+  const format = readVarint(reader, 'format');
+  if (format !== FORMAT && format !== FORMAT_WITH_FORKS)
+    throw new DecodeError(`merged object format ${format} requires a newer version of dqlite-node`, 0);
+  return {
+    first: readVarint(reader, 'first entry'),
+    last: readVarint(reader, 'last entry'),
+    sum: readVarint(reader, 'checksum'),
+    lastSum: readVarint(reader, 'checksum of the last entry'),
+    terms: { starts: readSeries(reader, 'term start indexes'), values: readList(reader, 'terms') },
+    commitsSize: readVarint(reader, 'size of the commit table'),
+    blockSizes: readList(reader, 'block sizes'),
+    databases: Array.from({ length: readCount(reader, 'databases') }, () => readDatabase(reader, format)),
+  };
+}
+
+function readDatabase(reader: Reader, format: number): DatabaseIndex {
+  const name = readBytes(reader, 'database name');
+  const entries = readSeries(reader, 'boundaries');
+  const boundaries = readList(reader, 'boundaries').map((detail, i) => ({
+    ...{ entry: entries[i] ?? 0, size: Math.floor(detail / 4) },
+    ...{ isFirst: detail % 2 === 1, isLast: detail % 4 >= 2 },
+    ...(format === FORMAT_WITH_FORKS && readSource(reader)),
+  }));
+  return { name, boundaries, pages: readSeries(reader, 'pages'), blocks: readSeries(reader, 'blocks') };
+}
+
+function readSource(reader: Reader): Pick<Boundary, 'source'> {
+  const source = readBytes(reader, 'source of a fork');
+  return source.length === 0 ? {} : { source };
+}
+
+export function encodeCommits({ moments, kinds, counts, pages, rest }: CommitTable): Uint8Array {
+  const writer = new Writer();
+  writeSeries(
+    writer,
+    moments.map(({ index }) => index),
+  );
+  writeSeries(
+    writer,
+    moments.map(({ ms }) => ms),
+  );
+  for (const list of [kinds, counts, pages]) writeList(writer, list);
+  writeBytes(writer, rest);
+  return writer.written();
+}
+
+export function decodeCommits(bytes: Uint8Array): CommitTable {
+  const reader = new Reader(bytes);
+  const indexes = readSeries(reader, 'moments');
+  return {
+    moments: readSeries(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),
+    kinds: readList(reader, 'entries'),
+    counts: readList(reader, 'page counts'),
+    pages: readList(reader, 'page numbers'),
+    rest: readBytes(reader, 'entry data'),
+  };
+}

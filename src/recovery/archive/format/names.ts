@@ -1,0 +1,109 @@
+/**
+ * Object names (docs/internals/archive-format.md, "Names"). A name describes the object's content and begins with a log
+ * index, so a listing can start at any entry.
+ */
+
+import type { Index, ServerId, Term } from '../../../core/raft/index.ts';
+
+/** Consecutive log entries. */
+export interface LogRange {
+  readonly first: Index;
+  readonly last: Index;
+  /** The term of the entry before the first one. It shows whether two objects belong to the same history. */
+  readonly previousTerm: Term;
+  /** The term of the last entry. */
+  readonly term: Term;
+  /** The earliest and the latest commit time. */
+  readonly fromMs: number;
+  readonly toMs: number;
+  /** Whether some commit times are estimates, because the writer did not observe those commits. */
+  readonly isLate: boolean;
+}
+
+export interface ChunkName extends LogRange {
+  readonly kind: 'chunk';
+  readonly node: ServerId;
+}
+
+export interface MergedName extends LogRange {
+  readonly kind: 'merged';
+  readonly node: ServerId;
+  readonly writtenMs: number;
+  /** How full the object is, as a percentage of the size limits for merged objects. */
+  readonly load: number;
+  /** The size of the index at the start of the object. */
+  readonly indexSize: number;
+}
+
+export interface SnapshotName {
+  readonly index: Index;
+  readonly term: Term;
+  /** A time at which the entry was already committed. */
+  readonly timeMs: number;
+  readonly node: ServerId;
+}
+
+/** Format 1 snapshots consist of `part` and `last` objects, and format 2 snapshots of `pages` and `index` objects. */
+export type PartKind = 'part' | 'last' | 'pages' | 'index';
+
+/** The newest archive format that this version reads and writes. */
+export const ARCHIVE_FORMAT = 2;
+
+const INDEX_DIGITS = 16;
+const NUMBER_DIGITS = 5;
+const CHUNK = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
+const MERGED = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
+
+export const sortKey = (index: Index): string => String(index).padStart(INDEX_DIGITS, '0');
+export const numbered = (number: number): string => String(number).padStart(NUMBER_DIGITS, '0');
+
+/** Version 0.3.0 parses this name as a chunk that contains every entry: see `format-marker.ts`. */
+export const MARKER_NAME: string = `${sortKey(1)}-${Number.MAX_SAFE_INTEGER}-0-${Number.MAX_SAFE_INTEGER}-0-253402300799000-0.log`;
+
+const suffixOf = ({ isLate }: LogRange): string => (isLate ? 'late' : 'log');
+
+export function formatChunk(name: ChunkName): string {
+  const { first, last, previousTerm, term, fromMs, toMs, node } = name;
+  return `${[sortKey(first), sortKey(last), previousTerm, term, fromMs, toMs, node].join('-')}.${suffixOf(name)}`;
+}
+
+/** The parsers return undefined if the name does not match their format. */
+export function parseChunk(name: string): ChunkName | undefined {
+  const match = name === MARKER_NAME ? null : CHUNK.exec(name);
+  const range = match && rangeOf(match, Number(match[1]), Number(match[2]));
+  return range ? { kind: 'chunk', ...range, node: BigInt(match[7]!) } : undefined;
+}
+
+/** The name begins with the last index, so a listing from any entry starts with the object that contains it. */
+export function formatMerged(name: MergedName): string {
+  const { first, last, previousTerm, term, fromMs, toMs, node, writtenMs, load, indexSize } = name;
+  const numbers = [sortKey(last), sortKey(first), previousTerm, term, fromMs, toMs, node, writtenMs, load, indexSize];
+  return `${numbers.join('-')}.${suffixOf(name)}`;
+}
+
+export function parseMerged(name: string): MergedName | undefined {
+  const match = MERGED.exec(name);
+  const range = match && rangeOf(match, Number(match[2]), Number(match[1]));
+  if (!range) return undefined;
+  const [writtenMs, load, indexSize] = [Number(match[8]), Number(match[9]), Number(match[10])];
+  return { kind: 'merged', ...range, node: BigInt(match[7]!), writtenMs, load, indexSize };
+}
+
+function rangeOf(match: RegExpExecArray, first: Index, last: Index): LogRange | undefined {
+  if (first < 1 || last < first) return undefined;
+  const [previousTerm, term, fromMs, toMs] = [Number(match[3]), Number(match[4]), Number(match[5]), Number(match[6])];
+  return { first, last, previousTerm, term, fromMs, toMs, isLate: match.at(-1) === 'late' };
+}
+
+/** Returns the name of the directory that holds the snapshot's parts. */
+export function formatSnapshot({ index, term, timeMs, node }: SnapshotName): string {
+  return `${[sortKey(index), term, timeMs, node].join('-')}/`;
+}
+
+export function parseSnapshot(name: string): SnapshotName | undefined {
+  const match = /^(\d{16})-(\d+)-(\d+)-(\d+)\/$/.exec(name);
+  if (match === null) return undefined;
+  return { index: Number(match[1]), term: Number(match[2]), timeMs: Number(match[3]), node: BigInt(match[4]!) };
+}
+
+export const formatPart = (number: number, kind: PartKind): string => `${numbered(number)}.${kind}`;

@@ -1,0 +1,73 @@
+/** A page block of a merged object. It stores each page's versions as a chain of deltas from an all-zero page. */
+
+import { DecodeError, Reader, type Writer } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { applyDelta } from './delta.ts';
+import { readBytes, readSeries, readVarint, writeBytes, writeSeries, writeVarint } from './varint.ts';
+
+export interface PageVersions {
+  /** The position of the database in the object's index. */
+  readonly database: number;
+  readonly page: number;
+  /** The entry that wrote each version. */
+  readonly entries: readonly Index[];
+  readonly deltas: Uint8Array;
+}
+
+export function writeVersions(writer: Writer, { database, page, entries, deltas }: PageVersions): void {
+  writeVarint(writer, database);
+  writeVarint(writer, page);
+  writeSeries(writer, entries);
+  writeBytes(writer, deltas);
+}
+
+/** Throws DecodeError. */
+export function decodeBlock(bytes: Uint8Array): PageVersions[] {
+  const reader = new Reader(bytes);
+  const pages: PageVersions[] = [];
+  while (reader.remaining > 0) {
+    pages.push({
+      database: readVarint(reader, 'database'),
+      page: readVarint(reader, 'page'),
+      entries: readSeries(reader, 'versions'),
+      deltas: readBytes(reader, 'deltas'),
+    });
+  }
+  return pages;
+}
+
+/** Steps through the versions of one page. */
+export class PageCursor {
+  #image: Uint8Array | undefined = undefined;
+  readonly #entries: readonly Index[];
+  readonly #deltas: Reader;
+  #position = 0;
+
+  constructor({ entries, deltas }: PageVersions) {
+    this.#entries = entries;
+    this.#deltas = new Reader(deltas);
+  }
+
+  /** The current version. `advance` changes it in place. */
+  get image(): Uint8Array {
+    return (this.#image ??= new Uint8Array(PAGE_SIZE));
+  }
+
+  /** Advances to the next version. Throws DecodeError if that version was not written by `entry`. */
+  advance(entry: Index): Uint8Array {
+    return this.#apply(entry, this.image);
+  }
+
+  /** Like `advance`, into a page of zeros. A page with only one version then needs no image, so `image` is invalid. */
+  advanceInto(entry: Index, target: Uint8Array): void {
+    if (this.#entries.length === 1) this.#apply(entry, target);
+    else target.set(this.advance(entry));
+  }
+
+  #apply(entry: Index, image: Uint8Array): Uint8Array {
+    if (this.#entries[this.#position++] !== entry) throw new DecodeError(`no page version for entry ${entry}`, 0);
+    applyDelta(this.#deltas, image);
+    return image;
+  }
+}

@@ -1,0 +1,124 @@
+/**
+ * The key of an archive: random, and stored encrypted by each secret of the cluster. So a new secret needs no data to be
+ * written again. Without any of the secrets the archive is lost.
+ */
+
+import { decrypted, encrypted, secretName, type Objects, type Random } from '../../base/host/index.ts';
+import { encodeHex } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+
+const KEY_BYTES = 32;
+const ID_BYTES = 8;
+
+const keyFolder = (cluster: string): string => `${cluster}/keys/`;
+
+const keyName = (id: string, secret: Uint8Array): string => `${id}-${secretName(secret)}.key`;
+
+/** The keys in the archive of one cluster. */
+export interface Keyring {
+  readonly byId: ReadonlyMap<string, Uint8Array>;
+  /** The IDs of the stored keys that none of the secrets decrypts. */
+  readonly unreadable: readonly string[];
+}
+
+/** The key to encrypt with, and all keys to decrypt with. */
+export interface Keys extends Keyring {
+  readonly current: Uint8Array | undefined;
+  readonly all: readonly Uint8Array[];
+}
+
+interface StoredKeys {
+  readonly ids: ReadonlySet<string>;
+  readonly byId: Map<string, Uint8Array>;
+  /** The names of the objects that were decrypted. */
+  readonly intact: ReadonlySet<string>;
+  /** The location of an object that the secret in its name does not decrypt. */
+  readonly damaged: string | undefined;
+}
+
+/**
+ * Returns the keys to decrypt with. `secrets`: see `archiveSecrets`. If they open no key, the result is a placeholder,
+ * because an empty list makes `unpack` report that no secret was given. Unencrypted objects stay readable either way.
+ */
+export async function decryptionKeys(
+  objects: Objects,
+  cluster: string,
+  secrets: readonly Uint8Array[],
+): Promise<Uint8Array[]> {
+  if (secrets.length === 0) return [];
+  const { byId, damaged } = await readKeys(objects, cluster, secrets);
+  if (byId.size > 0) return [...byId.values()];
+  if (damaged === undefined) return [new Uint8Array(KEY_BYTES)];
+  throw new DqliteError('DAMAGED', `${damaged} is damaged: its secret does not decrypt it`, {
+    hint: 'pass an earlier secret of the cluster with --secret-file, or restore this object from a copy',
+  });
+}
+
+/** Reads each key under each secret, because the name of an object does not prove that it can be decrypted. */
+async function readKeys(objects: Objects, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
+  const folder = keyFolder(cluster);
+  const names = new Set((await objects.list(folder)).map(({ name }) => name));
+  const ids = new Set([...names].flatMap(name => /^([\da-f]+)-[\da-f]+\.key$/.exec(name)?.[1] ?? []));
+  const [byId, intact] = [new Map<string, Uint8Array>(), new Set<string>()];
+  let damaged: string | undefined;
+  for (const id of ids) {
+    for (const secret of secrets) {
+      const name = keyName(id, secret);
+      const stored = names.has(name) ? await objects.read(folder + name) : undefined;
+      if (stored === undefined) continue;
+      try {
+        byId.set(id, decrypted(stored, name, [secret]));
+        intact.add(name);
+      } catch {
+        damaged = `${objects.name}/${folder}${name}`;
+      }
+    }
+  }
+  return { ids, byId, intact, damaged };
+}
+
+/**
+ * Stores every readable key under each secret that does not have an intact copy of it. `known` keys are kept even if
+ * the listing lags or their objects were lost. With `random`, creates a key if none is readable.
+ */
+export async function storeKeys(
+  objects: Objects,
+  cluster: string,
+  secrets: readonly Uint8Array[],
+  known: Keyring | undefined,
+  random?: Random,
+): Promise<Keyring> {
+  const { ids, byId, intact } = await readKeys(objects, cluster, secrets);
+  for (const [id, key] of known?.byId ?? []) byId.set(id, key);
+  if (byId.size === 0 && random !== undefined) {
+    const key = new Uint8Array(KEY_BYTES);
+    const id = new Uint8Array(ID_BYTES);
+    random.fill(key);
+    random.fill(id);
+    byId.set(encodeHex(id), key);
+  }
+  for (const [id, key] of byId) {
+    for (const secret of secrets) {
+      const name = keyName(id, secret);
+      if (!intact.has(name)) await objects.write(keyFolder(cluster) + name, encrypted(key, secret));
+    }
+  }
+  return { byId, unreadable: [...ids].filter(id => !byId.has(id)) };
+}
+
+/**
+ * Returns the keys of a cluster that writes to its archive: see `storeKeys`. Without secrets, there are none. If the
+ * stored keys are unreadable, a new one protects new commits, and `KeyCheck` reports the others.
+ */
+export async function ensureKeys(
+  objects: Objects,
+  cluster: string,
+  secrets: readonly Uint8Array[],
+  random: Random,
+  known: Keys | undefined,
+): Promise<Keys> {
+  if (secrets.length === 0) return { current: undefined, all: [], byId: new Map(), unreadable: [] };
+  const { byId, unreadable } = await storeKeys(objects, cluster, secrets, known, random);
+  const [first] = [...byId.keys()].toSorted();
+  return { current: byId.get(first!)!, all: [...byId.values()], byId, unreadable };
+}

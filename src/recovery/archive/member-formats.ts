@@ -1,0 +1,49 @@
+/**
+ * Remembers which members can read the current archive format, and their retention periods. Followers query the members
+ * too (`duty.ts`), so a new leader knows the format of a predecessor that is down.
+ */
+
+import type { Finding } from '../../base/lib/finding.ts';
+import type { ServerId } from '../../core/raft/index.ts';
+import type { ArchivedNode, MemberAnswer } from './archived-node.ts';
+import { ARCHIVE_FORMAT } from './format/names.ts';
+
+export interface MemberSurvey {
+  readonly members: readonly MemberAnswer[];
+  /** A member that prevents format 2. For a member that does not respond, its previous answer counts. */
+  readonly behind: MemberAnswer | undefined;
+}
+
+export class MemberFormats {
+  readonly #node: ArchivedNode;
+  /** The members whose latest answer allowed format 2. It is not stored, because it must not outlive a downgrade. */
+  #upgraded = new Set<ServerId>();
+  #members: readonly MemberAnswer[] = [];
+
+  constructor(node: ArchivedNode) {
+    this.#node = node;
+  }
+
+  /** Followers report a disagreement, because their answers are at most five minutes old. */
+  get findings(): Finding[] {
+    const { id: self, leaderId } = this.#node;
+    const daysOf = (member: ServerId | undefined): number | undefined =>
+      this.#members.find(({ id }) => id === member)?.days;
+    const known = this.#members.filter(({ days }) => days !== undefined);
+    const longest = Math.max(...known.map(({ days }) => days!));
+    if (daysOf(self) === undefined || daysOf(self) === (daysOf(leaderId) ?? longest)) return [];
+    const values = known.map(({ address, days }) => `${address} has ${days}`).join(', ');
+    const message = `the members disagree on --archive-days (${values}): retention applies the longest period`;
+    return [{ kind: 'archive-retention', severity: 'warning', message }];
+  }
+
+  async ask(): Promise<MemberSurvey> {
+    const members = (this.#members = await this.#node.askMembers());
+    const upgraded = members.filter(({ id, format }) =>
+      format === 'unknown' ? this.#upgraded.has(id) : format === 'other' || format >= ARCHIVE_FORMAT,
+    );
+    // A C member may come back as any version of dqlite-node, including 0.3.0.
+    this.#upgraded = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
+    return { members, behind: members.find(member => !upgraded.includes(member)) };
+  }
+}

@@ -1,0 +1,201 @@
+/**
+ * A checksum for each page of all databases at one entry. Two nodes, or a node and an archive, can compare these instead of
+ * the pages. The databases come from a snapshot, and change by the commands in the log.
+ */
+
+import { DecodeError } from '../../base/lib/bytes.ts';
+import { IntTable } from '../../base/lib/int-table.ts';
+import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
+import type { Term } from '../../core/raft/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, statedSize } from '../../core/pages/index.ts';
+
+/**
+ * Nodes change these bytes of page 1 by themselves: file format, change counter with the size, and their repetition with
+ * the version of SQLite.
+ */
+const OWN_BYTES: readonly (readonly [start: number, end: number])[] = [
+  [18, 20],
+  [24, 32],
+  [92, 100],
+];
+
+const ZERO_SUM = crc32(new Uint8Array(PAGE_SIZE));
+/** Stands for a page that a sample has left out. One page in 2^32 has this checksum, and is not compared either. */
+export const UNREAD = 0;
+
+/** A command with checksums in place of its pages. It is plain data, so another thread can compute it. */
+export interface CommandSums extends Pick<FramesCommand, 'part'> {
+  readonly term: Term;
+  readonly key: string;
+  readonly sourceKey: string | undefined;
+  readonly numbers: readonly number[];
+  readonly sums: readonly number[];
+  /** Set if the command writes page 1. */
+  readonly header: { readonly stated: number | undefined; readonly isZero: boolean } | undefined;
+}
+
+export function sumOf(page: number, bytes: Uint8Array): number {
+  if (page === LOCK_BYTE_PAGE) return ZERO_SUM;
+  if (page !== 1) return crc32(bytes);
+  const first = new Uint8Array(bytes);
+  for (const [start, end] of OWN_BYTES) first.fill(0, start, end);
+  return crc32(first);
+}
+
+/** The pages of a transaction whose last part has not arrived. They take 8 bytes each, because it can be of any size. */
+interface Unfinished {
+  readonly numbers: IntTable;
+  readonly sums: IntTable;
+  highest: number;
+  stated: number | undefined;
+  isZero: boolean;
+}
+
+class DatabaseSums {
+  sums: Uint32Array = new Uint32Array(16);
+  pageCount = 0;
+  unfinished: Unfinished | undefined = undefined;
+
+  set(page: number, sum: number): void {
+    if (page > this.sums.length) {
+      const grown = new Uint32Array(Math.max(page, 2 * this.sums.length));
+      grown.set(this.sums);
+      this.sums = grown;
+    }
+    this.sums[page - 1] = sum;
+  }
+
+  /** Pages that SQLite never wrote are zeros. */
+  resize(pageCount: number): void {
+    for (let page = this.pageCount + 1; page <= pageCount; page++) this.set(page, ZERO_SUM);
+    this.pageCount = pageCount;
+  }
+}
+
+export class PageSums implements SnapshotSink {
+  readonly #databases = new Map<string, DatabaseSums>();
+  #reading = new DatabaseSums();
+  #term: Term = 0;
+
+  /** The number of pages of all databases. */
+  get pageCount(): number {
+    return [...this.#databases.values()].reduce((sum, { pageCount }) => sum + pageCount, 0);
+  }
+
+  beginDatabase(name: Uint8Array): void {
+    this.#reading = new DatabaseSums();
+    this.#databases.set(keyOf(name), this.#reading);
+  }
+
+  page(page: number, bytes: Uint8Array): void {
+    this.pageSum(page, sumOf(page, bytes));
+  }
+
+  pageSum(page: number, sum: number): void {
+    if (page > this.#reading.pageCount) this.#reading.resize(page);
+    this.#reading.set(page, sum);
+  }
+
+  endDatabase(pageCount: number): void {
+    this.#reading.resize(pageCount);
+  }
+
+  /** Applies the data of a command, as `Database.apply` does. Throws DecodeError. */
+  apply(term: Term, data: Uint8Array): void {
+    const command = commandSums(term, data);
+    if (command !== undefined) this.applySums(command);
+  }
+
+  /** Throws DecodeError. */
+  applySums(command: CommandSums): void {
+    const { term, key, sourceKey } = command;
+    // A new leader does not finish the transactions of the one before.
+    if (term !== this.#term) for (const database of this.#databases.values()) database.unfinished = undefined;
+    this.#term = term;
+    const database =
+      sourceKey === undefined ? (this.#databases.get(key) ?? new DatabaseSums()) : this.#copyOf(sourceKey);
+    this.#databases.set(key, database);
+    const { part } = command;
+    if (part === undefined || part.pagesBefore === 0) database.unfinished = undefined;
+    const pages = database.unfinished ?? {
+      numbers: new IntTable(),
+      sums: new IntTable(),
+      highest: 0,
+      stated: undefined,
+      isZero: false,
+    };
+    gather(pages, command);
+    database.unfinished = part?.isLast === false ? pages : undefined;
+    if (database.unfinished !== undefined) return;
+    if (pages.isZero && pages.highest === 1) {
+      this.#databases.delete(key);
+      return;
+    }
+    const size = pages.stated ?? Math.max(database.pageCount, pages.highest);
+    database.resize(size);
+    for (let i = 0; i < pages.numbers.length; i++) {
+      const page = pages.numbers.get(i) >>> 0;
+      if (page <= size) database.set(page, pages.sums.get(i));
+    }
+  }
+
+  #copyOf(key: string): DatabaseSums {
+    const source = this.#databases.get(key);
+    if (source === undefined) throw new DecodeError('the source of a fork is missing', 0);
+    const copy = new DatabaseSums();
+    [copy.sums, copy.pageCount] = [source.sums.slice(), source.pageCount];
+    return copy;
+  }
+
+  /** Returns the first difference, as a sentence; undefined if there is none. An empty database may be missing. */
+  difference(other: PageSums): string | undefined {
+    const names = new Set([...this.#databases.keys(), ...other.#databases.keys()]);
+    for (const name of names) {
+      const [mine, others] = [this.#databases.get(name), other.#databases.get(name)];
+      if (mine === undefined || others === undefined) {
+        if ((mine ?? others)!.pageCount <= 1) continue;
+        return `the database ${name} is missing ${mine === undefined ? 'on this node' : 'in the archive'}`;
+      }
+      if (mine.pageCount !== others.pageCount)
+        return `the page count of ${name} differs: ${mine.pageCount} on this node, ${others.pageCount} in the archive`;
+      const place = others.sums
+        .subarray(0, mine.pageCount)
+        .findIndex((sum, position) => sum !== UNREAD && sum !== mine.sums[position]);
+      if (place !== -1) return `page ${place + 1} of ${name} differs`;
+    }
+    return undefined;
+  }
+}
+
+/** Returns undefined for a command that changes no page. Throws DecodeError. */
+export function commandSums(term: Term, data: Uint8Array): CommandSums | undefined {
+  const command = decodeCommand(data);
+  if (command.kind !== 'frames') return undefined;
+  const numbers: number[] = [];
+  const sums: number[] = [];
+  let header: CommandSums['header'];
+  for (let i = 0; i < command.count; i++) {
+    const page = command.pageNumber(i);
+    if (page === LOCK_BYTE_PAGE) continue;
+    const bytes = command.pageData(i);
+    numbers.push(page);
+    sums.push(sumOf(page, bytes));
+    if (page === 1) header = { stated: statedSize(bytes), isZero: sizeField(bytes) === 0 };
+  }
+  const { name, source, part } = command;
+  return { term, key: keyOf(name), sourceKey: source && keyOf(source), part, numbers, sums, header };
+}
+
+function gather(pages: Unfinished, { numbers, sums, header }: CommandSums): void {
+  for (const [i, page] of numbers.entries()) {
+    pages.numbers.set(pages.numbers.length, page);
+    pages.sums.set(pages.sums.length, sums[i]!);
+    pages.highest = Math.max(pages.highest, page);
+  }
+  Object.assign(pages, header);
+}
+
+/** Names are bytes, in practice text. */
+function keyOf(name: Uint8Array): string {
+  return String.fromCharCode(...name);
+}

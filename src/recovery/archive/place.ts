@@ -1,0 +1,33 @@
+/** Opens the place of an archive as users name it: a folder, or a bucket of S3 with its keys. */
+
+import { s3LocationOf, type Host, type Objects, type S3Options } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+
+export interface PlaceOptions extends S3Options {
+  /** A directory, or `s3://bucket/path`. */
+  readonly to: string;
+}
+
+export interface ArchiveOptions extends PlaceOptions {
+  /** The retention period for point-in-time recovery, in days. Default 30. */
+  readonly days?: number | undefined;
+  /**
+   * Restore automatically if all nodes start with empty directories and the archive has their data. Default false: the
+   * nodes then refuse to bootstrap (docs/operations/disaster-recovery.md).
+   */
+  readonly autoRestore?: boolean | undefined;
+  /** IDs (at least 8 hex digits each) of archived clusters to ignore when bootstrapping or restoring automatically. */
+  readonly ignore?: readonly string[] | undefined;
+}
+
+/** Rejects with DqliteError CONFIGURATION. */
+export async function openPlace(host: Host, { to, ...options }: PlaceOptions): Promise<Objects> {
+  // One letter is a drive of Windows.
+  if (!/^[a-z0-9]{2,}:/i.test(to)) return host.objectsAt(to);
+  if (!/^s3:\/\/[^/]/.test(to)) {
+    throw new DqliteError('CONFIGURATION', `invalid archive location "${to}"`, {
+      hint: 'use a directory or s3://bucket/path. Other S3-compatible servers also need an endpoint',
+    });
+  }
+  return host.objectsAt(s3LocationOf(to, options, host.clock));
+}

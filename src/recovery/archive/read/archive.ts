@@ -1,0 +1,329 @@
+/**
+ * The archive of one cluster, opened for reading. It resolves restore points across the cluster's timelines, and across
+ * the clusters that it was restored from (docs/internals/archive-format.md, "Restored clusters").
+ */
+
+import type { Clock, Objects } from '../../../base/host/types.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import type { RestoredFrom } from '../archived-node.ts';
+import { readRecord } from '../cluster-record.ts';
+import { localRunner } from '../jobs.ts';
+import { decryptionKeys } from '../keys.ts';
+import { ArchivedLog } from './archived-log.ts';
+import { changesBetween, type Change, type Selection } from './changes.ts';
+import { newestExtent } from './clusters.ts';
+import { entryAt, SKEW_MS } from './moments.ts';
+import type { SpoolOptions } from './page-spool.ts';
+import { ArchiveReader } from './reader.ts';
+import { oldestObjects, spansOf, type Span } from './spans.ts';
+import { timelineAt } from './timeline-at.ts';
+import { readTimelines, type Timeline } from './timeline.ts';
+import { stepsOf, type DatabaseLog, type VersionStep } from './versions.ts';
+
+/** A log index or a time. Undefined means the newest entry. */
+export type Moment = number | Date | undefined;
+
+/** History that was abandoned when the cluster reverted to an older copy of its data. Restore from it by time. */
+export interface AbandonedHistory {
+  /** When the next history began, in milliseconds since the Unix epoch. */
+  readonly untilMs: number;
+  readonly spans: readonly Span[];
+}
+
+export interface RestorePoint {
+  readonly timeline: Timeline;
+  readonly lastIndex: Index;
+}
+
+/** At 100 ms per request, this is enough to read all unmerged chunks in about a second. */
+const PARALLEL_REQUESTS = 64;
+
+/** The cluster that this one was restored from. */
+interface Predecessor extends RestoredFrom {
+  /** Restore points before this time belong to the predecessor. */
+  readonly untilMs: number;
+}
+
+interface Opening {
+  readonly secrets: readonly Uint8Array[];
+  readonly clock: Clock;
+  readonly restoredFrom: RestoredFrom | undefined;
+  /** The clusters that were restored from this one and led to it. Used to detect cycles. */
+  readonly successors: readonly string[];
+}
+
+/** Methods reject with DqliteError. They decode on the calling thread. */
+export class Archive {
+  readonly cluster: string;
+  readonly reader: ArchiveReader;
+  readonly #timelines: readonly Timeline[];
+  readonly #opening: Opening;
+  #predecessor: Promise<Predecessor | undefined> | undefined = undefined;
+  #earlier: Promise<Archive> | undefined = undefined;
+
+  private constructor(cluster: string, reader: ArchiveReader, timelines: readonly Timeline[], opening: Opening) {
+    this.cluster = cluster;
+    this.reader = reader;
+    this.#timelines = timelines;
+    this.#opening = opening;
+  }
+
+  /** For `secrets`, see `archiveSecrets`. `restoredFrom` comes from a running node, in case it is not archived yet. */
+  static open(
+    objects: Objects,
+    cluster: string,
+    secrets: readonly Uint8Array[],
+    clock: Clock,
+    restoredFrom?: RestoredFrom,
+  ): Promise<Archive> {
+    return Archive.#open(objects, cluster, { secrets, clock, restoredFrom, successors: [] });
+  }
+
+  static async #open(objects: Objects, cluster: string, opening: Opening): Promise<Archive> {
+    const { secrets, clock } = opening;
+    const [keys, timelines] = await Promise.all([
+      decryptionKeys(objects, cluster, secrets),
+      readTimelines(objects, cluster),
+    ]);
+    const options = { objects, clock, keys, run: localRunner(), parallel: PARALLEL_REQUESTS };
+    return new Archive(cluster, new ArchiveReader(options), timelines, opening);
+  }
+
+  /** Returns the log up to a restore point, without consulting the cluster's predecessors. */
+  async logAt(moment: Moment): Promise<ArchivedLog> {
+    const timeline = await this.#timelineAt(moment);
+    return ArchivedLog.open(this.reader, timeline, await this.#entryOf(timeline, moment));
+  }
+
+  /**
+   * Returns the logs to replay, in order, to reach a restore point. There is usually one. If a restored cluster has no
+   * base snapshot yet, its predecessor's logs come first.
+   */
+  async logsAt(moment: Moment): Promise<ArchivedLog[]> {
+    const [archive, timeline] = await this.#locate(moment);
+    return archive.#logsIn(timeline, moment);
+  }
+
+  /** Returns whether a restore point can be addressed by its log index. If not, it can be addressed only by time. */
+  async isNumbered(point: RestorePoint, lastTimeline: number = Infinity): Promise<boolean> {
+    const { timeline, lastIndex } = point;
+    if (timeline.cluster === this.cluster) return this.#timelineOf(lastIndex, lastTimeline) === timeline;
+    const from = await this.#from();
+    if (from?.timeline === undefined || lastIndex > from.entry) return false;
+    return (await this.#archiveOf(from)).isNumbered(point, from.timeline);
+  }
+
+  /** Yields the changes to a database up to a restore point, newest first. */
+  async *changesUpTo(moment: Moment, database: string): AsyncGenerator<Change> {
+    for await (const [, change] of this.locatedChangesUpTo(moment, database)) yield change;
+  }
+
+  /** Like `changesUpTo`, with the timeline of each change. */
+  async *locatedChangesUpTo(moment: Moment, database: Selection): AsyncGenerator<[Timeline, Change]> {
+    const [archive, timeline] = await this.#locate(moment);
+    const { lastIndex } = (await archive.#logsIn(timeline, moment)).at(-1)!;
+    for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
+      yield [point.timeline, (await this.isNumbered(point)) ? change : { ...change, isAbandoned: true }];
+    }
+  }
+
+  /**
+   * Yields the commits of a database after a restore point, oldest first, up to `last` or else the newest entry. Rejects
+   * with DqliteError CONFIGURATION if the restore point is not part of the cluster's current history.
+   */
+  async *stepsAfter(
+    moment: number | Date,
+    database: string,
+    spool: SpoolOptions,
+    last?: Index,
+  ): AsyncGenerator<VersionStep> {
+    const base = await this.logsAt(moment);
+    const later = await this.laterLog(base.at(-1)!, database);
+    if (later === undefined) {
+      throw new DqliteError('CONFIGURATION', `entry ${base.at(-1)!.lastIndex} belongs to an earlier timeline`);
+    }
+    yield* stepsOf(base, { ...later, last: Math.min(later.last, last ?? Infinity) }, spool);
+  }
+
+  /** Like `stepsAfter`, within any timeline. It leaves out the commits whose earlier state retention has removed. */
+  async *stepsIn(
+    { timeline, lastIndex }: RestorePoint,
+    last: Index,
+    database: Selection,
+    spool: SpoolOptions,
+    onPages?: (count: number) => void,
+  ): ReturnType<typeof stepsOf> {
+    if (timeline.cluster !== this.cluster) {
+      const earlier = await this.#archiveOf((await this.#from())!);
+      return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool, onPages);
+    }
+    const base = await this.#logsIn(timeline, lastIndex).catch(async (error: unknown) => {
+      const first = (await spansOf(timeline)).find(span => span.last >= last)?.first;
+      if (first === undefined || first <= lastIndex) throw error;
+      return first < last ? this.#logsIn(timeline, first) : undefined;
+    });
+    if (base === undefined) return;
+    yield* stepsOf(
+      base,
+      { reader: this.reader, timeline, database, after: base.at(-1)!.lastIndex, last },
+      spool,
+      onPages,
+    );
+  }
+
+  /**
+   * Returns the archived log from a restore point to the newest entry, and the term of that entry. Returns undefined if
+   * the restore point belongs to an earlier timeline or cluster.
+   */
+  async laterLog(point: RestorePoint, database: string): Promise<(DatabaseLog & { term: Term }) | undefined> {
+    const { timeline, lastIndex: after } = point;
+    if (timeline !== this.#timelines.at(-1)) return undefined;
+    const head = await timeline.head(after);
+    const end = head !== undefined && head.last >= after ? head : undefined;
+    // Only a base snapshot can be ahead of the log.
+    const term = end?.term ?? (await timeline.snapshotsUpTo(after).next()).value?.term ?? 0;
+    return { reader: this.reader, timeline, database, after, last: end?.last ?? after, term };
+  }
+
+  /** Yields the changes to a database that were committed after a restore point, newest first. */
+  async *changesAfter(point: RestorePoint, database: string): AsyncGenerator<Change> {
+    const isOwn = point.timeline.cluster === this.cluster;
+    const start = isOwn ? point : { timeline: this.#timelines[0]!, lastIndex: 0 };
+    for (const timeline of this.#timelines.slice(start.timeline.number).toReversed()) {
+      const isLater = timeline !== start.timeline;
+      const last = (await timeline.head())?.last ?? 0;
+      for await (const change of changesBetween(this.reader, timeline, isLater ? 0 : start.lastIndex, last, database)) {
+        // A timeline begins with a copy of older entries.
+        if (isLater && change.timeMs <= timeline.start.beganMs) break;
+        yield change;
+      }
+    }
+    const from = isOwn ? undefined : await this.#from();
+    if (from === undefined) return;
+    for await (const change of (await this.#archiveOf(from)).changesAfter(point, database)) {
+      if (change.entry <= from.entry) yield change;
+    }
+  }
+
+  async spans(): Promise<{ spans: Span[]; abandoned: AbandonedHistory[] }> {
+    const abandoned: AbandonedHistory[] = [];
+    for (const [number, next] of this.#timelines.slice(1).entries()) {
+      const spans = await spansOf(this.#timelines[number]!);
+      if (spans.length > 0) abandoned.push({ untilMs: next.start.beganMs, spans });
+    }
+    return { spans: await spansOf(this.#timelines.at(-1)!), abandoned };
+  }
+
+  async #entryOf(timeline: Timeline, moment: Moment): Promise<Index | undefined> {
+    return moment instanceof Date
+      ? entryAt(this.reader, timeline, moment.getTime(), this.#opening.clock.wallMs())
+      : moment;
+  }
+
+  async #logsIn(timeline: Timeline, moment: Moment): Promise<ArchivedLog[]> {
+    const entry = await this.#entryOf(timeline, moment);
+    try {
+      return [await ArchivedLog.open(this.reader, timeline, entry)];
+    } catch (error) {
+      const from = isConfiguration(error) ? await this.#continued(timeline) : undefined;
+      const end = from && ((await timeline.head())?.last ?? from.entry);
+      if (from === undefined || (entry ?? 0) > end!) throw error;
+      const earlier = await this.#archiveOf(from);
+      const [archive, base] = await earlier.#locate(from.entry, from.timeline);
+      const own = await ArchivedLog.after(this.reader, timeline, from.entry, entry ?? end!);
+      return [...(await archive.#logsIn(base, from.entry)), own];
+    }
+  }
+
+  async *#changesUpTo(
+    { timeline, lastIndex }: RestorePoint,
+    database: Selection,
+  ): AsyncGenerator<[RestorePoint, Change]> {
+    for await (const change of changesBetween(this.reader, timeline, 0, lastIndex, database)) {
+      yield [{ timeline, lastIndex: change.entry }, change];
+    }
+    const from = await this.#continued(timeline);
+    if (from === undefined) return;
+    try {
+      const earlier = await this.#archiveOf(from);
+      const point = { timeline: earlier.#timelineOf(from.entry, from.timeline), lastIndex: from.entry };
+      yield* earlier.#changesUpTo(point, database);
+    } catch (error) {
+      // The earlier archive was deleted, or needs another secret.
+      if (!isConfiguration(error)) throw error;
+    }
+  }
+
+  async #locate(moment: Moment, lastTimeline?: number): Promise<[Archive, Timeline]> {
+    const from = moment === undefined ? undefined : await this.#from();
+    if (from !== undefined && moment instanceof Date && moment.getTime() < from.untilMs) {
+      return (await this.#archiveOf(from)).#locate(moment);
+    }
+    if (from !== undefined && moment instanceof Date) await this.#checkAfterRestore(from, moment.getTime());
+    if (from?.timeline !== undefined && typeof moment === 'number' && moment < from.entry) {
+      return (await this.#archiveOf(from)).#locate(moment, from.timeline);
+    }
+    return [this, await this.#timelineAt(moment, lastTimeline)];
+  }
+
+  /** Rejects a time before the restored entry was committed. This cluster covers it only if a clock was wrong. */
+  async #checkAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
+    const end = await newestExtent(this.reader.objects, from.cluster);
+    const isFuture = (ms: number): boolean => ms > this.#opening.clock.wallMs() + SKEW_MS;
+    if (end?.last !== from.entry || end.toMs <= timeMs + SKEW_MS || isFuture(end.toMs)) return;
+    const [time, ended, began] = [timeMs, end.toMs, from.untilMs].map(ms => new Date(ms).toISOString());
+    const message = `the time ${time} is ambiguous, because a clock was wrong: cluster ${from.cluster} ends at ${ended}, but its restore is dated ${began}`;
+    throw new DqliteError('CONFIGURATION', message, {
+      hint: `to read the original cluster, add --from LOCATION --cluster ${from.cluster.slice(0, 8)}. Otherwise use an entry number`,
+    });
+  }
+
+  /** A log index refers to the current history. A time refers to the history that was current at that time. */
+  async #timelineAt(moment: Moment, lastTimeline?: number): Promise<Timeline> {
+    if (!(moment instanceof Date)) return this.#timelineOf(moment ?? Infinity, lastTimeline);
+    return timelineAt(this.reader, this.#timelines, moment.getTime(), this.#opening.clock.wallMs());
+  }
+
+  #timelineOf(index: Index, lastTimeline = Infinity): Timeline {
+    return this.#timelines.slice(0, lastTimeline + 1).findLast(({ start }) => start.firstEntry <= index)!;
+  }
+
+  /** Returns the predecessor cluster if this timeline starts directly after the entry that was restored from it. */
+  async #continued(timeline: Timeline): Promise<Predecessor | undefined> {
+    const from = await this.#from();
+    if (from?.timeline === undefined) return undefined;
+    const [oldest] = await oldestObjects(timeline);
+    const first = oldest?.first ?? ((await timeline.snapshots.page(0, 1)).items[0]?.index ?? from.entry) + 1;
+    return first === from.entry + 1 ? from : undefined;
+  }
+
+  #from(): Promise<Predecessor | undefined> {
+    return (this.#predecessor ??= readPredecessor(this.#timelines[0]!, this.#opening.restoredFrom));
+  }
+
+  #archiveOf({ cluster }: Predecessor): Promise<Archive> {
+    const { objects } = this.reader;
+    const successors = [...this.#opening.successors, this.cluster];
+    return (this.#earlier ??= objects.list(`${cluster}/`, { limit: 1 }).then(({ length }) => {
+      if (length > 0 && !successors.includes(cluster)) {
+        return Archive.#open(objects, cluster, { ...this.#opening, restoredFrom: undefined, successors });
+      }
+      const message = `this restore point needs the archive of cluster ${cluster}, from which ${this.cluster} was restored`;
+      throw new DqliteError('CONFIGURATION', `${message}, but ${objects.name} does not have it`, {
+        hint: `if that archive is in another location, add --from LOCATION --cluster ${cluster.slice(0, 8)}`,
+      });
+    }));
+  }
+}
+
+const isConfiguration = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
+
+async function readPredecessor(first: Timeline, reported: RestoredFrom | undefined): Promise<Predecessor | undefined> {
+  const record = await readRecord(first.objects, first.cluster);
+  const from = record?.origin?.kind === 'restored' ? record.origin : reported;
+  if (from === undefined) return undefined;
+  const [oldest] = await oldestObjects(first);
+  const isFirstCommit = oldest?.first === (from.timeline === undefined ? 1 : from.entry) + 1;
+  return { ...from, untilMs: isFirstCommit ? oldest.fromMs : (record?.beganMs ?? oldest?.fromMs ?? Infinity) };
+}

@@ -1,0 +1,204 @@
+/**
+ * The data needed to restore to an entry: the newest base snapshot before it, and the log in between. Merging can
+ * replace log objects at any time but never changes entries, so if an object disappears, the reader lists the objects
+ * again and continues.
+ */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { SnapshotSink } from '../../../core/disk-format/index.ts';
+import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import type { Packed, Replayed } from '../jobs.ts';
+import { readSnapshot } from './base-snapshot.ts';
+import { chainOf, clipped, gapsIn, type Gap, type Slice } from './chain.ts';
+import { prefetched } from './prefetch.ts';
+import { isDamage, MissingError, type ArchiveReader } from './reader.ts';
+import { extentOf, oldestObjects } from './spans.ts';
+import type { BaseSnapshot, Timeline } from './timeline.ts';
+
+export interface Progress {
+  /** The last entry that was read. */
+  readonly entry: Index;
+  /** The fraction of the stored bytes read so far, from 0 to 1. */
+  readonly share: number;
+}
+
+/** The callback can return a promise to pause reading. */
+export type OnProgress = (progress: Progress) => Promise<void> | void;
+
+/** The newest usable snapshot up to an entry, and the log after it. Without a snapshot, the log must start at 1. */
+export interface Basis {
+  readonly snapshot: BaseSnapshot | undefined;
+  readonly chain: readonly Slice[];
+}
+
+/** With `last` = Infinity, the chain ends with the newest entry. */
+export async function basisOf(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<Basis> {
+  for await (const snapshot of timeline.snapshotsUpTo(last)) {
+    const chain = reader.unreadable.has(snapshot.path) ? undefined : await logAfter(reader, timeline, snapshot, last);
+    if (chain !== undefined) return { snapshot, chain };
+  }
+  // A log that does not start at 1 is unusable without a snapshot, so list only its first object in that case.
+  const start = (await oldestObjects(timeline))[0]?.first ?? 1;
+  return { snapshot: undefined, chain: clipped(await reader.chain(timeline, 1, start === 1 ? last : start), 1, last) };
+}
+
+/** Returns the chain from a snapshot up to `last`, or undefined if the snapshot belongs to an abandoned history. */
+export async function logAfter(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  { index, term }: BaseSnapshot,
+  last: Index,
+): Promise<Slice[] | undefined> {
+  const objects = await timeline.logBetween(index, last);
+  const chain = chainOf(objects, reader.unreadable);
+  const hasEntry = (range: Gap): boolean => range.first <= index && range.last >= index;
+  if (objects.some(hasEntry) && !chain.some(hasEntry)) return undefined;
+  const near = chain.findLast(slice => slice.first <= index + 1 && slice.last >= index);
+  try {
+    if (near !== undefined && (await reader.termAt(near.object, index)) !== term) return undefined;
+  } catch (error) {
+    // An unreadable log does not mean that the snapshot is invalid.
+    if (!isDamage(error)) throw error;
+  }
+  return clipped(chain, index + 1, last);
+}
+
+export class ArchivedLog {
+  readonly timeline: Timeline;
+  readonly lastIndex: Index;
+  readonly snapshot: BaseSnapshot | undefined;
+  /** The log after the snapshot, as it was listed. It has no gaps. */
+  readonly chain: readonly Slice[];
+  readonly reader: ArchiveReader;
+
+  private constructor(reader: ArchiveReader, timeline: Timeline, { snapshot, chain }: Basis, lastIndex: Index) {
+    this.timeline = timeline;
+    this.lastIndex = lastIndex;
+    this.snapshot = snapshot;
+    this.chain = chain;
+    this.reader = reader;
+  }
+
+  /**
+   * Opens the log up to an entry, by default the newest one. Rejects with DqliteError: CONFIGURATION if the entry is
+   * outside the archive, DAMAGED if entries before it are missing.
+   */
+  static open(reader: ArchiveReader, timeline: Timeline, entry?: Index): Promise<ArchivedLog> {
+    let last = entry;
+    return reader.retrying(async () => {
+      const basis = await basisOf(reader, timeline, last ?? Infinity);
+      const { snapshot, chain } = basis;
+      const base = snapshot?.index ?? 0;
+      // The first listing sets the target. Otherwise retries would chase a cluster that keeps writing.
+      last ??= chain.at(-1)?.last ?? base;
+      const [gap] = gapsIn(chain, base + 1, last);
+      if (gap === undefined && last > 0) return new ArchivedLog(reader, timeline, basis, last);
+      const extent = await extentOf(timeline);
+      const { name } = reader.objects;
+      if (extent === undefined || (entry === undefined && base === 0 && extent.first > 1)) {
+        throw new DqliteError('CONFIGURATION', `${name}: nothing can be restored yet`, {
+          hint: 'a base snapshot is missing or still being written: restore --list shows what the archive contains',
+        });
+      }
+      if (gap === undefined || last > extent.last || (base === 0 && extent.first > 1)) {
+        const range = `the archive contains entries ${extent.first} to ${extent.last}`;
+        throw new DqliteError('CONFIGURATION', `entry ${last} is not in the archive: ${range}`, {
+          hint: 'restore --list shows what can be restored',
+        });
+      }
+      throw missingEntries(name, gap.first, gap.last);
+    });
+  }
+
+  /** Opens only the entries after `base`, for a caller that already has the state at `base`. Rejects like `open`. */
+  static async after(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
+    const chain = last > base ? await reader.retrying(() => listedWithoutGaps(reader, timeline, base + 1, last)) : [];
+    return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
+  }
+
+  /**
+   * Lists the same log again, avoiding unreadable objects. An unreadable snapshot is replaced by an earlier one and more
+   * of the log, if they exist. Rejects with `MissingError` if the listing has a gap.
+   */
+  async relisted(): Promise<ArchivedLog> {
+    const { reader, timeline, snapshot, lastIndex } = this;
+    if (snapshot !== undefined && reader.unreadable.has(snapshot.path)) {
+      const earlier = await basisOf(reader, timeline, lastIndex);
+      const isComplete = gapsIn(earlier.chain, (earlier.snapshot?.index ?? 0) + 1, lastIndex).length === 0;
+      if (isComplete) return new ArchivedLog(reader, timeline, earlier, lastIndex);
+    }
+    const first = this.chain[0]?.first;
+    const chain = first === undefined ? [] : await listedWithoutGaps(reader, timeline, first, lastIndex);
+    return new ArchivedLog(reader, timeline, { snapshot, chain }, lastIndex);
+  }
+
+  /** Passes the snapshot to `sink`, if there is one, and then the entries to `apply`. Rejects with DqliteError. */
+  async replay(
+    sink: () => SnapshotSink,
+    apply: (entry: Entry) => Promise<void> | void,
+    onProgress: OnProgress,
+  ): Promise<void> {
+    const { snapshot, lastIndex } = this;
+    const base = snapshot?.index ?? 0;
+    const sizeOf = ({ object }: Slice): number => object.size;
+    const total = this.chain.reduce((sum, slice) => sum + sizeOf(slice), snapshot?.size ?? 0);
+    const report = (entry: Index, bytes: number): Promise<void> | void =>
+      onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
+    if (snapshot !== undefined) await readSnapshot(this.reader, snapshot, sink(), bytes => report(base, bytes));
+    let done = snapshot?.size ?? 0;
+    for await (const [slice, entries] of this.decoded((packed, range) => this.reader.run('replay', packed, range))) {
+      for (const entry of entries) await apply(entry);
+      await report(slice.last, slice.last === lastIndex ? total : (done += sizeOf(slice)));
+    }
+  }
+
+  /** Yields what `decode` returns for each object after the snapshot. It decodes one object at a time, on demand. */
+  async *decoded<Entries>(
+    decode: (packed: Packed, slice: Slice) => Promise<Replayed<Entries>>,
+  ): AsyncGenerator<[Slice, Entries]> {
+    const reader = this.reader;
+    let next = this.chain[0]?.first ?? this.lastIndex + 1;
+    let term: Term | undefined = this.snapshot?.term;
+    let chain: readonly Slice[] | undefined = this.chain;
+    const retry = reader.retries(() => next);
+    while (next <= this.lastIndex) {
+      try {
+        chain ??= await listedWithoutGaps(reader, this.timeline, next, this.lastIndex);
+        const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
+        for (const [slice, fetched] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
+          const replayed = await reader.using(slice.object.path, async () => {
+            const packed = await fetched;
+            const result = await decode(packed, slice);
+            if (term === undefined || result.previousTerm === term) return result;
+            throw new DqliteError('DAMAGED', `${packed.source} belongs to a different history than entry ${next - 1}`);
+          });
+          yield [slice, replayed.entries];
+          [next, term] = [slice.last + 1, replayed.term];
+        }
+      } catch (error) {
+        await retry(error);
+        chain = undefined;
+      }
+    }
+  }
+}
+
+/** Rejects with `MissingError` if the listing has a gap. */
+async function listedWithoutGaps(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  first: Index,
+  last: Index,
+): Promise<Slice[]> {
+  const chain = clipped(await reader.chain(timeline, first, last), first, last);
+  const [gap] = gapsIn(chain, first, last);
+  if (gap !== undefined) throw missingEntries(reader.objects.name, gap.first, gap.last);
+  return chain;
+}
+
+export function missingEntries(location: string, first: Index, last: Index): MissingError {
+  const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
+  return new MissingError('DAMAGED', `${entries} missing from ${location}`, {
+    hint: `--at ${first - 1} restores the state before the gap; restore --list shows all restore points`,
+  });
+}

@@ -1,0 +1,154 @@
+/** Reads a base snapshot of either format: its pages, or their checksums. */
+
+import { DecodeError } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
+import { decodeSnapshotIndex, PART_SLOTS, slotCount, type SnapshotDatabase } from '../format/snapshot.ts';
+import { decoding } from '../jobs.ts';
+import { PageSums, UNREAD } from '../page-sums.ts';
+import { prefetched } from './prefetch.ts';
+import type { ArchiveReader } from './reader.ts';
+import type { BaseSnapshot, SnapshotPart } from './timeline.ts';
+
+/** The number of bytes passed to the sink between `onRead` calls: about a millisecond of work. */
+const SLICE_BYTES = 1024 * 1024;
+
+interface ContentReader {
+  push(bytes: Uint8Array): void;
+  finish(): void;
+}
+
+/** `onRead` receives the number of stored bytes processed so far, and can pause reading. Rejects with DqliteError. */
+export function readSnapshot(
+  reader: ArchiveReader,
+  { path, parts, indexPath }: BaseSnapshot,
+  sink: SnapshotSink,
+  onRead: (bytes: number) => Promise<void> | void,
+): Promise<void> {
+  return reader.using(path, async () => {
+    const source = `${reader.objects.name}/${path}`;
+    const content: ContentReader =
+      indexPath === undefined
+        ? new SnapshotContentReader(sink)
+        : slotReader(new Slots(await reader.decoded(indexPath, undefined, decodeSnapshotIndex)), sink);
+    let done = 0;
+    for (const [part, fetched] of prefetched(
+      parts,
+      reader.parallel,
+      ({ size }) => size,
+      ({ path }) => reader.fetch(path),
+    )) {
+      const packed = await fetched;
+      const bytes = await (indexPath === undefined
+        ? reader.run('unpack', packed)
+        : reader.run('unpackPart', packed, part.number));
+      for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES) {
+        decoding(source, () => content.push(bytes.subarray(offset, offset + SLICE_BYTES)));
+        await onRead(done + part.size * Math.min(1, (offset + SLICE_BYTES) / bytes.length));
+      }
+      done += part.size;
+    }
+    decoding(source, () => content.finish());
+  });
+}
+
+/**
+ * Fills `sums` from the parts that `isWanted` accepts, and marks the pages of the others as unread. Only checksums reach
+ * this thread. Format 1 is a single stream, so it is always read whole. `pause` is called between steps of about a
+ * millisecond. Rejects with DqliteError.
+ */
+export function sumSnapshot(
+  reader: ArchiveReader,
+  snapshot: BaseSnapshot,
+  sums: PageSums,
+  isWanted: (part: SnapshotPart) => boolean,
+  pause: () => Promise<void>,
+): Promise<void> {
+  const { path, parts, indexPath } = snapshot;
+  if (indexPath === undefined) return readSnapshot(reader, snapshot, sums, pause);
+  return reader.using(path, async () => {
+    const source = `${reader.objects.name}/${path}`;
+    const slots = new Slots(await reader.decoded(indexPath, undefined, decodeSnapshotIndex));
+    // An empty object is damaged, and costs nothing to read.
+    const isRead = (part: SnapshotPart): boolean => part.size === 0 || isWanted(part);
+    for (const [part, fetched] of prefetched(
+      parts,
+      reader.parallel,
+      part => (isRead(part) ? part.size : 0),
+      async part => (isRead(part) ? reader.fetch(part.path) : undefined),
+    )) {
+      const [packed, taken] = [await fetched, slots.take(PART_SLOTS)];
+      const pages = taken.map(({ page }) => page);
+      const read = packed && (await reader.run('sumPart', packed, part.number, pages));
+      for (const [i, slot] of taken.entries()) fill(sums, slot, () => sums.pageSum(slot.page, read?.[i] ?? UNREAD));
+      await pause();
+    }
+    decoding(source, () => slots.finish());
+  });
+}
+
+/** Reads a whole snapshot without keeping its pages. Rejects with DqliteError if it is unreadable. */
+export function checkSnapshot(reader: ArchiveReader, snapshot: BaseSnapshot): Promise<void> {
+  return sumSnapshot(
+    reader,
+    snapshot,
+    new PageSums(),
+    () => true,
+    async () => {},
+  );
+}
+
+interface Slot {
+  readonly database: SnapshotDatabase;
+  /** The position among the slots of its database. */
+  readonly position: number;
+  readonly page: number;
+}
+
+/** Iterates over the slots of a format 2 snapshot. */
+class Slots {
+  readonly #databases: readonly SnapshotDatabase[];
+  #database = 0;
+  #position = 0;
+
+  constructor(databases: readonly SnapshotDatabase[]) {
+    this.#databases = databases;
+  }
+
+  /** Returns fewer than `count` slots at the end of the snapshot. */
+  take(count: number): Slot[] {
+    const slots: Slot[] = [];
+    while (slots.length < count && this.#database < this.#databases.length) {
+      const [database, position] = [this.#databases[this.#database]!, this.#position++];
+      const { mainPages, walPages } = database;
+      slots.push({ database, position, page: position < mainPages ? position + 1 : walPages[position - mainPages]! });
+      if (this.#position >= slotCount(database)) [this.#database, this.#position] = [this.#database + 1, 0];
+    }
+    return slots;
+  }
+
+  finish(): void {
+    if (this.#database < this.#databases.length) throw new DecodeError('pages are missing', 0);
+  }
+}
+
+/** Calls `put`, and begins or ends the slot's database if this is its first or last slot. */
+function fill(sink: SnapshotSink, { database, position }: Slot, put: () => void): void {
+  if (position === 0) sink.beginDatabase(database.name, database.mainPages);
+  put();
+  if (position + 1 >= slotCount(database)) sink.endDatabase(database.pageCount);
+}
+
+/** Passes the pages of a format 2 snapshot to a sink. */
+function slotReader(slots: Slots, sink: SnapshotSink): ContentReader {
+  return {
+    push(pages) {
+      const taken = slots.take(pages.length / PAGE_SIZE);
+      const size = taken.length * PAGE_SIZE;
+      if (size < pages.length) throw new DecodeError('unexpected pages after the last database', size);
+      for (const [i, slot] of taken.entries())
+        fill(sink, slot, () => sink.page(slot.page, pages.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE)));
+    },
+    finish: () => slots.finish(),
+  };
+}

@@ -1,0 +1,118 @@
+/**
+ * Chooses which object to read for each entry. Objects overlap, because several nodes may write and because merged
+ * objects coexist with their sources. The choice uses names only; readers check the terms in the content again.
+ */
+
+import type { Index, Term } from '../../../core/raft/index.ts';
+import type { ChunkName, LogRange, MergedName } from '../format/names.ts';
+import type { Stored } from './sorted-folder.ts';
+
+export type LogObject = Stored<ChunkName> | Stored<MergedName>;
+
+/** The range of entries to read from one object. */
+export interface Slice {
+  readonly object: LogObject;
+  readonly first: Index;
+  readonly last: Index;
+}
+
+export interface Gap {
+  readonly first: Index;
+  readonly last: Index;
+}
+
+/** Returns ascending slices that cover each entry exactly once. Objects in `avoided` are used only as a last resort. */
+export function chainOf(objects: readonly LogObject[], avoided?: { has(path: string): boolean }): Slice[] {
+  const waiting = survivors(objects);
+  const rank = ({ object, last }: Slice): number[] => [
+    avoided?.has(object.path) === true ? 0 : 1,
+    object.kind === 'merged' ? 2 : Number(!object.isLate),
+    last,
+    -object.first,
+    object.kind === 'merged' ? object.writtenMs : 0,
+  ];
+  const chain: Slice[] = [];
+  let open: Slice[] = [];
+  for (let next = 0, first = 0; next < waiting.length || open.length > 0;) {
+    if (open.length === 0) first = Math.max(first, waiting[next]!.first);
+    while ((waiting[next]?.first ?? Infinity) <= first) open.push(waiting[next++]!);
+    open = open.filter(({ last }) => last >= first);
+    if (open.length === 0) continue;
+    const best = open.reduce((a, b) => (outranks(rank(b), rank(a)) ? b : a));
+    chain.push({ ...best, first });
+    first = best.last + 1;
+  }
+  return chain;
+}
+
+function outranks(a: readonly number[], b: readonly number[]): boolean {
+  const position = a.findIndex((value, i) => value !== b[i]);
+  return position !== -1 && a[position]! > b[position]!;
+}
+
+/**
+ * Returns the objects sorted by first entry, excluding entries of abandoned histories. Version 0.3.0 had no timelines,
+ * so one directory can hold two histories. If object names conflict, the later commit wins.
+ */
+function survivors(objects: readonly LogObject[]): Slice[] {
+  const sorted = objects.toSorted((a, b) => a.first - b.first || b.toMs - a.toMs);
+  // Copies of one range are compared only once.
+  const ranges = new Map<string, LogRange>();
+  for (const object of sorted) if (!ranges.has(keyOf(object))) ranges.set(keyOf(object), object);
+  const winners = new Map<LogRange, LogRange>();
+  let touching: LogRange[] = [];
+  for (const range of ranges.values()) {
+    touching = touching.filter(({ last }) => last >= range.first - 1);
+    for (const other of touching.filter(candidate => contradict(candidate, range))) {
+      const [winner, loser] = outranks([range.toMs, range.term], [other.toMs, other.term])
+        ? [range, other]
+        : [other, range];
+      if (!winners.has(loser)) winners.set(loser, winner);
+    }
+    touching.push(range);
+  }
+  const abandonedEnds = new Map<string, LogRange>();
+  return sorted.flatMap(object => {
+    const { first, last, previousTerm, term, toMs } = object;
+    const inherited = abandonedEnds.get(`${first - 1} ${previousTerm}`);
+    const continuesLoser = inherited !== undefined && toMs <= inherited.toMs;
+    const winner = continuesLoser ? inherited : winners.get(ranges.get(keyOf(object))!);
+    if (winner === undefined) return [{ object, first, last }];
+    abandonedEnds.set(`${last} ${term}`, winner);
+    const shared = continuesLoser ? 0 : Math.min(last, winner.first - 1);
+    return shared < first ? [] : [{ object, first, last: shared }];
+  });
+}
+
+const keyOf = ({ first, last, previousTerm, term }: LogRange): string => `${first} ${last} ${previousTerm} ${term}`;
+
+function contradict(a: LogRange, b: LogRange): boolean {
+  return [a.first - 1, a.last, b.first - 1, b.last].some(index => {
+    const [termOfA, termOfB] = [termByName(a, index), termByName(b, index)];
+    return termOfA !== undefined && termOfB !== undefined && termOfA !== termOfB;
+  });
+}
+
+/** Returns the term of an entry if it can be derived from the object's name. */
+export function termByName({ first, last, previousTerm, term }: LogRange, index: Index): Term | undefined {
+  if (index === first - 1) return previousTerm;
+  return index === last || (index >= first && index < last && previousTerm === term) ? term : undefined;
+}
+
+/** Returns the part of a chain from `first` to `last`. */
+export function clipped(chain: readonly Slice[], first: Index, last: Index): Slice[] {
+  return chain
+    .map(slice => ({ ...slice, first: Math.max(slice.first, first), last: Math.min(slice.last, last) }))
+    .filter(slice => slice.first <= slice.last);
+}
+
+/** Returns the ranges between `first` and `last` that are missing from a chain. */
+export function gapsIn(chain: readonly Slice[], first: Index, last: Index): Gap[] {
+  const gaps: Gap[] = [];
+  let next = first;
+  for (const slice of clipped(chain, first, last)) {
+    if (slice.first > next) gaps.push({ first: next, last: slice.first - 1 });
+    next = slice.last + 1;
+  }
+  return next > last ? gaps : [...gaps, { first: next, last }];
+}

@@ -1,0 +1,216 @@
+/** Walks the commits of some databases, newest first. It reads only the index and commit table of merged objects and large chunks. */
+
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { Queue } from '../../../base/lib/queue.ts';
+import { statedSize } from '../../../core/pages/index.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { commitTimes, type Chunk } from '../format/chunk.ts';
+import { framesOf } from '../format/merged-builder.ts';
+import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName } from '../format/names.ts';
+import { clipped, type Slice } from './chain.ts';
+import { prefetched } from './prefetch.ts';
+import type { ArchiveReader } from './reader.ts';
+import type { Stored } from './sorted-folder.ts';
+import type { Timeline } from './timeline.ts';
+
+/** The name of one database, or a test for names. */
+export type Selection = string | ((name: string) => boolean);
+
+export type NameTest = (name: Uint8Array) => boolean;
+
+export function nameTest(selection: Selection): NameTest {
+  if (typeof selection !== 'string') return name => selection(decodeUtf8(name));
+  const wanted = encodeUtf8(selection);
+  return name => isSameName(name, wanted);
+}
+
+export const keyOf = (name: Uint8Array): string => String.fromCharCode(...name);
+
+export interface Change {
+  /** Set if the databases were selected by a pattern. */
+  readonly database?: string;
+  /** The log index. Writes from several clients can share an entry. */
+  readonly entry: number;
+  /** The commit time, in milliseconds since the Unix epoch. */
+  readonly timeMs: number;
+  /** The number of 4096-byte pages written. */
+  readonly pages: number;
+  /** Set if the cluster was reverted and has reused this log index. Restore by time instead. */
+  readonly isAbandoned?: true;
+}
+
+/** A large transaction is reported at its last part, where it takes effect, with the page count of all its parts. */
+export interface Commit {
+  readonly name: Uint8Array;
+  readonly entry: Index;
+  readonly timeMs: number;
+  readonly pageNumbers: readonly number[];
+}
+
+interface Command extends Commit {
+  readonly isFirst: boolean;
+  readonly isLast: boolean;
+}
+
+/** Each listing reaches further back than the one before, up to about this many objects. */
+const MAX_LISTED = 4000;
+const GROWTH = 8;
+
+/** Yields the commits in a range of entries, newest first, stopping at the first gap. Rejects with DqliteError. */
+export async function* commitsBetween(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  after: Index,
+  last: Index,
+  selection: Selection,
+): AsyncGenerator<Commit> {
+  const whole = (parts: readonly Command[]): Commit => {
+    const { name, entry, timeMs } = parts[0]!;
+    return { name, entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
+  };
+  // The commits of other databases between the parts of a transaction wait for it, so that the order is kept.
+  const waiting = new Queue<Command[]>();
+  const incomplete = new Map<string, Command[]>();
+  for await (const command of commandsBetween(reader, timeline, after, last, nameTest(selection))) {
+    const key = keyOf(command.name);
+    const parts = command.isLast ? [] : incomplete.get(key);
+    // If the last part is missing, the transaction never took effect.
+    if (parts === undefined) continue;
+    if (parts.push(command) === 1) waiting.push(parts);
+    if (command.isFirst) incomplete.delete(key);
+    else incomplete.set(key, parts);
+    while (waiting.peek()?.at(-1)!.isFirst === true) yield whole(waiting.shift()!);
+  }
+  for (const parts of waiting.drain()) yield whole(parts);
+}
+
+export async function* changesBetween(...range: Parameters<typeof commitsBetween>): AsyncGenerator<Change> {
+  for await (const { name, entry, timeMs, pageNumbers } of commitsBetween(...range)) {
+    const change = { entry, timeMs, pages: pageNumbers.length };
+    yield typeof range[4] === 'string' ? change : { database: decodeUtf8(name), ...change };
+  }
+}
+
+/** Returns the first entry of the large transaction that is incomplete at `last`. Rejects with DqliteError. */
+export async function startOfTransaction(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  last: Index,
+  isWanted: NameTest,
+): Promise<Index> {
+  for await (const { entry, isFirst } of commandsBetween(reader, timeline, 0, last, isWanted)) {
+    if (isFirst) return entry;
+  }
+  throw new DqliteError('DAMAGED', `${reader.objects.name} is missing the start of the transaction at entry ${last}`);
+}
+
+async function* commandsBetween(
+  reader: ArchiveReader,
+  timeline: Timeline,
+  after: Index,
+  last: Index,
+  isWanted: NameTest,
+): AsyncGenerator<Command> {
+  let [end, reach] = [last, 0];
+  const retry = reader.retries(() => end);
+  while (end > after) {
+    try {
+      const listed = clipped(
+        await reader.chain(timeline, Math.max(after + 1, end - reach), end),
+        after + 1,
+        end,
+      ).toReversed();
+      const gap = listed.findIndex((slice, i) => slice.last !== (i === 0 ? end : listed[i - 1]!.first - 1));
+      const slices = gap === -1 ? listed : listed.slice(0, gap);
+      if (slices.length === 0) return;
+      reach = Math.floor((end + 1 - slices.at(-1)!.first) * Math.min(GROWTH, MAX_LISTED / slices.length));
+      const indexes = await reader.chunkIndexes(timeline, slices);
+      const read = (slice: Slice): Promise<Command[]> =>
+        commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
+      for (const [slice, commands] of prefetched(slices, reader.parallel, memoryOf, read)) {
+        yield* (await commands).toReversed();
+        end = slice.first - 1;
+      }
+    } catch (error) {
+      await retry(error);
+    }
+  }
+}
+
+/** Estimates the memory needed for the commands of a slice. */
+const memoryOf = ({ object }: Slice): number =>
+  object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
+
+async function commandsIn(
+  reader: ArchiveReader,
+  slice: Slice,
+  chunkIndex: Stored<ChunkName> | undefined,
+  isWanted: NameTest,
+): Promise<Command[]> {
+  const { object } = slice;
+  if (object.kind === 'merged') {
+    const index = await reader.index(object);
+    const positions = positionsOf(index, isWanted);
+    return positions.length === 0 ? [] : commandsInTable(index, await reader.commits(object, index), positions, slice);
+  }
+  if (chunkIndex !== undefined) {
+    const { index, commits } = await reader.chunkIndex(chunkIndex);
+    const positions = positionsOf(index, isWanted);
+    if (positions.length === 0) return [];
+    if (commits !== undefined) return commandsInTable(index, commits, positions, slice);
+  }
+  return commandsInChunk(await reader.chunk(object), isWanted, slice);
+}
+
+function commandsInChunk(chunk: Chunk, isWanted: NameTest, { first, last }: Slice): Command[] {
+  const commands: Command[] = [];
+  const timeOf = commitTimes(chunk.moments);
+  for (let entry = first; entry <= last; entry++) {
+    const command = framesOf(chunk.entries[entry - chunk.first]!);
+    if (command === undefined || !isWanted(command.name)) continue;
+    const pageNumbers =
+      command.source === undefined
+        ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
+        : allPages(statedSize(command.pageData(0)));
+    const { pagesBefore = 0, isLast = true } = command.part ?? {};
+    // A view of the name would keep the whole chunk in memory.
+    commands.push({
+      name: Uint8Array.from(command.name),
+      entry,
+      timeMs: timeOf(entry),
+      pageNumbers,
+      isFirst: pagesBefore === 0,
+      isLast,
+    });
+  }
+  return commands;
+}
+
+function commandsInTable(index: MergedIndex, commits: CommitTable, positions: number[], slice: Slice): Command[] {
+  const boundaries = new Map(positions.flatMap(i => index.databases[i]!.boundaries).map(one => [one.entry, one]));
+  const timeOf = commitTimes(commits.moments);
+  return Array.from(commandsOf(index, commits, new Set(positions), slice), ([entry, pages, position]) => {
+    const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
+    return {
+      name: index.databases[position]!.name,
+      entry,
+      timeMs: timeOf(entry),
+      pageNumbers: source === undefined ? pages : allPages(size),
+      isFirst,
+      isLast,
+    };
+  });
+}
+
+/** Returns the positions of the wanted databases in an index. */
+export const positionsOf = ({ databases }: MergedIndex, isWanted: NameTest): number[] =>
+  [...databases.keys()].filter(position => isWanted(databases[position]!.name));
+
+/** A fork counts as a write of all its pages. */
+const allPages = (size = 1): number[] => Array.from({ length: size }, (_, i) => i + 1);
+
+export function isSameName(a: Uint8Array, b: Uint8Array): boolean {
+  return a.length === b.length && a.every((byte, i) => byte === b[i]);
+}

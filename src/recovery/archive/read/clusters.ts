@@ -1,0 +1,88 @@
+/** Lists the clusters that have an archive in one location. It needs no secret, and reads no log or snapshot data. */
+
+import type { Objects } from '../../../base/host/types.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { readRecord, type Origin } from '../cluster-record.ts';
+import type { LogRange } from '../format/names.ts';
+import type { SortedFolder } from './sorted-folder.ts';
+import { extentOf, type Extent } from './spans.ts';
+import { readTimelines, type Timeline } from './timeline.ts';
+
+export interface ArchivedCluster {
+  readonly cluster: string;
+  /**
+   * The oldest and newest entries and their times, not checked for gaps. Undefined if the archive has no entries. The
+   * entries belong to the current timeline, but `fromMs` includes abandoned ones.
+   */
+  readonly extent: Extent | undefined;
+  /** Exact for up to 1,000 log objects, then extrapolated. All snapshots are assumed to be as large as the newest. */
+  readonly approximateBytes: number;
+  /** This and the next two fields are undefined if only version 0.3.0 has written to the archive. */
+  readonly addresses: readonly string[] | undefined;
+  readonly beganMs: number | undefined;
+  readonly origin: Origin | undefined;
+  /** The last entry in the origin's archive when this cluster began to archive, if that was recorded. */
+  readonly originEnd?: number;
+  /** The IDs of clusters that were restored from this one while it kept running, if there are any. */
+  readonly copies?: readonly string[];
+}
+
+/** Returns the cluster IDs. Makes one request per 1,000 clusters. */
+export async function clustersIn(objects: Objects): Promise<string[]> {
+  return (await objects.list('')).flatMap(({ name }) => /^([\da-f]{32})\/$/.exec(name)?.[1] ?? []);
+}
+
+/**
+ * Returns the clusters, most recently written first. Each cluster takes about 15 requests, and up to 30 more if it has
+ * millions of unmerged chunks.
+ */
+export async function listClusters(objects: Objects): Promise<ArchivedCluster[]> {
+  const clusters: ArchivedCluster[] = [];
+  for (const cluster of await clustersIn(objects)) clusters.push(await describe(objects, cluster));
+  return clusters.toSorted((a, b) => (b.extent?.toMs ?? 0) - (a.extent?.toMs ?? 0));
+}
+
+/** Returns the extent of a cluster's last timeline that has entries. */
+export async function newestExtent(objects: Objects, cluster: string): Promise<Extent | undefined> {
+  for (const timeline of (await readTimelines(objects, cluster)).toReversed()) {
+    const extent = await extentOf(timeline);
+    if (extent !== undefined) return extent;
+  }
+  return undefined;
+}
+
+async function describe(objects: Objects, cluster: string): Promise<ArchivedCluster> {
+  const [record, timelines] = await Promise.all([readRecord(objects, cluster), readTimelines(objects, cluster)]);
+  let extent: Extent | undefined;
+  let approximateBytes = 0;
+  for (const timeline of timelines) {
+    const own = await extentOf(timeline);
+    if (own === undefined) continue;
+    extent = { ...own, fromMs: extent?.fromMs ?? own.fromMs };
+    const sizes = [logBytes(timeline.chunks, own.last), logBytes(timeline.merged, own.last), snapshotBytes(timeline)];
+    for (const size of await Promise.all(sizes)) approximateBytes += Math.round(size);
+  }
+  return {
+    cluster,
+    extent,
+    approximateBytes,
+    addresses: record?.addresses,
+    beganMs: record?.beganMs,
+    origin: record?.origin,
+    ...(record?.originEnd !== undefined && { originEnd: record.originEnd }),
+    ...(record?.copies !== undefined && { copies: record.copies }),
+  };
+}
+
+async function logBytes(folder: SortedFolder<LogRange>, last: Index): Promise<number> {
+  const { items, next } = await folder.page();
+  const bytes = items.reduce((sum, { size }) => sum + size, 0);
+  if (next === undefined || items.length === 0) return bytes;
+  const first = items[0]!.first;
+  return (bytes * (last - first + 1)) / (items.at(-1)!.last - first + 1);
+}
+
+async function snapshotBytes(timeline: Timeline): Promise<number> {
+  const [{ items }, newest] = await Promise.all([timeline.snapshots.page(), timeline.snapshotsUpTo(Infinity).next()]);
+  return newest.done === true ? 0 : items.length * newest.value.size;
+}

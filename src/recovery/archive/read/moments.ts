@@ -1,0 +1,97 @@
+/** Finds the last entry that was committed at or before a given time. */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { MINUTE_MS } from '../archived-node.ts';
+import { missingEntries } from './archived-log.ts';
+import { chainOf, type Slice } from './chain.ts';
+import type { ArchiveReader } from './reader.ts';
+import { extentOf, oldestObjects } from './spans.ts';
+import type { Timeline } from './timeline.ts';
+
+/** Consecutive entries that were all committed on the same side of the target time. */
+interface Stretch {
+  readonly first: Index;
+  readonly last: Index;
+  readonly isBefore: boolean;
+  /** The commit time nearest to the target time. */
+  readonly ms: number;
+}
+
+/** A place in the log at which the commit times pass the target time. */
+interface Crossing {
+  readonly before: Stretch;
+  readonly after: Stretch | undefined;
+}
+
+/** Correct clocks differ by less than this. */
+export const SKEW_MS: number = MINUTE_MS;
+
+/**
+ * Rejects with DqliteError: DAMAGED if the time falls in a gap; CONFIGURATION if it precedes the archive, or is
+ * ambiguous because a clock was set back. The search examines several hundred objects on each side, so it does not
+ * detect a clock change outside that window.
+ */
+export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: number, nowMs: number): Promise<Index> {
+  const time = new Date(timeMs).toISOString();
+  return reader.retrying(async () => {
+    const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
+    const objects = [...(await timeline.chunks.around(isBefore)), ...(await timeline.merged.around(isBefore))];
+    let stretches: Stretch[] = [];
+    for (const slice of chainOf(objects, reader.unreadable))
+      stretches = stretches.concat(await stretchesOf(reader, slice, timeMs));
+    const all = stretches.flatMap((before, i): Crossing[] => {
+      const after = stretches[i + 1];
+      return before.isBefore && after?.isBefore !== true ? [{ before, after }] : [];
+    });
+    const crossings = (all.length > 1 ? await plausible(all, timeline, timeMs, nowMs) : all).map(
+      ({ before, after }) => ({ entry: before.last, next: after?.first }),
+    );
+    if (crossings.length > 1) {
+      const entries = crossings.map(({ entry }) => entry);
+      const message = `the time ${time} is ambiguous: the clock was set back, so this time occurred ${entries.length} times, after entries ${entries.join(', ')}`;
+      throw new DqliteError('CONFIGURATION', message, {
+        hint: `choose one of these entries, for example --at ${entries[0]}`,
+      });
+    }
+    const { entry, next } = crossings[0] ?? { entry: undefined, next: stretches[0]?.first };
+    if (entry !== undefined && next === entry + 1) return entry;
+    // A snapshot may cover a time for which the log has no entries.
+    const taken = (await timeline.snapshots.around(name => name.timeMs <= timeMs)).findLast(
+      name => name.timeMs <= timeMs,
+    );
+    const newest = Math.max(entry ?? 0, taken?.index ?? 0);
+    if (newest > 0 && (next === undefined || next === newest + 1)) return newest;
+    if (entry !== undefined) throw missingEntries(reader.objects.name, entry + 1, next! - 1);
+    const extent = await extentOf(timeline);
+    const begin =
+      extent === undefined ? 'the archive is empty' : `the archive begins at ${new Date(extent.fromMs).toISOString()}`;
+    throw new DqliteError('CONFIGURATION', `the archive has no restore point at or before ${time}: ${begin}`);
+  });
+}
+
+/**
+ * A clock that is off by a year for a moment would make every time in that year ambiguous. So this drops the crossings
+ * that involve an impossible date: one that is still in the future, or that precedes the timeline's first entry.
+ */
+async function plausible(all: Crossing[], timeline: Timeline, timeMs: number, nowMs: number): Promise<Crossing[]> {
+  const startMs = (await oldestObjects(timeline))[0]?.fromMs ?? Infinity;
+  const isTooEarly = (ms: number): boolean => startMs <= timeMs && ms < startMs - SKEW_MS;
+  const isTooLate = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + SKEW_MS;
+  const kept = all.filter(({ before, after }) => !isTooEarly(before.ms) && !(after && isTooLate(after.ms)));
+  return kept.length > 0 ? kept : all;
+}
+
+async function stretchesOf(reader: ArchiveReader, { object, first, last }: Slice, timeMs: number): Promise<Stretch[]> {
+  if (object.toMs <= timeMs) return [{ first, last, isBefore: true, ms: object.toMs }];
+  if (object.fromMs > timeMs) return [{ first, last, isBefore: false, ms: object.fromMs }];
+  const all = await reader.moments(object);
+  return all
+    .map(({ index, ms }, i) => ({
+      first: Math.max(first, index),
+      last: Math.min(last, (all[i + 1]?.index ?? Infinity) - 1),
+      isBefore: ms <= timeMs,
+      ms,
+    }))
+    .filter(stretch => stretch.first <= stretch.last);
+}

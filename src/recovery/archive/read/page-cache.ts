@@ -1,0 +1,198 @@
+/** Keeps pages of a restore point in a spool, where they can be read synchronously. */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { IntTable } from '../../../base/lib/int-table.ts';
+import { PAGE_SIZE, restate, statedSize } from '../../../core/pages/index.ts';
+import type { PageRun, PageSink } from './page-lookup.ts';
+import type { VersionPages } from './page-overlay.ts';
+import type { PageReader } from './page-reader.ts';
+import { PageSpool } from './page-spool.ts';
+
+/** One read of the archive fetches at most this many pages (16 MiB). It is also the limit of read-ahead. */
+const WINDOW_PAGES = 4096;
+/** A stream yields at most this many pages at a time. */
+const PIECE_PAGES = 256;
+
+/** The state of a page. Values from `FIRST_SLOT` on stand for the slots of the spool. */
+const [ABSENT, ZEROS, CONSUMED, FIRST_SLOT] = [0, 1, 2, 3];
+
+/** Consecutive pages of a database. The consumer may keep and change `bytes`. */
+export interface PagePiece {
+  readonly key: string;
+  readonly first: number;
+  readonly bytes: Uint8Array;
+}
+
+interface CachedDatabase {
+  /** In pages. */
+  readonly size: number;
+  readonly states: IntTable;
+}
+
+/** Methods throw or reject with DqliteError or `FileError`. */
+export class ArchivePageCache {
+  readonly #reader: PageReader;
+  readonly #spool: PageSpool;
+  readonly #databases = new Map<string, CachedDatabase>();
+  #existing: ReadonlySet<string> | undefined = undefined;
+  readonly #sink: PageSink = {
+    wants: (key, page) => {
+      const database = this.#databases.get(key);
+      return database !== undefined && page <= database.size && database.states.get(page) === ABSENT;
+    },
+    put: (key, page, bytes) =>
+      this.#databases.get(key)!.states.set(page, bytes === undefined ? ZEROS : FIRST_SLOT + this.#spool.add(bytes)),
+  };
+
+  constructor(reader: PageReader) {
+    this.#reader = reader;
+    this.#spool = new PageSpool(reader.spool);
+  }
+
+  /**
+   * Yields all pages of some databases in order. The next window is fetched while the consumer works. Later pages that
+   * arrive in the same blocks wait in the spool, so that no block of the log is fetched twice.
+   */
+  static async *stream(reader: PageReader, keys: readonly string[]): AsyncGenerator<PagePiece> {
+    const cache = new ArchivePageCache(reader);
+    try {
+      const windows = windowsOf(keys, await cache.open(keys));
+      let fetched = reader.read(windows[0] ?? [], cache.#sink);
+      for (const [position, runs] of windows.entries()) {
+        await fetched;
+        fetched = reader.read(windows[position + 1] ?? [], cache.#sink);
+        // Avoid an unhandled rejection if the consumer stops first.
+        fetched.catch(() => {});
+        for (const run of runs) yield* cache.#consume(run);
+      }
+    } finally {
+      cache.close();
+    }
+  }
+
+  /** Must be called before any other use of these databases. Returns their sizes in pages. */
+  async open(keys: readonly string[]): Promise<number[]> {
+    const sizes = await this.#reader.sizesOf(keys);
+    for (const [position, key] of keys.entries()) {
+      if (!this.#databases.has(key)) this.#databases.set(key, { size: sizes[position]!, states: new IntTable() });
+    }
+    return sizes;
+  }
+
+  exists(key: string): boolean {
+    return (this.#existing ??= new Set(this.#reader.keys)).has(key);
+  }
+
+  /** Opens a database. If it did not exist, the result has no pages. */
+  async version(key: string): Promise<VersionPages> {
+    const [size = 0] = await this.open(this.exists(key) ? [key] : []);
+    return {
+      size,
+      page: page => {
+        const bytes = new Uint8Array(PAGE_SIZE);
+        return this.read(key, page, bytes) ? bytes : undefined;
+      },
+      fetch: (page, minPages) => this.fetchAround(key, page, minPages),
+    };
+  }
+
+  has(key: string, page: number): boolean {
+    return (this.#databases.get(key)?.states.get(page) ?? ABSENT) !== ABSENT;
+  }
+
+  /** Copies a page into `target`, or returns false if it has not been fetched. Page 1 states the correct size. */
+  read(key: string, page: number, target: Uint8Array): boolean {
+    if (!this.has(key, page)) return false;
+    const { size, states } = this.#databases.get(key)!;
+    const state = states.get(page);
+    if (state === ZEROS) target.fill(0);
+    else this.#spool.read(state - FIRST_SLOT, target);
+    if (page === 1 && statedSize(target) !== size) restate(target, size);
+    return true;
+  }
+
+  /**
+   * Fetches a page, and as many neighbors as are already cached on its other side. Read-ahead therefore doubles during
+   * a scan in either direction, and does not slow down scattered reads. It is at least `minPages`.
+   */
+  fetchAround(key: string, page: number, minPages = 1): Promise<void> {
+    const cachedRun = (step: number): number => {
+      let count = 0;
+      while (count < WINDOW_PAGES && this.has(key, page + step * (count + 1))) count++;
+      return count;
+    };
+    const [before, after] = [cachedRun(-1), cachedRun(1)];
+    const first = before > 0 ? page : Math.max(1, page + 1 - Math.max(1, after));
+    return this.#fetch(key, first, page - 1 + Math.max(before, minPages));
+  }
+
+  /** Fetches scattered pages with as few requests as possible. */
+  fetchPages(key: string, pages: Iterable<number>): Promise<void> {
+    return this.fetchAll([[key, pages]]);
+  }
+
+  /** Like `fetchPages`, for several databases. */
+  async fetchAll(wanted: Iterable<readonly [key: string, pages: Iterable<number>]>): Promise<void> {
+    const runs = [...wanted].flatMap(([key, pages]) =>
+      [...pages].filter(page => this.#sink.wants(key, page)).map(first => ({ key, first, count: 1 })),
+    );
+    if (runs.length > 0) await this.#reader.read(runs, this.#sink);
+  }
+
+  /** Fetches a whole database. */
+  fill(key: string, onProgress: (share: number) => void = () => {}): Promise<void> {
+    return this.#fetch(key, 1, Infinity, onProgress);
+  }
+
+  /** Forgets all pages if they take more than `maxBytes`, or if they have outgrown both memory and the disk. */
+  trim(maxBytes: number): void {
+    if (this.#spool.bytes <= maxBytes && !this.#spool.isShortOfDisk) return;
+    this.#spool.clear();
+    for (const { states } of this.#databases.values()) states.truncate(0);
+  }
+
+  close(): void {
+    this.#spool.close();
+  }
+
+  async #fetch(key: string, first: number, last: number, onProgress?: (share: number) => void): Promise<void> {
+    const end = 1 + Math.min(last, this.#databases.get(key)!.size);
+    for (let start = first; start < end; start += WINDOW_PAGES) {
+      const count = Math.min(WINDOW_PAGES, end - start);
+      await this.#reader.read([{ key, first: start, count }], this.#sink);
+      onProgress?.((start + count - first) / (end - first));
+    }
+  }
+
+  *#consume({ key, first, count }: PageRun): Generator<PagePiece> {
+    const { states } = this.#databases.get(key)!;
+    for (let start = first; start < first + count; start += PIECE_PAGES) {
+      const bytes = new Uint8Array(Math.min(PIECE_PAGES, first + count - start) * PAGE_SIZE);
+      for (let page = start, offset = 0; offset < bytes.length; page++, offset += PAGE_SIZE) {
+        const isFetched = this.read(key, page, bytes.subarray(offset, offset + PAGE_SIZE));
+        assert(isFetched, 'a lookup delivers every page of its runs');
+        if (states.get(page) >= FIRST_SLOT) this.#spool.free(states.get(page) - FIRST_SLOT);
+        states.set(page, CONSUMED);
+      }
+      yield { key, first: start, bytes };
+    }
+  }
+}
+
+/** A window may span many small databases, which share their blocks. */
+function windowsOf(keys: readonly string[], sizes: readonly number[]): PageRun[][] {
+  const windows: PageRun[][] = [];
+  let room = 0;
+  for (const [position, key] of keys.entries()) {
+    for (let first = 1; first <= sizes[position]!;) {
+      if (room === 0) {
+        windows.push([]);
+        room = WINDOW_PAGES;
+      }
+      const count = Math.min(room, sizes[position]! + 1 - first);
+      windows.at(-1)!.push({ key, first, count });
+      [first, room] = [first + count, room - count];
+    }
+  }
+  return windows;
+}

@@ -1,0 +1,294 @@
+/**
+ * Records where the pages of all databases are at a restore point (docs/internals/archive-format.md, "Reading"). Only
+ * the indexes of merged objects, large chunks and a format 2 snapshot are read. Other chunks and format 1 snapshots have
+ * no index, so they are read whole and their pages go to a spool.
+ *
+ * Each page has a list of records, newest first: one for each merged object that contains it, and one for each spooled
+ * version. A record takes 8 bytes.
+ */
+
+import { DecodeError } from '../../../base/lib/bytes.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { IntTable } from '../../../base/lib/int-table.ts';
+import { decodeCommand, type FramesCommand, type SnapshotSink } from '../../../core/disk-format/index.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import { BoundaryFinder } from '../format/boundaries.ts';
+import { termInChunk, type Chunk } from '../format/chunk.ts';
+import { checkedIndex } from '../format/merged-content.ts';
+import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName } from '../format/names.ts';
+import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
+import { checkedChunk, decoding } from '../jobs.ts';
+import type { ArchivedLog, Progress } from './archived-log.ts';
+import { readSnapshot } from './base-snapshot.ts';
+import type { BlockRange } from './blocks.ts';
+import type { LogObject, Slice } from './chain.ts';
+import { IndexedDatabase } from './indexed-database.ts';
+import { PageSpool, type SpoolOptions } from './page-spool.ts';
+import { prefetched } from './prefetch.ts';
+import type { ArchiveReader } from './reader.ts';
+import { DatabaseSlots, SnapshotPages } from './snapshot-pages.ts';
+import type { Stored } from './sorted-folder.ts';
+import type { BaseSnapshot } from './timeline.ts';
+
+/** The part of an object with an index that lies between the snapshot and the restore point. */
+interface MergedSlice {
+  readonly reader: ArchiveReader;
+  readonly object: LogObject;
+  readonly first: Index;
+  readonly last: Index;
+  /** By their position in the object's index. */
+  readonly databases: readonly IndexedDatabase[];
+}
+
+export interface MergedBlock extends BlockRange {
+  /** Blocks are numbered in the order of the log. */
+  readonly number: number;
+  readonly slice: MergedSlice;
+}
+
+export class PageIndex {
+  readonly databases: Map<string, IndexedDatabase> = new Map();
+  snapshot: SnapshotPages | undefined = undefined;
+  readonly #spool: PageSpool;
+  /** The entry that wrote the page in each slot of the spool. */
+  readonly #spooledEntries: Index[] = [];
+  readonly #blocks: MergedBlock[] = [];
+  /** For each record, the next older one of the same page, or 0. */
+  readonly #older = new IntTable();
+  /** For each record, the number of its block, or the bitwise complement of its slot in the spool. */
+  readonly #places = new IntTable();
+  /** For the current run of chunks. */
+  readonly #finders = new Map<IndexedDatabase, BoundaryFinder>();
+
+  private constructor(spool: SpoolOptions) {
+    this.#spool = new PageSpool(spool);
+  }
+
+  /** `logs` must be consecutive. The caller must close the index. Rejects with DqliteError or `FileError`. */
+  static async of(
+    logs: readonly ArchivedLog[],
+    spool: SpoolOptions,
+    onProgress: (progress: Progress) => void,
+  ): Promise<PageIndex> {
+    const index = new PageIndex(spool);
+    const { reader, snapshot } = logs[0]!;
+    const snapshotBytes = snapshot !== undefined && snapshot.indexPath === undefined ? snapshot.size : 0;
+    const chunkIndexes = await chunkIndexesOf(logs);
+    const bytesToRead = ({ object }: Slice): number => indexPlace(object, chunkIndexes)?.size ?? object.size;
+    const total = logs.flatMap(({ chain }) => chain).reduce((sum, slice) => sum + bytesToRead(slice), snapshotBytes);
+    const report = (entry: Index, bytes: number): void =>
+      onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
+    try {
+      if (snapshot !== undefined) await index.#addSnapshot(reader, snapshot, bytes => report(snapshot.index, bytes));
+      let done = snapshotBytes;
+      for (const log of logs)
+        await index.#addLog(log, chunkIndexes, slice => report(slice.last, (done += bytesToRead(slice))));
+      return index;
+    } catch (error) {
+      index.close();
+      throw error;
+    }
+  }
+
+  /**
+   * Returns the newest record that may hold a page at the restore point, or 0 if there is none. With `after`, only older
+   * records count. A spooled record does hold the page, but a block may have only versions that do not count.
+   */
+  find(database: IndexedDatabase, page: number, after = 0): number {
+    let record = after === 0 ? database.newest.get(page) : this.#older.get(after);
+    const droppedAt = record === 0 ? 0 : database.droppedAt(page);
+    for (; record !== 0; record = this.#older.get(record)) {
+      const place = this.#places.get(record);
+      const entry = place < 0 ? this.#spooledEntries[~place]! : this.#blocks[place]!.slice.last;
+      if (entry <= droppedAt) return 0;
+      if (place < 0 ? database.hasTakenEffect(entry) : this.#blocks[place]!.slice.first <= database.until)
+        return record;
+    }
+    return 0;
+  }
+
+  /** Returns undefined if the record is spooled, or is 0. */
+  blockOf(record: number): MergedBlock | undefined {
+    const place = this.#places.get(record);
+    return record === 0 || place < 0 ? undefined : this.#blocks[place];
+  }
+
+  readSpooled(record: number, target: Uint8Array): void {
+    this.#spool.read(~this.#places.get(record), target);
+  }
+
+  close(): void {
+    this.#spool.close();
+  }
+
+  async #addSnapshot(reader: ArchiveReader, snapshot: BaseSnapshot, onRead: (bytes: number) => void): Promise<void> {
+    const { path, indexPath, index } = snapshot;
+    if (indexPath === undefined) return readSnapshot(reader, snapshot, this.#spooler(index), onRead);
+    let firstSlot = 0;
+    for (const stored of await reader.using(path, () => reader.decoded(indexPath, undefined, decodeSnapshotIndex))) {
+      const database = this.#database(stored.name);
+      [database.baseSize, database.slots] = [stored.pageCount, new DatabaseSlots(stored, firstSlot)];
+      firstSlot += slotCount(stored);
+    }
+    this.snapshot = new SnapshotPages(reader, snapshot);
+    onRead(0);
+  }
+
+  #spooler(entry: Index): SnapshotSink {
+    let database: IndexedDatabase;
+    return {
+      beginDatabase: name => void (database = this.#database(name)),
+      page: (page, bytes) => this.#addSpooled(database, page, bytes, entry, true),
+      endDatabase: pageCount => {
+        database.baseSize = pageCount;
+        database.newest.truncate(pageCount + 1);
+      },
+    };
+  }
+
+  async #addLog(
+    { reader, snapshot, chain }: ArchivedLog,
+    chunkIndexes: ChunkIndexes,
+    onRead: (slice: Slice) => void,
+  ): Promise<void> {
+    let term: Term | undefined = snapshot?.term;
+    const placeOf = ({ object }: Slice): BlockRange | undefined => indexPlace(object, chunkIndexes);
+    const fetch = (slice: Slice): ReturnType<ArchiveReader['fetch']> =>
+      reader.fetch((placeOf(slice) ?? slice.object).path, placeOf(slice));
+    for (const [slice, fetched] of prefetched(
+      chain,
+      reader.parallel,
+      one => (placeOf(one) ?? one.object).size,
+      fetch,
+    )) {
+      const { object, first, last } = slice;
+      const place = placeOf(slice);
+      await reader.using((place ?? object).path, async () => {
+        const packed = await fetched;
+        const content = await reader.run('unpack', packed);
+        const checkTerms = (termAt: (index: Index) => Term | undefined): void => {
+          if (term !== undefined && termAt(first - 1) !== term) {
+            throw new DqliteError('DAMAGED', `${packed.source} belongs to a different history than entry ${first - 1}`);
+          }
+          term = termAt(last);
+        };
+        decoding(packed.source, () => {
+          if (object.kind === 'merged' || place !== undefined) {
+            const index = checkedIndex(object, content);
+            checkTerms(entry => termIn(index.terms, entry));
+            this.#addMerged(reader, slice, index, object.kind === 'merged' ? object.indexSize : 0);
+          } else {
+            const chunk = checkedChunk(object, content);
+            checkTerms(entry => termInChunk(chunk, entry));
+            this.#addChunk(slice, chunk);
+          }
+        });
+      });
+      onRead(slice);
+    }
+  }
+
+  #addMerged(reader: ArchiveReader, { object, first, last }: Slice, index: MergedIndex, indexSize: number): void {
+    this.#finders.clear();
+    const slice = { reader, object, first, last, databases: index.databases.map(({ name }) => this.#database(name)) };
+    const firstBlock = this.#blocks.length;
+    let offset = indexSize + index.commitsSize;
+    for (const size of index.blockSizes) {
+      // A chunk that was written again may have been compressed differently.
+      const stored = object.kind === 'chunk' ? object.size : size;
+      this.#blocks.push({ number: this.#blocks.length, slice, path: object.path, offset, size: stored });
+      offset += size;
+    }
+    const all = index.databases.flatMap(({ boundaries }, position) => boundaries.map(one => [one, position] as const));
+    for (const [boundary, position] of all.toSorted(([a], [b]) => a.entry - b.entry)) {
+      if (boundary.entry >= first && boundary.entry <= last) this.#addBoundary(slice.databases[position]!, boundary);
+    }
+    for (const [position, { pages, blocks }] of index.databases.entries()) {
+      const database = slice.databases[position]!;
+      for (let i = 0; i < pages.length; i++) {
+        const block = blocks[i] ?? -1;
+        if (block < 0 || block >= index.blockSizes.length) throw new DecodeError(`page ${pages[i]} has no block`, 0);
+        this.#addRecord(database, pages[i]!, firstBlock + block);
+      }
+    }
+  }
+
+  #addChunk({ first, last }: Slice, chunk: Chunk): void {
+    for (let entry = first; entry <= last; entry++) {
+      const { type, data } = chunk.entries[entry - chunk.first]!;
+      const command = type === 'command' ? framesIn(entry, data) : undefined;
+      if (command === undefined) continue;
+      const database = this.#database(command.name);
+      if (!this.#finders.has(database)) this.#finders.set(database, new BoundaryFinder());
+      const boundary = this.#finders.get(database)!.next(entry, command);
+      if (boundary !== undefined) this.#addBoundary(database, boundary);
+      for (let i = 0; i < command.count; i++) {
+        this.#addSpooled(database, command.pageNumber(i), command.pageData(i), entry, command.part === undefined);
+      }
+    }
+  }
+
+  #addBoundary(database: IndexedDatabase, boundary: Boundary): void {
+    const source = boundary.source && this.#database(boundary.source);
+    if (source !== undefined && source.lastSize === undefined) {
+      throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
+    }
+    database.addBoundary(boundary, source?.copyAt(boundary.entry));
+  }
+
+  /** A version that `isFinal` has taken effect, so it can overwrite the previous one, unless a fork needs that. */
+  #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
+    let slot = ~this.#places.get(database.newest.get(page));
+    if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.copiedAt) this.#spool.write(slot, bytes);
+    else {
+      slot = this.#spool.add(bytes);
+      this.#addRecord(database, page, ~slot);
+    }
+    this.#spooledEntries[slot] = entry;
+  }
+
+  #addRecord(database: IndexedDatabase, page: number, place: number): void {
+    const record = Math.max(1, this.#places.length);
+    this.#places.set(record, place);
+    this.#older.set(record, database.newest.get(page));
+    database.newest.set(page, record);
+  }
+
+  #database(name: Uint8Array): IndexedDatabase {
+    const key = String.fromCharCode(...name);
+    if (!this.databases.has(key)) this.databases.set(key, new IndexedDatabase(key));
+    return this.databases.get(key)!;
+  }
+}
+
+/** By the path of the chunk. */
+type ChunkIndexes = ReadonlyMap<string, Stored<ChunkName>>;
+
+/** A chunk whose index is missing or damaged is read whole. */
+async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexes> {
+  const found = new Map<string, Stored<ChunkName>>();
+  for (const { reader, timeline, chain } of logs) {
+    for (const [path, index] of await reader.chunkIndexes(timeline, chain)) found.set(path, index);
+  }
+  return found;
+}
+
+function indexPlace(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange | undefined {
+  if (object.kind === 'merged') return { path: object.path, offset: 0, size: object.indexSize };
+  const index = chunkIndexes.get(object.path);
+  return index && { path: index.path, offset: 0, size: index.size };
+}
+
+function framesIn(entry: Index, data: Uint8Array): FramesCommand | undefined {
+  try {
+    const command = decodeCommand(data);
+    return command.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw new DqliteError('DAMAGED', `entry ${entry} cannot be applied: ${error.message}`, {
+      cause: error,
+      hint: 'a newer version of dqlite may have written this entry',
+    });
+  }
+}

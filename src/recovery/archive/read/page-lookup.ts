@@ -1,0 +1,193 @@
+/** Fetches pages from the places that a `PageIndex` names. Each block is fetched once for all its pages. */
+
+import { DecodeError } from '../../../base/lib/bytes.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE } from '../../../core/pages/index.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { databasesIn } from '../format/chunk-index.ts';
+import { decodeBlock, PageCursor } from '../format/page-block.ts';
+import { checkedChunk } from '../jobs.ts';
+import { readBlocks } from './blocks.ts';
+import type { IndexedDatabase } from './indexed-database.ts';
+import type { MergedBlock, PageIndex } from './page-index.ts';
+
+/** Consecutive pages of a database. `key` is its name as a byte string. */
+export interface PageRun {
+  readonly key: string;
+  readonly first: number;
+  readonly count: number;
+}
+
+export interface PageSink {
+  /** Returns whether to pass this page to `put`. Also called for pages that merely share a block with requested ones. */
+  wants(key: string, page: number): boolean;
+  /** `bytes` is valid only during the call. Undefined stands for a page of zeros. */
+  put(key: string, page: number, bytes: Uint8Array | undefined): void;
+}
+
+/** The versions of one page in a block. `database` is its position in the object's index. */
+interface Versions {
+  readonly database: number;
+  readonly page: number;
+  readonly entries: readonly Index[];
+  image(position: number): Uint8Array;
+}
+
+interface Wanted {
+  /** The database whose page is wanted, and the one to search. They differ if the page comes from a fork. */
+  readonly target: IndexedDatabase;
+  readonly database: IndexedDatabase;
+  readonly page: number;
+  /** The record to try next. */
+  readonly record: number;
+}
+
+/** Rejects with DqliteError or `FileError`. */
+export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], sink: PageSink): Promise<void> {
+  let pending: Wanted[] = [];
+  for (const { key, first, count } of runs) {
+    const database = index.databases.get(key);
+    for (let page = first; page < first + count; page++) {
+      if (!sink.wants(key, page)) continue;
+      if (database === undefined || page === LOCK_BYTE_PAGE) sink.put(key, page, undefined);
+      else pending.push(locate(index, database, page));
+    }
+  }
+  const inSnapshot: (Wanted & { readonly slot: number })[] = [];
+  const image = new Uint8Array(PAGE_SIZE);
+  while (pending.length > 0) {
+    const inBlocks = new Map<MergedBlock, Wanted[]>();
+    for (const wanted of pending) {
+      const { target, database, page, record } = wanted;
+      const block = index.blockOf(record);
+      if (block !== undefined) {
+        if (inBlocks.get(block)?.push(wanted) === undefined) inBlocks.set(block, [wanted]);
+      } else if (record !== 0) {
+        index.readSpooled(record, image);
+        sink.put(target.key, page, image);
+      } else {
+        const slot = snapshotSlot(database, page);
+        if (slot === undefined) sink.put(target.key, page, undefined);
+        else inSnapshot.push({ ...wanted, slot });
+      }
+    }
+    pending = await fromMerged(index, inBlocks, sink);
+  }
+  if (inSnapshot.length > 0) await fromSnapshot(index, inSnapshot, sink);
+}
+
+/** Returns the next record to try: the newest one, or the one before `tried`. Follows forks to their sources. */
+function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: Wanted): Wanted {
+  let database = tried?.database ?? target;
+  let record = index.find(database, page, tried?.record);
+  for (let origin; record === 0 && (origin = database.originOf(page)) !== undefined; database = origin) {
+    record = index.find(origin, page);
+  }
+  return { target, database, page, record };
+}
+
+const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
+  database.droppedAt(page) > 0 ? undefined : database.slots?.slotOf(page);
+
+/** Returns the pages whose block has no version that counts, each with its next older record. */
+async function fromMerged(
+  index: PageIndex,
+  inBlocks: ReadonlyMap<MergedBlock, readonly Wanted[]>,
+  sink: PageSink,
+): Promise<Wanted[]> {
+  const older: Wanted[] = [];
+  const use = (block: MergedBlock, content: Uint8Array): void => {
+    const stored = new Map<IndexedDatabase | undefined, Map<number, Versions>>();
+    for (const versions of versionsIn(block, content)) {
+      const database = block.slice.databases[versions.database];
+      stored.set(database, (stored.get(database) ?? new Map<number, Versions>()).set(versions.page, versions));
+    }
+    for (const wanted of inBlocks.get(block)!) {
+      const { target, database, page } = wanted;
+      const versions = stored.get(database.live)?.get(page);
+      if (versions === undefined) throw new DecodeError(`page ${page} is missing from its block`, 0);
+      const image = newestImage(block, database, versions);
+      if (image !== undefined) sink.put(target.key, page, image);
+      else older.push(locate(index, target, page, wanted));
+    }
+    for (const { database, page } of inBlocks.get(block)!) stored.get(database)?.delete(page);
+    for (const [database, pages] of stored) {
+      if (database === undefined) continue;
+      for (const [page, versions] of pages) {
+        if (page === LOCK_BYTE_PAGE || !sink.wants(database.key, page)) continue;
+        const image = index.blockOf(index.find(database, page)) === block && newestImage(block, database, versions);
+        if (image) sink.put(database.key, page, image);
+      }
+    }
+  };
+  const blocks = [...inBlocks.keys()].toSorted((a, b) => a.number - b.number);
+  // The log of a restored cluster may begin in another cluster's archive, which has other keys.
+  for (const reader of new Set(blocks.map(({ slice }) => slice.reader))) {
+    await readBlocks(
+      reader,
+      blocks.filter(({ slice }) => slice.reader === reader),
+      use,
+    );
+  }
+  return older;
+}
+
+/** Throws DecodeError, as `image` does. */
+function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Versions[] {
+  if (object.kind === 'merged') {
+    return decodeBlock(content).map(versions => ({
+      ...versions,
+      image(position) {
+        const cursor = new PageCursor(versions);
+        for (let i = 0; i <= position; i++) cursor.advance(versions.entries[i]!);
+        return cursor.image;
+      },
+    }));
+  }
+  return databasesIn(checkedChunk(object, content)).flatMap(({ commands }, database) => {
+    const pages = new Map<number, { entries: Index[]; images: Uint8Array[] }>();
+    for (const [entry, command] of commands) {
+      for (let i = 0; i < command.count; i++) {
+        const versions = pages.get(command.pageNumber(i)) ?? { entries: [], images: [] };
+        pages.set(command.pageNumber(i), versions);
+        versions.entries.push(entry);
+        versions.images.push(command.pageData(i));
+      }
+    }
+    return [...pages].map(([page, { entries, images }]) => ({
+      database,
+      page,
+      entries,
+      image: (at: number) => images[at]!,
+    }));
+  });
+}
+
+/** Returns the newest version in a block that was in effect at the restore point, if any. Throws DecodeError. */
+function newestImage({ slice }: MergedBlock, database: IndexedDatabase, versions: Versions): Uint8Array | undefined {
+  const first = Math.max(slice.first, database.droppedAt(versions.page) + 1);
+  const { entries } = versions;
+  const newest = entries.findLastIndex(
+    entry => entry >= first && entry <= slice.last && database.hasTakenEffect(entry),
+  );
+  if (newest === -1) return undefined;
+  return versions.image(newest);
+}
+
+function fromSnapshot(
+  index: PageIndex,
+  wanted: readonly (Wanted & { readonly slot: number })[],
+  sink: PageSink,
+): Promise<void> {
+  return index.snapshot!.read(wanted, (items, pageIn) => {
+    for (const { target, page, slot } of items) sink.put(target.key, page, pageIn(slot));
+    const { target, database, page: known, slot: knownSlot } = items[0]!;
+    for (const step of [-1, 1]) {
+      for (let distance = step; pageIn(knownSlot + distance) !== undefined; distance += step) {
+        const [page, slot] = [known + distance, knownSlot + distance];
+        if (page === LOCK_BYTE_PAGE || snapshotSlot(database, page) !== slot || !sink.wants(target.key, page)) continue;
+        const found = locate(index, target, page);
+        if (found.record === 0 && found.database === database) sink.put(target.key, page, pageIn(slot));
+      }
+    }
+  });
+}

@@ -1,0 +1,200 @@
+/** Later versions of a database, as the pages that commits have written over an earlier version. */
+
+import { assert } from '../../../base/lib/assert.ts';
+import { IntTable } from '../../../base/lib/int-table.ts';
+import { PAGE_SIZE, sizeField, statedSize } from '../../../core/pages/index.ts';
+import type { FramesCommand } from '../../../core/disk-format/index.ts';
+import { PageSpool, type SpoolOptions } from './page-spool.ts';
+
+/** One version of a database. Only pages that SQLite uses are exact: a free page may have older content. */
+export interface VersionPages {
+  /** In pages. It is 0 if the database does not exist. */
+  readonly size: number;
+  /** Returns undefined if the page has to be fetched first. */
+  page(page: number): Uint8Array | undefined;
+  /** Fetches a page, with a read-ahead of at least `minPages`. Rejects with DqliteError. */
+  fetch(page: number, minPages?: number): Promise<void>;
+}
+
+export interface ChangedPages extends Iterable<number> {
+  readonly size: number;
+  has(page: number): boolean;
+}
+
+/** Two versions of a database, and a superset of the pages in which they differ. */
+export interface VersionPair {
+  readonly before: VersionPages;
+  readonly after: VersionPages;
+  readonly changed: ChangedPages;
+  /** Fetches the page that `before` or `after` could not return. Rejects with DqliteError. */
+  fetch(): Promise<void>;
+}
+
+/** Returns a pair of unrelated versions, in which every page counts as changed. */
+export function wholePair(before: VersionPages, after: VersionPages): VersionPair {
+  let fetch = (): Promise<void> => Promise.resolve();
+  const watched = (version: VersionPages): VersionPages => ({
+    ...version,
+    page: page => {
+      const bytes = version.page(page);
+      if (bytes === undefined) fetch = () => version.fetch(page);
+      return bytes;
+    },
+  });
+  const { size } = after;
+  const changed = {
+    size,
+    has: (page: number) => page <= size,
+    *[Symbol.iterator]() {
+      for (let page = 1; page <= size; page++) yield page;
+    },
+  };
+  return { before: watched(before), after: watched(after), changed, fetch: () => fetch() };
+}
+
+/** Maps page numbers to slots of the spool, in 8 bytes per page. */
+class PageSlots implements ChangedPages {
+  size = 0;
+  readonly #slots = new IntTable();
+  readonly #pages = new IntTable();
+
+  get(page: number): number | undefined {
+    const stored = this.#slots.get(page);
+    return stored === 0 ? undefined : stored - 1;
+  }
+
+  has(page: number): boolean {
+    return this.#slots.get(page) !== 0;
+  }
+
+  set(page: number, slot: number): void {
+    if (!this.has(page)) this.#pages.set(this.size++, page);
+    this.#slots.set(page, slot + 1);
+  }
+
+  clear(): void {
+    for (const page of this) this.#slots.set(page, 0);
+    this.size = 0;
+  }
+
+  *[Symbol.iterator](): Iterator<number> {
+    for (let i = 0; i < this.size; i++) yield this.#pages.get(i);
+  }
+}
+
+/** A transaction is staged first, so that the versions before and after it can be compared. Methods throw like a spool's. */
+export class PageOverlay {
+  readonly #base: VersionPages;
+  readonly #spool: PageSpool;
+  readonly #committed = new PageSlots();
+  readonly #staged = new PageSlots();
+  #size: number;
+  #stagedSize: number;
+  #missed = 0;
+
+  /** Overlays can share a spool. Its owner then closes it, instead of calling `close`. */
+  constructor(base: VersionPages, spool: SpoolOptions | PageSpool) {
+    this.#base = base;
+    this.#spool = spool instanceof PageSpool ? spool : new PageSpool(spool);
+    this.#size = this.#stagedSize = base.size;
+  }
+
+  /** The base version and the last committed one. */
+  get total(): VersionPair {
+    return this.#pair(this.#view(this.#base.size), this.#view(this.#size, this.#committed), this.#committed);
+  }
+
+  /** The versions before and after the staged transaction. */
+  get step(): VersionPair {
+    const after = this.#view(this.#stagedSize, this.#staged, this.#committed);
+    return this.#pair(this.#view(this.#size, this.#committed), after, this.#staged);
+  }
+
+  /** Whether a page of the last committed version comes from a commit instead of the base. */
+  covers(page: number): boolean {
+    return this.#committed.has(page);
+  }
+
+  /** Returns false for a fork, and for a later part of a transaction whose earlier parts are not staged. */
+  accepts({ part, source }: FramesCommand): boolean {
+    if (source !== undefined) return false;
+    return part === undefined || part.pagesBefore === 0 || this.#staged.size > 0;
+  }
+
+  /** Stages a command, following the rules of `Database.apply`. Returns whether it completes its transaction. */
+  add(command: FramesCommand): boolean {
+    const { part, count, lastPage, firstPageIndex } = command;
+    assert(command.source === undefined, 'a fork does not contain its pages');
+    if ((part?.pagesBefore ?? 0) === 0) this.discard();
+    for (let i = 0; i < count; i++) this.stage(command.pageNumber(i), command.pageData(i));
+    this.#stagedSize = Math.max(this.#stagedSize, lastPage);
+    if (part?.isLast === false) return false;
+    const first = firstPageIndex >= 0 ? command.pageData(firstPageIndex) : this.#read(1, [this.#staged]);
+    if (first === undefined) return true;
+    const isDeletion = sizeField(first) === 0 && this.#staged.size === 1;
+    this.resize(isDeletion ? 0 : (statedSize(first) ?? this.#stagedSize));
+    return true;
+  }
+
+  stage(page: number, bytes: Uint8Array): void {
+    const slot = this.#staged.get(page);
+    if (slot === undefined) this.#staged.set(page, this.#spool.add(bytes));
+    else this.#spool.write(slot, bytes);
+  }
+
+  /** Sets the size that the staged transaction leaves. */
+  resize(size: number): void {
+    this.#stagedSize = size;
+  }
+
+  commit(): void {
+    for (const page of this.#staged) {
+      const replaced = this.#committed.get(page);
+      if (replaced !== undefined) this.#spool.free(replaced);
+      this.#committed.set(page, this.#staged.get(page)!);
+    }
+    this.#staged.clear();
+    this.#size = this.#stagedSize;
+  }
+
+  /** Drops the staged pages. */
+  discard(): void {
+    for (const page of this.#staged) this.#spool.free(this.#staged.get(page)!);
+    this.#staged.clear();
+    this.#stagedSize = this.#size;
+  }
+
+  close(): void {
+    this.#spool.close();
+  }
+
+  #pair(before: VersionPages, after: VersionPages, changed: ChangedPages): VersionPair {
+    return { before, after, changed, fetch: () => this.#base.fetch(this.#missed) };
+  }
+
+  #view(size: number, ...layers: PageSlots[]): VersionPages {
+    return {
+      size,
+      page: page => this.#read(page, layers) ?? this.#readBase(page),
+      fetch: (page, minPages) => this.#base.fetch(page, minPages),
+    };
+  }
+
+  #read(page: number, layers: readonly PageSlots[]): Uint8Array | undefined {
+    for (const layer of layers) {
+      const slot = layer.get(page);
+      if (slot === undefined) continue;
+      const bytes = new Uint8Array(PAGE_SIZE);
+      this.#spool.read(slot, bytes);
+      return bytes;
+    }
+    return undefined;
+  }
+
+  #readBase(page: number): Uint8Array | undefined {
+    // SQLite does not write a page that one transaction allocates and frees.
+    const bytes = page > this.#base.size ? new Uint8Array(PAGE_SIZE) : this.#base.page(page);
+    if (bytes === undefined) this.#missed = page;
+    return bytes;
+  }
+}

@@ -1,0 +1,129 @@
+/**
+ * Reads pages of the databases at a restore point, using range requests. Merging can replace log objects at any time,
+ * and objects can be damaged. The reader then lists the archive again, builds a new index and continues.
+ */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { sizeField, statedSize } from '../../../core/pages/index.ts';
+import type { ArchivedLog, Progress } from './archived-log.ts';
+import type { IndexedDatabase } from './indexed-database.ts';
+import { PageIndex } from './page-index.ts';
+import { lookUpPages, type PageRun, type PageSink } from './page-lookup.ts';
+import type { SpoolOptions } from './page-spool.ts';
+
+/** Pages are not cached. Methods reject with DqliteError or `FileError`. */
+export class PageReader {
+  /** The names of the databases that existed at the restore point, as byte strings, oldest first. */
+  keys: readonly string[] = [];
+  readonly spool: SpoolOptions;
+  #logs: readonly ArchivedLog[];
+  #index: PageIndex | undefined = undefined;
+  /** In pages. A deleted database has 0. */
+  readonly #sizes = new Map<string, number>();
+  /** Reads take turns. This bounds their memory, and lets a read replace the index. */
+  #queue: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
+
+  private constructor(logs: readonly ArchivedLog[], spool: SpoolOptions) {
+    this.#logs = logs;
+    this.spool = spool;
+  }
+
+  /** `logs` is the result of `Archive.logsAt`. The caller must close the reader. */
+  static async open(
+    logs: readonly ArchivedLog[],
+    spool: SpoolOptions,
+    onProgress: (progress: Progress) => void = () => {},
+  ): Promise<PageReader> {
+    const reader = new PageReader(logs, spool);
+    try {
+      const all = await reader.#attempt(async index => [...index.databases.values()], onProgress);
+      await reader.sizesOf(all.filter(({ mayBeDeleted }) => mayBeDeleted).map(({ key }) => key));
+      const existing = all.filter(({ key, lastSize }) => lastSize !== undefined && reader.#sizes.get(key) !== 0);
+      reader.keys = existing.toSorted((a, b) => a.createdAt - b.createdAt).map(({ key }) => key);
+      return reader;
+    } catch (error) {
+      reader.close();
+      throw error;
+    }
+  }
+
+  /** Passes pages to `sink` in any order, as they are stored in the log or the snapshot. */
+  read(runs: readonly PageRun[], sink: PageSink): Promise<void> {
+    return this.#attempt(index => lookUpPages(index, runs, sink));
+  }
+
+  /** Returns the sizes of existing databases, in pages. */
+  async sizesOf(keys: readonly string[]): Promise<number[]> {
+    const sizes = this.#sizes;
+    const unknown = new Set(keys.filter(key => !sizes.has(key)));
+    const readSizes = async (index: PageIndex): Promise<void> => {
+      for (const key of unknown) {
+        const database = index.databases.get(key)!;
+        // Every change of the size writes page 1.
+        if (index.find(database, 1) === 0) sizes.set(key, database.baseSize ?? 0);
+      }
+      const runs = [...unknown].map(key => ({ key, first: 1, count: 1 }));
+      await lookUpPages(index, runs, {
+        wants: (key, page) => page === 1 && unknown.has(key) && !sizes.has(key),
+        put: (key, _page, bytes) => sizes.set(key, sizeOf(index, index.databases.get(key)!, bytes)),
+      });
+    };
+    if (unknown.size > 0) await this.#attempt(readSizes);
+    return keys.map(key => sizes.get(key)!);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#index?.close();
+  }
+
+  #attempt<Result>(
+    work: (index: PageIndex) => Promise<Result>,
+    onProgress: (progress: Progress) => void = () => {},
+  ): Promise<Result> {
+    const run = async (): Promise<Result> => {
+      const retries = this.#logs.map(({ reader }) => reader.retries());
+      for (let isStale = false; ; isStale = true) {
+        try {
+          this.#checkOpen();
+          if (isStale || this.#index === undefined) await this.#buildIndex(isStale, onProgress);
+          return await work(this.#index!);
+        } catch (error) {
+          // Any of the readers may have found the object that is to be avoided.
+          await Promise.any(retries.map(retry => retry(error))).catch(() => Promise.reject(error));
+        }
+      }
+    };
+    const result = this.#queue.then(run);
+    this.#queue = result.catch(() => {});
+    return result;
+  }
+
+  /** After a failure the previous index stays, because it may still serve other pages. */
+  async #buildIndex(isStale: boolean, onProgress: (progress: Progress) => void): Promise<void> {
+    if (isStale) this.#logs = await Promise.all(this.#logs.map(log => log.relisted()));
+    const index = await PageIndex.of(this.#logs, this.spool, progress => {
+      this.#checkOpen();
+      onProgress(progress);
+    });
+    this.#index?.close();
+    this.#index = index;
+    if (this.#isClosed) index.close();
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw new DqliteError('CLOSED', 'the restore point is closed');
+  }
+}
+
+function sizeOf(index: PageIndex, database: IndexedDatabase, first: Uint8Array | undefined): number {
+  if (first === undefined || (sizeField(first) === 0 && database.mayBeDeleted)) return 0;
+  const stated = statedSize(first);
+  if (stated !== undefined) return stated;
+  // Without a valid size in page 1, the database ends with the last page that was written.
+  const known = database.lastSize ?? 1;
+  let page = database.newest.length - 1;
+  while (page > known && index.find(database, page) === 0) page--;
+  return Math.max(page, known);
+}

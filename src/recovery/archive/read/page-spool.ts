@@ -1,0 +1,107 @@
+/** Temporary storage for pages that were read from the archive: a fixed amount of memory, then an unlinked file. */
+
+import { FileError, type TemporaryFile } from '../../../base/host/index.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+
+export interface SpoolOptions {
+  /** Creates the file. Throws `FileError`. If undefined, all pages stay in memory. */
+  readonly open: (() => TemporaryFile) | undefined;
+  /** The file is used only after this many bytes. */
+  readonly memoryBytes: number;
+  /** The limit for memory if the file cannot be used. */
+  readonly maxMemoryBytes: number;
+}
+
+const SLAB_PAGES = 16;
+const SLAB_BYTES = SLAB_PAGES * PAGE_SIZE;
+
+/** Methods throw DqliteError or `FileError`. */
+export class PageSpool {
+  readonly #options: SpoolOptions;
+  /** Undefined stands for a slab in the file. */
+  #slabs: (Uint8Array | undefined)[] = [];
+  #free: number[] = [];
+  #slotCount = 0;
+  #memoryBytes = 0;
+  #file: TemporaryFile | undefined = undefined;
+  #isClosed = false;
+
+  constructor(options: SpoolOptions) {
+    this.#options = options;
+  }
+
+  get bytes(): number {
+    return (this.#slotCount - this.#free.length) * PAGE_SIZE;
+  }
+
+  /** Whether pages are in memory because the file could not take them. */
+  get isShortOfDisk(): boolean {
+    return this.#memoryBytes >= this.#options.memoryBytes + SLAB_BYTES;
+  }
+
+  /** Stores a copy of a page, and returns its slot. */
+  add(page: Uint8Array): number {
+    this.#checkOpen();
+    if (this.#free.length === 0 && this.#slotCount === this.#slabs.length * SLAB_PAGES) this.#grow();
+    const slot = this.#free.pop() ?? this.#slotCount++;
+    this.write(slot, page);
+    return slot;
+  }
+
+  write(slot: number, page: Uint8Array): void {
+    this.#checkOpen();
+    const slab = this.#slabs[Math.floor(slot / SLAB_PAGES)];
+    if (slab === undefined) this.#file!.write(page, slot * PAGE_SIZE);
+    else slab.set(page, (slot % SLAB_PAGES) * PAGE_SIZE);
+  }
+
+  /** `target` must have the size of a page. */
+  read(slot: number, target: Uint8Array): void {
+    this.#checkOpen();
+    const slab = this.#slabs[Math.floor(slot / SLAB_PAGES)];
+    const start = (slot % SLAB_PAGES) * PAGE_SIZE;
+    if (slab === undefined) this.#file!.read(target, slot * PAGE_SIZE);
+    else target.set(slab.subarray(start, start + PAGE_SIZE));
+  }
+
+  free(slot: number): void {
+    this.#free.push(slot);
+  }
+
+  /** Frees all slots, the memory and the file. */
+  clear(): void {
+    this.#file?.close();
+    [this.#file, this.#slabs, this.#free, this.#slotCount, this.#memoryBytes] = [undefined, [], [], 0, 0];
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.clear();
+  }
+
+  #grow(): void {
+    const { open, memoryBytes, maxMemoryBytes } = this.#options;
+    if (open !== undefined && this.#memoryBytes >= memoryBytes) {
+      try {
+        (this.#file ??= open()).reserve(SLAB_BYTES);
+        this.#slabs.push(undefined);
+        return;
+      } catch (error) {
+        if (!(error instanceof FileError)) throw error;
+        if (this.#memoryBytes >= maxMemoryBytes) {
+          throw new DqliteError('IO', `pages from the archive cannot be stored temporarily: ${error.message}`, {
+            cause: error,
+            hint: 'free some disk space, or run the command on another machine',
+          });
+        }
+      }
+    }
+    this.#slabs.push(new Uint8Array(SLAB_BYTES));
+    this.#memoryBytes += SLAB_BYTES;
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw new DqliteError('CLOSED', 'the restore point is closed');
+  }
+}

@@ -1,0 +1,171 @@
+/** Reads individual archive objects and remembers which ones are unreadable. Methods reject with DqliteError. */
+
+import type { ByteRange, Clock, Objects } from '../../../base/host/types.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import { decodeChunkIndex, type ChunkIndex } from '../format/chunk-index.ts';
+import { termInChunk, type Chunk, type Moment } from '../format/chunk.ts';
+import { checkedIndex } from '../format/merged-content.ts';
+import { decodeCommits, termIn, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
+import type { ChunkName, MergedName } from '../format/names.ts';
+import { checkedChunk, decoding, type Packed, type RunJob } from '../jobs.ts';
+import { chainOf, termByName, type LogObject, type Slice } from './chain.ts';
+import type { Stored } from './sorted-folder.ts';
+import type { Timeline } from './timeline.ts';
+
+/** Pauses between listings while an object or an entry is missing. A listing may lag, or race with a merge. */
+const RELIST_PAUSES_MS = [0, 250, 500, 1000, 2000, 4000];
+const MAX_UNREADABLE = 10_000;
+
+export interface ReaderOptions {
+  readonly objects: Objects;
+  readonly clock: Clock;
+  readonly keys: readonly Uint8Array[];
+  readonly run: RunJob;
+  /** The maximum number of concurrent requests. */
+  readonly parallel: number;
+  /** Paths of objects that were missing or damaged. Readers can share the set. */
+  readonly unreadable?: Set<string>;
+}
+
+/** A missing object or a gap between objects. Listing the objects again may resolve it. */
+export class MissingError extends DqliteError {
+  readonly mayAppear = true;
+}
+
+export const isDamage = (error: unknown): error is DqliteError =>
+  error instanceof DqliteError && error.code === 'DAMAGED';
+export const isMissing = (error: unknown): error is MissingError => isDamage(error) && 'mayAppear' in error;
+
+export class ArchiveReader {
+  readonly objects: Objects;
+  readonly run: RunJob;
+  readonly parallel: number;
+  readonly unreadable: Set<string>;
+  readonly #clock: Clock;
+  readonly #keys: readonly Uint8Array[];
+  #failures = 0;
+
+  constructor({ objects, clock, keys, run, parallel, unreadable = new Set() }: ReaderOptions) {
+    this.objects = objects;
+    this.run = run;
+    this.parallel = parallel;
+    this.unreadable = unreadable;
+    this.#clock = clock;
+    this.#keys = keys;
+  }
+
+  /** Returns a chain that covers the entries from `first` to `last`, and possibly some neighboring entries. */
+  async chain(timeline: Timeline, first: Index, last: Index): Promise<Slice[]> {
+    return chainOf(await timeline.logBetween(first, last), this.unreadable);
+  }
+
+  async fetch(path: string, range?: ByteRange): Promise<Packed> {
+    const source = `${this.objects.name}/${path}`;
+    const bytes = await this.objects.read(path, range);
+    if (bytes !== undefined) return { source, bytes, keys: this.#keys };
+    throw new MissingError('DAMAGED', `${source} is missing`, {
+      hint: 'choose another restore point: restore --list shows them',
+    });
+  }
+
+  /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */
+  async using<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
+    try {
+      return await work();
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      this.avoid(path);
+      if (error.hint !== undefined) throw error;
+      const hint =
+        'earlier restore points are not affected. To make new writes restorable, run "dqlite-node verify", which triggers a new base snapshot';
+      throw new DqliteError('DAMAGED', error.message, { cause: error, hint });
+    }
+  }
+
+  avoid(path: string): void {
+    if (this.unreadable.has(path)) return;
+    if (this.unreadable.size >= MAX_UNREADABLE) this.unreadable.delete(this.unreadable.values().next().value!);
+    this.unreadable.add(path);
+    this.#failures++;
+  }
+
+  /**
+   * Returns a function to call after each failed attempt. It resolves when the caller should retry with a fresh
+   * listing, and otherwise rejects with the error. The pauses start over whenever `position` has changed. A caller must
+   * not call `retries` again for that, because it would miss the objects that its read-ahead has found unreadable.
+   */
+  retries(position: () => Index = () => 0): (error: unknown) => Promise<void> {
+    let [failures, pauses, failedAt] = [this.#failures, 0, position()];
+    return async error => {
+      if (position() !== failedAt) [pauses, failedAt] = [0, position()];
+      const hasLearned = this.#failures > failures && this.unreadable.size < MAX_UNREADABLE;
+      failures = this.#failures;
+      if (isDamage(error) && hasLearned) return;
+      const pauseMs = RELIST_PAUSES_MS[pauses++];
+      if (!isMissing(error) || pauseMs === undefined) throw error;
+      await new Promise<void>(resolve => this.#clock.setTimer(pauseMs, resolve, true));
+    };
+  }
+
+  /** Retries an operation that lists and reads objects. See `retries`. */
+  async retrying<Result>(attempt: () => Promise<Result>): Promise<Result> {
+    const retry = this.retries();
+    for (;;) {
+      try {
+        return await attempt();
+      } catch (error) {
+        await retry(error);
+      }
+    }
+  }
+
+  /** Reads, unpacks and decodes an object or a range of it. */
+  decoded<Result>(
+    path: string,
+    range: ByteRange | undefined,
+    decode: (content: Uint8Array) => Result,
+  ): Promise<Result> {
+    return this.using(path, async () => {
+      const packed = await this.fetch(path, range);
+      const content = await this.run('unpack', packed);
+      return decoding(packed.source, () => decode(content));
+    });
+  }
+
+  chunk(object: Stored<ChunkName>): Promise<Chunk> {
+    return this.decoded(object.path, undefined, content => checkedChunk(object, content));
+  }
+
+  /** Returns the readable indexes that the chunks among `slices` have, by the path of their chunk. */
+  async chunkIndexes(timeline: Timeline, slices: readonly Slice[]): Promise<Map<string, Stored<ChunkName>>> {
+    const listed = await timeline.indexesOf(slices.map(({ object }) => object));
+    return new Map([...listed].filter(([, index]) => !this.unreadable.has(index.path)));
+  }
+
+  chunkIndex(index: Stored<ChunkName>): Promise<ChunkIndex> {
+    return this.decoded(index.path, undefined, content => decodeChunkIndex(index, content));
+  }
+
+  index(object: Stored<MergedName>): Promise<MergedIndex> {
+    return this.decoded(object.path, { offset: 0, size: object.indexSize }, content => checkedIndex(object, content));
+  }
+
+  commits(object: Stored<MergedName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
+    return this.decoded(object.path, { offset: object.indexSize, size: commitsSize }, decodeCommits);
+  }
+
+  async moments(object: LogObject): Promise<readonly Moment[]> {
+    return (object.kind === 'chunk' ? await this.chunk(object) : await this.commits(object, await this.index(object)))
+      .moments;
+  }
+
+  /** Returns the term of an entry in the object, or of the entry just before the object. */
+  async termAt(object: LogObject, index: Index): Promise<Term | undefined> {
+    const term = termByName(object, index);
+    if (term !== undefined) return term;
+    return object.kind === 'chunk'
+      ? termInChunk(await this.chunk(object), index)
+      : termIn((await this.index(object)).terms, index);
+  }
+}

@@ -1,0 +1,67 @@
+/** Finds a commit that wrote every page of a database, such as a VACUUM, so that a reader need not replay it. */
+
+import { encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { LOCK_BYTE_PAGE } from '../../../core/pages/index.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import type { Archive } from './archive.ts';
+import { ArchivedLog } from './archived-log.ts';
+import type { Slice } from './chain.ts';
+import { commitsBetween, isSameName, type Commit } from './changes.ts';
+import type { VersionPages } from './page-overlay.ts';
+import type { SpoolOptions } from './page-spool.ts';
+import { prefetched } from './prefetch.ts';
+import { openVersion, type DatabaseLog } from './versions.ts';
+
+/** A smaller commit (4 MiB) costs less to replay than a restore point costs to open. */
+const MIN_PAGES = 1024;
+
+export interface Rewrite {
+  readonly entry: Index;
+  /** The database after that entry. Its pages are fetched on demand. */
+  readonly version: VersionPages;
+  close(): void;
+}
+
+/** Opens the newest rewrite in a log, if there is one. The caller must close it. Rejects with DqliteError or `FileError`. */
+export async function openLastRewrite(
+  archive: Archive,
+  log: DatabaseLog,
+  spool: SpoolOptions,
+): Promise<Rewrite | undefined> {
+  const { reader, timeline, after, last, database } = log;
+  if (!(await reader.retrying(() => hasLargeTransaction(log)))) return undefined;
+  for await (const commit of commitsBetween(reader, timeline, after, last, database)) {
+    const written = writtenPrefix(commit);
+    if (written < MIN_PAGES) continue;
+    const { version, close } = await openVersion(await archive.logsAt(commit.entry), database, spool);
+    if (written >= version.size) return { entry: commit.entry, version, close };
+    // One attempt only, because each reads the indexes of the whole log.
+    close();
+    break;
+  }
+  return undefined;
+}
+
+/** Returns the greatest N for which a commit wrote all of the pages 1 to N. */
+function writtenPrefix({ pageNumbers }: Commit): number {
+  const isWritten = new Uint8Array(pageNumbers.length + 2);
+  for (const page of pageNumbers) isWritten[page] = 1;
+  let count = 0;
+  while (isWritten[count + 1] === 1 || count + 1 === LOCK_BYTE_PAGE) count++;
+  return count;
+}
+
+/** Reads only indexes, so that an ordinary log is not read twice. */
+async function hasLargeTransaction({ reader, timeline, after, last, database }: DatabaseLog): Promise<boolean> {
+  const { chain } = await ArchivedLog.after(reader, timeline, after, last);
+  const [chunkIndexes, name] = [await reader.chunkIndexes(timeline, chain), encodeUtf8(database)];
+  const hasPart = async ({ object }: Slice): Promise<boolean> => {
+    const listed = chunkIndexes.get(object.path);
+    const index =
+      object.kind === 'merged' ? await reader.index(object) : listed && (await reader.chunkIndex(listed)).index;
+    const { boundaries = [] } = index?.databases.find(database => isSameName(database.name, name)) ?? {};
+    return boundaries.some(({ entry, isLast }) => !isLast && entry > after && entry <= last);
+  };
+  for (const [, found] of prefetched(chain, reader.parallel, () => 0, hasPart)) if (await found) return true;
+  return false;
+}

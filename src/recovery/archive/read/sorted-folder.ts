@@ -1,0 +1,98 @@
+/**
+ * A directory whose object names begin with a log index. Object stores list only in ascending order, so finding the
+ * last object, or the one for a given time, requires a search. It takes a logarithmic number of requests and keeps at
+ * most two pages in memory.
+ */
+
+import type { Objects } from '../../../base/host/types.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { sortKey } from '../format/names.ts';
+
+/** The maximum number of names that S3 returns per request. */
+const PAGE_NAMES = 1000;
+
+export type Stored<Name> = Name & { readonly path: string; readonly size: number };
+
+export interface Page<Name> {
+  /** Excludes names that the parser does not recognize. */
+  readonly items: Stored<Name>[];
+  /** Where the next page starts; undefined if this is the last one. */
+  readonly next: string | undefined;
+}
+
+export class SortedFolder<Name> {
+  readonly path: string;
+  readonly #objects: Objects;
+  readonly #parse: (name: string) => Name | undefined;
+
+  constructor(objects: Objects, path: string, parse: (name: string) => Name | undefined) {
+    this.path = path;
+    this.#objects = objects;
+    this.#parse = parse;
+  }
+
+  /** `start`: the lowest index to list, or the `next` of another page. */
+  async page(start: Index | string = 0, limit: number = PAGE_NAMES): Promise<Page<Name>> {
+    const after = typeof start === 'string' ? start : sortKey(Math.max(0, start));
+    const listed = await this.#objects.list(this.path, { after, limit });
+    const items = listed.flatMap(({ name, size }) => {
+      const parsed = this.#parse(name);
+      return parsed === undefined ? [] : [{ ...parsed, path: this.path + name, size }];
+    });
+    return { items, next: listed.length < limit ? undefined : listed.at(-1)!.name };
+  }
+
+  async *pages(start: Index | string = 0): AsyncGenerator<Stored<Name>[]> {
+    for (let next: Index | string | undefined = start; next !== undefined;) {
+      const page: Page<Name> = await this.page(next);
+      yield page.items;
+      ({ next } = page);
+    }
+  }
+
+  /** Returns the items of whole pages from `start` onward. Stops after a page whose last item fails `isWanted`. */
+  async from(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<Stored<Name>[]> {
+    const found: Stored<Name>[] = [];
+    for await (const items of this.pages(start)) {
+      found.push(...items);
+      if (items.length > 0 && !isWanted(items.at(-1)!)) break;
+    }
+    return found;
+  }
+
+  /** Returns the items around the point where `isBefore` becomes false, including the nearest item on each side. */
+  async around(isBefore: (item: Name) => boolean, start: Index = 0): Promise<Stored<Name>[]> {
+    const continues = (page: Page<Name>): page is Page<Name> & { next: string } =>
+      page.next !== undefined && (page.items.length === 0 || isBefore(page.items.at(-1)!));
+    let page = await this.page(start);
+    let earlier: Stored<Name>[] = [];
+    if (continues(page) && page.items.length > 0) {
+      const [first, last] = [this.#keyOf(page.items[0]!), this.#keyOf(page.items.at(-1)!)];
+      const span = Math.max(1, last - first);
+      const near = (await this.#search(isBefore, last, span)) - Math.floor(span / 2);
+      if (near > last) page = await this.page(near);
+    }
+    while (continues(page)) {
+      if (page.items.length > 0) earlier = page.items;
+      page = await this.page(page.next);
+    }
+    return [...earlier, ...page.items];
+  }
+
+  /** Returns the index of an item at most `span` before the point where `isBefore` becomes false, after `start`. */
+  async #search(isBefore: (item: Name) => boolean, start: Index, span: number): Promise<Index> {
+    let [low, high, step] = [start, Infinity, span];
+    while (high - low > span) {
+      const probe = high === Infinity ? low + step : low + Math.ceil((high - low) / 2);
+      const [item] = probe > Number.MAX_SAFE_INTEGER ? [] : (await this.page(probe, 1)).items;
+      if (item !== undefined && isBefore(item)) low = this.#keyOf(item);
+      else high = probe;
+      step *= 4;
+    }
+    return low;
+  }
+
+  #keyOf({ path }: Stored<Name>): Index {
+    return Number.parseInt(path.slice(this.path.length), 10);
+  }
+}

@@ -1,0 +1,121 @@
+/** Determines which entries of a timeline can be restored. */
+
+import type { Index } from '../../../core/raft/index.ts';
+import type { SnapshotName } from '../format/names.ts';
+import { chainOf, type LogObject } from './chain.ts';
+import type { Stored } from './sorted-folder.ts';
+import type { BaseSnapshot, Timeline } from './timeline.ts';
+
+/** A contiguous range of log entries that can be restored. */
+export interface Span {
+  /** The first and last log index. */
+  readonly first: number;
+  readonly last: number;
+  /** Milliseconds since the Unix epoch. Undefined means the beginning of the history. */
+  readonly fromMs: number | undefined;
+  readonly toMs: number | undefined;
+  /** Whether some of the times are estimates. */
+  readonly isLate: boolean;
+}
+
+/** The oldest and newest entries of a timeline, ignoring any gaps between them. */
+export interface Extent {
+  readonly first: Index;
+  readonly last: Index;
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+type Run = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate: boolean };
+
+/** Enough names to skip the format marker and any stray files. */
+const OLDEST_NAMES = 20;
+
+/** Returns the oldest chunks and merged objects. */
+export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogObject[]> {
+  const pages = await Promise.all([chunks.page(0, OLDEST_NAMES), merged.page(0, OLDEST_NAMES)]);
+  return [...pages[0].items, ...pages[1].items].toSorted((a, b) => a.first - b.first);
+}
+
+/** Lists only the start and end of the timeline. Returns undefined if the timeline is empty. */
+export async function extentOf(timeline: Timeline): Promise<Extent | undefined> {
+  const [[oldest], head, { items: early }, late] = await Promise.all([
+    oldestObjects(timeline),
+    timeline.head(),
+    timeline.snapshots.page(0, OLDEST_NAMES),
+    timeline.snapshots.around(() => true),
+  ]);
+  // The first restore point of a log that does not start at 1 is a snapshot.
+  const start = oldest?.first === 1 || early[0] === undefined ? oldest : extentOfSnapshot(early[0]);
+  const newest = late.at(-1);
+  const end =
+    newest === undefined || (head !== undefined && head.last >= newest.index) ? head : extentOfSnapshot(newest);
+  if (start === undefined || end === undefined) return undefined;
+  return { first: start.first, last: end.last, fromMs: Math.min(start.fromMs, end.toMs), toMs: end.toMs };
+}
+
+function extentOfSnapshot({ index, timeMs }: SnapshotName): Extent {
+  return { first: index, last: index, fromMs: timeMs, toMs: timeMs };
+}
+
+/** Lists the whole timeline to find every gap, but keeps only one page of names in memory at a time. */
+export async function spansOf(timeline: Timeline): Promise<Span[]> {
+  let runs: Run[] = [];
+  for (const folder of [timeline.chunks, timeline.merged]) {
+    for await (const objects of folder.pages()) {
+      const slices = chainOf(objects).map(({ object: { fromMs, toMs, isLate }, first, last }) => ({
+        first,
+        last,
+        fromMs,
+        toMs,
+        isLate,
+      }));
+      runs = joinedRuns([...runs, ...slices]);
+    }
+  }
+  const snapshots = await timeline.snapshots.from(0);
+  const spans: Span[] = [];
+  for (const run of runs) {
+    // Entry 0 is the empty cluster, so a log that starts at 1 needs no snapshot.
+    if (run.first === 1) {
+      spans.push(run);
+      continue;
+    }
+    const base = await firstComplete(
+      timeline,
+      snapshots.filter(({ index }) => index >= run.first - 1 && index <= run.last),
+    );
+    if (base === undefined) continue;
+    const fromMs = Math.min(base.timeMs, base.index < run.first ? run.fromMs : run.toMs);
+    spans.push({ ...run, first: base.index, fromMs });
+  }
+  for (const name of snapshots) {
+    if (spans.some(({ first, last }) => name.index >= first && name.index <= last)) continue;
+    if ((await timeline.complete(name)) !== undefined) spans.push({ ...extentOfSnapshot(name), isLate: false });
+  }
+  return spans.toSorted((a, b) => a.first - b.first);
+}
+
+async function firstComplete(
+  timeline: Timeline,
+  names: readonly Stored<SnapshotName>[],
+): Promise<BaseSnapshot | undefined> {
+  for (const name of names) {
+    const snapshot = await timeline.complete(name);
+    if (snapshot !== undefined) return snapshot;
+  }
+  return undefined;
+}
+
+function joinedRuns(ranges: readonly Run[]): Run[] {
+  const runs: Run[] = [];
+  for (const range of ranges.toSorted((a, b) => a.first - b.first)) {
+    const run = runs.at(-1);
+    if (run === undefined || range.first > run.last + 1) runs.push({ ...range });
+    else {
+      if (range.last > run.last) [run.last, run.toMs] = [range.last, range.toMs];
+      run.isLate ||= range.isLate;
+    }
+  }
+  return runs;
+}

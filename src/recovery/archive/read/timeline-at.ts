@@ -1,0 +1,78 @@
+/**
+ * Finds the timeline that was current at a given time. Each timeline is dated by the clock of the node that began it,
+ * and an old machine image usually starts with an old clock. So the dates are checked against the commit times in the
+ * timelines (docs/internals/archive-format.md, "Timelines").
+ */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { SKEW_MS } from './moments.ts';
+import type { ArchiveReader } from './reader.ts';
+import { extentOf } from './spans.ts';
+import type { Timeline } from './timeline.ts';
+
+/** Rejects with DqliteError CONFIGURATION if the time could belong to two timelines. */
+export async function timelineAt(
+  reader: ArchiveReader,
+  timelines: readonly Timeline[],
+  timeMs: number,
+  nowMs: number,
+): Promise<Timeline> {
+  let chosen = timelines[0]!;
+  for (const later of timelines.slice(1)) {
+    if (await reader.retrying(() => hasReplaced(reader, chosen, later, timeMs, nowMs))) chosen = later;
+  }
+  return chosen;
+}
+
+/** Returns whether `later` had replaced `earlier` at `timeMs`. */
+async function hasReplaced(
+  reader: ArchiveReader,
+  earlier: Timeline,
+  later: Timeline,
+  timeMs: number,
+  nowMs: number,
+): Promise<boolean> {
+  const { beganMs } = later.start;
+  const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await extentOf(t))?.toMs));
+  if (endMs === undefined) return beganMs <= timeMs || (await lastCommitBy(reader, later, timeMs)) > -Infinity;
+  // A date that the reader's clock has not reached yet is wrong, or else the time is on the same wrong clock.
+  const isFuture = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + SKEW_MS;
+  if (timeMs < beganMs) {
+    const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + SKEW_MS;
+    if (!isDatedAhead || timeMs <= endMs) return false;
+    if ((await lastCommitBy(reader, later, timeMs)) > endMs) return true;
+    throw ambiguous(earlier, later, timeMs, endMs);
+  }
+  if (endMs <= beganMs || isFuture(endMs)) return true;
+  const laterMs = Math.max(beganMs, await lastCommitBy(reader, later, Math.max(timeMs, endMs)));
+  if (laterMs > endMs) return true;
+  // The later timeline's clock was corrected if its commits skip the rest of the earlier timeline.
+  const isSkipped = timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitBy(reader, earlier, timeMs)) > laterMs;
+  if (isSkipped || timeMs === endMs) return false;
+  throw ambiguous(earlier, later, timeMs, endMs);
+}
+
+/** Returns the latest commit time that is not after `timeMs`, or -Infinity. */
+async function lastCommitBy(reader: ArchiveReader, { chunks, merged }: Timeline, timeMs: number): Promise<number> {
+  const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
+  let latestMs = -Infinity;
+  for (const object of [...(await chunks.around(isBefore)), ...(await merged.around(isBefore))]) {
+    if (object.fromMs > timeMs) continue;
+    const moments = isBefore(object) ? [{ ms: object.toMs }] : await reader.moments(object);
+    for (const { ms } of moments) if (ms <= timeMs) latestMs = Math.max(latestMs, ms);
+  }
+  return latestMs;
+}
+
+function ambiguous(earlier: Timeline, later: Timeline, timeMs: number, endMs: number): DqliteError {
+  const [time, end, began] = [timeMs, endMs, later.start.beganMs].map(ms => new Date(ms).toISOString());
+  return new DqliteError(
+    'CONFIGURATION',
+    `the time ${time} is ambiguous, because a clock was wrong: timeline ${earlier.number} ends at ${end}, but timeline ${later.number}, which replaced it, is dated ${began}`,
+    {
+      hint:
+        `use --at ${end} for the end of timeline ${earlier.number}, or an entry number for the current timeline. ` +
+        `For other times, set "beganMs" in ${later.objects.name}/${later.recordPath} to the time at which timeline ${later.number} really began`,
+    },
+  );
+}

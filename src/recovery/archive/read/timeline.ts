@@ -1,0 +1,180 @@
+/**
+ * One linear history of a cluster in its archive. A cluster that reverts to an older copy of its data reuses log
+ * indexes, so it starts a new, self-contained timeline (docs/internals/archive-format.md, "Timelines").
+ *
+ * Listings can lag, so a listing never proves that an object is missing.
+ */
+
+import type { Objects } from '../../../base/host/types.ts';
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { MIN_INDEXED_BYTES } from '../format/chunk-index.ts';
+import { MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
+import {
+  formatPart,
+  numbered,
+  parseChunk,
+  parseMerged,
+  parseSnapshot,
+  type ChunkName,
+  type MergedName,
+  type PartKind,
+  type SnapshotName,
+} from '../format/names.ts';
+import { chainOf, type LogObject, type Slice } from './chain.ts';
+import { SortedFolder, type Stored } from './sorted-folder.ts';
+
+export interface TimelineStart {
+  /** Restore points before this time belong to the previous timeline, unless a clock was wrong (`timelineAt`). */
+  readonly beganMs: number;
+  /** Entries before this index exist only in previous timelines. */
+  readonly firstEntry: Index;
+}
+
+export interface SnapshotPart {
+  readonly number: number;
+  readonly path: string;
+  readonly size: number;
+}
+
+/** A base snapshot whose objects all exist. `size` is their total size in bytes. */
+export interface BaseSnapshot extends Stored<SnapshotName> {
+  readonly parts: readonly SnapshotPart[];
+  /** Undefined for format 1. */
+  readonly indexPath: string | undefined;
+}
+
+export class Timeline {
+  readonly objects: Objects;
+  readonly cluster: string;
+  readonly number: number;
+  readonly start: TimelineStart;
+  readonly chunks: SortedFolder<ChunkName>;
+  /** Each has the name of its chunk. */
+  readonly chunkIndexes: SortedFolder<ChunkName>;
+  readonly merged: SortedFolder<MergedName>;
+  readonly snapshots: SortedFolder<SnapshotName>;
+
+  constructor(objects: Objects, cluster: string, number = 0, start: TimelineStart = { beganMs: 0, firstEntry: 0 }) {
+    this.objects = objects;
+    this.cluster = cluster;
+    this.number = number;
+    this.start = start;
+    const folder = number === 0 ? `${cluster}/` : `${cluster}/timelines/${numbered(number)}/`;
+    this.chunks = new SortedFolder(objects, `${folder}log/`, parseChunk);
+    this.chunkIndexes = new SortedFolder(objects, `${folder}log-index/`, parseChunk);
+    this.merged = new SortedFolder(objects, `${folder}merged/`, parseMerged);
+    this.snapshots = new SortedFolder(objects, `${folder}state/`, parseSnapshot);
+  }
+
+  get recordPath(): string {
+    return recordPath(this.cluster, this.number);
+  }
+
+  /** Returns the timelines after this one. Reads their records directly by name, because a listing could lag. */
+  async later(): Promise<Timeline[]> {
+    const { objects, cluster } = this;
+    const found: Timeline[] = [];
+    for (let number = this.number + 1; ; number++) {
+      const record = await objects.read(recordPath(cluster, number));
+      if (record === undefined) return found;
+      found.push(
+        new Timeline(objects, cluster, number, parseStart(record, `${objects.name}/${recordPath(cluster, number)}`)),
+      );
+    }
+  }
+
+  /** Writes this timeline's record again if it was lost. Without it, a restore would read an earlier timeline. */
+  async ensureRecord(): Promise<void> {
+    const path = recordPath(this.cluster, this.number);
+    const record = await this.objects.read(path);
+    if ((record?.length ?? 0) === 0) await this.objects.write(path, encodeUtf8(JSON.stringify(this.start)));
+  }
+
+  /** Begins the next timeline. */
+  async branch(start: TimelineStart): Promise<Timeline> {
+    const { objects, cluster, number } = this;
+    await objects.write(recordPath(cluster, number + 1), encodeUtf8(JSON.stringify(start)));
+    return new Timeline(objects, cluster, number + 1, start);
+  }
+
+  /** Returns the objects with entries from `first` to `last`, and some of their neighbors. */
+  async logBetween(first: Index, last: Index): Promise<LogObject[]> {
+    // Chunks first: a merge writes its object before it removes chunks, so one of the two listings has each entry.
+    const chunks = await this.chunks.from(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
+    return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
+  }
+
+  /** Returns the indexes that some objects have, by the path of their chunk. */
+  async indexesOf(objects: readonly LogObject[]): Promise<Map<string, Stored<ChunkName>>> {
+    const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
+    if (large.length === 0) return new Map();
+    const firsts = large.map(({ first }) => first).sort((a, b) => a - b);
+    const listed = await this.chunkIndexes.from(firsts[0]!, ({ first }) => first <= firsts.at(-1)!);
+    return new Map(listed.map(index => [this.chunks.path + index.path.slice(this.chunkIndexes.path.length), index]));
+  }
+
+  /** Returns the last slices of the log. `hint` is an index that is probably just before the newest entry. */
+  async tail(hint: Index = 0): Promise<Slice[]> {
+    const newest = await Promise.all([this.chunks.around(() => true, hint), this.merged.around(() => true, hint)]);
+    const chain = chainOf(newest.flat());
+    return chain.length === 0 && hint > 0 ? this.tail() : chain;
+  }
+
+  /** Returns the object with the newest entry. */
+  async head(hint: Index = 0): Promise<LogObject | undefined> {
+    return (await this.tail(hint)).at(-1)?.object;
+  }
+
+  /** Yields the complete snapshots taken at or before `last`, newest first. */
+  async *snapshotsUpTo(last: Index): AsyncGenerator<BaseSnapshot> {
+    for (let limit = last; ;) {
+      const isEarly = ({ index }: SnapshotName): boolean => index <= limit;
+      const names = (await this.snapshots.around(isEarly)).filter(isEarly);
+      if (names.length === 0) return;
+      for (const name of names.toReversed()) {
+        const snapshot = await this.complete(name);
+        if (snapshot !== undefined) yield snapshot;
+      }
+      limit = names[0]!.index - 1;
+    }
+  }
+
+  /** Returns undefined if the snapshot's upload has not finished, or if retention has begun to remove it. */
+  async complete(name: Stored<SnapshotName>): Promise<BaseSnapshot | undefined> {
+    const sizes = new Map((await this.objects.list(name.path)).map(listed => [listed.name, listed.size]));
+    for (const ending of ['index', 'last'] as const) {
+      const final = [...sizes.keys()].find(part => new RegExp(`^\\d{5,}\\.${ending}$`).test(part));
+      const count = Number.parseInt(final ?? '', 10);
+      if (final === undefined || count > sizes.size) continue;
+      const kindOf = (number: number): PartKind => (ending === 'index' ? 'pages' : number === count ? 'last' : 'part');
+      const names = Array.from({ length: count }, (_, i) => formatPart(i + 1, kindOf(i + 1)));
+      if (!names.every(part => sizes.has(part))) continue;
+      const parts = names.map((part, i) => ({ number: i + 1, path: name.path + part, size: sizes.get(part)! }));
+      const size = parts.reduce((sum, part) => sum + part.size, 0);
+      return { ...name, size, parts, indexPath: ending === 'index' ? name.path + final : undefined };
+    }
+    return undefined;
+  }
+}
+
+/** Returns all timelines of a cluster, oldest first. */
+export async function readTimelines(objects: Objects, cluster: string): Promise<Timeline[]> {
+  const first = new Timeline(objects, cluster);
+  return [first, ...(await first.later())];
+}
+
+const recordPath = (cluster: string, number: number): string => `${cluster}/timelines/${numbered(number)}.json`;
+
+function parseStart(record: Uint8Array, source: string): TimelineStart {
+  try {
+    const { beganMs, firstEntry } = JSON.parse(decodeUtf8(record)) as TimelineStart;
+    if (Number.isSafeInteger(beganMs) && Number.isSafeInteger(firstEntry)) return { beganMs, firstEntry };
+  } catch {
+    // Reported below.
+  }
+  throw new DqliteError('DAMAGED', `${source} is damaged: expected JSON with "beganMs" and "firstEntry"`, {
+    hint: 'replace its contents with {"beganMs":0,"firstEntry":0}, which hides the earlier timelines',
+  });
+}

@@ -1,0 +1,334 @@
+/** Walks the commits of some databases, oldest first, with the versions before and after each. */
+
+import { unpack } from '../../../base/host/index.ts';
+import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
+import type { FramesCommand } from '../../../core/disk-format/index.ts';
+import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import { commitTimes, type Moment } from '../format/chunk.ts';
+import { framesOf } from '../format/merged-builder.ts';
+import { MergedContent } from '../format/merged-content.ts';
+import type { ChunkName } from '../format/names.ts';
+import { checkedChunk, decoding, type Packed } from '../jobs.ts';
+import { ArchivedLog } from './archived-log.ts';
+import type { Slice } from './chain.ts';
+import {
+  isSameName,
+  keyOf,
+  nameTest,
+  positionsOf,
+  startOfTransaction,
+  type NameTest,
+  type Selection,
+} from './changes.ts';
+import { excerptOf } from './merged-excerpt.ts';
+import { ArchivePageCache } from './page-cache.ts';
+import { PageOverlay, wholePair, type VersionPages, type VersionPair } from './page-overlay.ts';
+import { PageReader } from './page-reader.ts';
+import { PageSpool, type SpoolOptions } from './page-spool.ts';
+import { prefetched } from './prefetch.ts';
+import type { ArchiveReader } from './reader.ts';
+import type { Stored } from './sorted-folder.ts';
+import type { Timeline } from './timeline.ts';
+
+/** One commit. Its versions are valid until the next step is requested. */
+export interface VersionStep extends VersionPair {
+  readonly entry: Index;
+  readonly term: Term;
+  /** The commit time, in milliseconds since the Unix epoch. */
+  readonly timeMs: number;
+}
+
+/** The entries after `after`, up to `last`. */
+export interface DatabaseLog<Databases extends Selection = string> {
+  readonly reader: ArchiveReader;
+  readonly timeline: Timeline;
+  readonly database: Databases;
+  readonly after: Index;
+  readonly last: Index;
+}
+
+interface Written {
+  readonly entry: Index;
+  readonly term: Term;
+  readonly timeMs: number;
+  readonly command: FramesCommand;
+}
+
+/** The earlier versions of this many written pages are fetched together. */
+const BATCH_PAGES = 1024;
+/**
+ * A reader of one small table needs few of the pages that a large transaction overwrites. So their earlier versions are
+ * fetched together only after this many single fetches.
+ */
+const SINGLE_FETCHES = 8;
+/** The cache of the base version starts over at this size, so that a long walk does not fill the disk. */
+const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
+
+/**
+ * `base` is the result of `Archive.logsAt` for `log.after`. `onPages` counts each written page up to twice: when it is
+ * read, and when its earlier version is. Rejects with DqliteError or `FileError`.
+ */
+export async function* stepsOf(
+  base: readonly ArchivedLog[],
+  log: DatabaseLog<Selection>,
+  spool: SpoolOptions,
+  onPages: (count: number) => void = () => {},
+): AsyncGenerator<VersionStep & { readonly database: string }> {
+  const walk = new Walk(await openCache(base, spool), spool);
+  try {
+    for await (const batch of batchesOf(log, false)) {
+      const small = batch.flatMap(({ command }) => (isLarge(command) ? [] : [command]));
+      await walk.prepare(small);
+      onPages(small.reduce((sum, { count }) => sum + count, 0));
+      for (const { command, ...commit } of batch) {
+        const [key, about] = [keyOf(command.name), { ...commit, database: decodeUtf8(command.name) }];
+        const state = await walk.stateOf(key);
+        const { overlay } = state;
+        onPages(command.count);
+        state.isIncomplete = command.source === undefined && !overlay.add(command);
+        if (command.source !== undefined) {
+          // A fork does not contain its pages, so continue from the restore point after it.
+          const later = await ArchivedLog.after(log.reader, log.timeline, log.after, commit.entry);
+          walk.continueFrom(await openCache([...base, later], spool));
+          yield { ...wholePair(overlay.total.after, (await walk.stateOf(key)).overlay.total.after), ...about };
+          walk.closeUnused();
+        } else if (!state.isIncomplete) {
+          const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
+            await state.base.cache.fetchPages(key, new Set(pages.filter(page => !overlay.covers(page))));
+            onPages(pages.length);
+          };
+          yield { ...(isLarge(command) ? withBulkFetch(overlay.step, fetchEarlier) : overlay.step), ...about };
+          overlay.commit();
+        }
+      }
+    }
+  } finally {
+    walk.close();
+  }
+}
+
+/** A restore point, and the spool for the pages that later commits have written. */
+interface Base extends OpenCache {
+  readonly written: PageSpool;
+}
+
+interface DatabaseState {
+  readonly base: Base;
+  readonly overlay: PageOverlay;
+  /** Whether some parts of a transaction are staged. */
+  isIncomplete: boolean;
+}
+
+/** The current versions of the databases, which share one restore point so that the archive is indexed only once. */
+class Walk {
+  readonly #spool: SpoolOptions;
+  readonly #states = new Map<string, DatabaseState>();
+  /** The newest one is last. */
+  #bases: Base[] = [];
+
+  constructor(first: OpenCache, spool: SpoolOptions) {
+    this.#spool = spool;
+    this.continueFrom(first);
+  }
+
+  /** Moves the databases to a later restore point, except for those inside a transaction. */
+  continueFrom(next: OpenCache): void {
+    this.#bases.push({ ...next, written: new PageSpool(this.#spool) });
+    for (const [key, { isIncomplete }] of this.#states) if (!isIncomplete) this.#states.delete(key);
+  }
+
+  async stateOf(key: string): Promise<DatabaseState> {
+    let state = this.#states.get(key);
+    if (state === undefined) {
+      const base = this.#bases.at(-1)!;
+      state = { base, overlay: new PageOverlay(await base.cache.version(key), base.written), isIncomplete: false };
+      this.#states.set(key, state);
+    }
+    return state;
+  }
+
+  /** Fetches the earlier versions of the pages that these commands write, in one pass over the archive. */
+  async prepare(commands: readonly FramesCommand[]): Promise<void> {
+    const base = this.#bases.at(-1)!;
+    base.cache.trim(MAX_CACHE_BYTES);
+    const wanted = new Map(commands.map(({ name }) => [keyOf(name), new Set<number>()]));
+    await base.cache.open([...wanted.keys()].filter(key => base.cache.exists(key)));
+    for (const command of commands) {
+      const key = keyOf(command.name);
+      const { overlay } = await this.stateOf(key);
+      for (const page of pageNumbersOf(command)) if (!overlay.covers(page)) wanted.get(key)!.add(page);
+    }
+    await base.cache.fetchAll(wanted);
+  }
+
+  closeUnused(): void {
+    const used = new Set([this.#bases.at(-1), ...Array.from(this.#states.values(), ({ base }) => base)]);
+    for (const base of this.#bases) if (!used.has(base)) closeBase(base);
+    this.#bases = this.#bases.filter(base => used.has(base));
+  }
+
+  close(): void {
+    this.#bases.forEach(closeBase);
+  }
+}
+
+const closeBase = (base: Base): void => [base.written, base].forEach(part => part.close());
+
+const isLarge = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
+
+function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[]) => Promise<void>): VersionPair {
+  let fetches = 0;
+  const fetch = async (): Promise<void> => {
+    await pair.fetch();
+    if (++fetches !== SINGLE_FETCHES) return;
+    const pages: number[] = [];
+    for (const page of pair.changed) if (pages.push(page) === BATCH_PAGES) await fetchEarlier(pages.splice(0));
+    await fetchEarlier(pages);
+  };
+  return { ...pair, fetch };
+}
+
+interface OpenCache {
+  readonly cache: ArchivePageCache;
+  readonly close: () => void;
+}
+
+async function openCache(logs: readonly ArchivedLog[], spool: SpoolOptions): Promise<OpenCache> {
+  const pages = await PageReader.open(logs, spool);
+  const cache = new ArchivePageCache(pages);
+  return { cache, close: () => [cache, pages].forEach(part => part.close()) };
+}
+
+/** `logs` is the result of `Archive.logsAt`. The caller must close the result. Rejects like `stepsOf`. */
+export async function openVersion(
+  logs: readonly ArchivedLog[],
+  database: string,
+  spool: SpoolOptions,
+): Promise<OpenCache & { readonly version: VersionPages }> {
+  const opened = await openCache(logs, spool);
+  try {
+    return { ...opened, version: await opened.cache.version(keyOf(encodeUtf8(database))) };
+  } catch (error) {
+    opened.close();
+    throw error;
+  }
+}
+
+/** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
+export async function* effectOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
+  for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
+}
+
+/** Yields every command of the log. */
+export async function* commandsOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
+  for await (const batch of batchesOf(log, false)) for (const { command } of batch) yield command;
+}
+
+const pageNumbersOf = (command: FramesCommand): number[] =>
+  Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
+
+/** If the log begins inside a large transaction, the batches begin with its first part. */
+async function* batchesOf(log: DatabaseLog<Selection>, isCombined: boolean): AsyncGenerator<Written[]> {
+  const { reader, timeline, after, database } = log;
+  const seen = new Set<string>();
+  for await (const batch of readBatches(log, nameTest(database), isCombined)) {
+    for (const { command } of batch) {
+      const key = keyOf(command.name);
+      if (!seen.has(key) && (command.part?.pagesBefore ?? 0) > 0) {
+        const isOwn: NameTest = name => isSameName(name, command.name);
+        const start = await startOfTransaction(reader, timeline, after, isOwn);
+        yield* readBatches({ reader, timeline, after: start - 1, last: after }, isOwn, isCombined);
+      }
+      seen.add(key);
+    }
+    yield batch;
+  }
+}
+
+/** Merging can replace objects at any time, so a failed read continues with a new listing. */
+async function* readBatches(
+  log: Omit<DatabaseLog, 'database'>,
+  isWanted: NameTest,
+  isCombined: boolean,
+): AsyncGenerator<Written[]> {
+  const { reader, timeline, last } = log;
+  let done = log.after;
+  const retry = reader.retries(() => done);
+  while (done < last) {
+    try {
+      const { chain } = await ArchivedLog.after(reader, timeline, done, last);
+      const indexes = await reader.chunkIndexes(timeline, chain);
+      const fetch = (slice: Slice): Promise<Fetched | undefined> =>
+        fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
+      for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
+        const fetched = await pending;
+        const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
+        while (batches !== undefined) {
+          const next = await reader.using(slice.object.path, async () =>
+            decoding(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
+          );
+          if (next.done === true) break;
+          yield next.value;
+          if (!isCombined) done = next.value.at(-1)!.entry;
+        }
+        done = slice.last;
+      }
+    } catch (error) {
+      await retry(error);
+    }
+  }
+}
+
+type Fetched = Packed | MergedContent;
+
+/** Returns undefined if an index shows that the object has no commands of the wanted databases. */
+async function fetchSlice(
+  reader: ArchiveReader,
+  slice: Slice,
+  chunkIndex: Stored<ChunkName> | undefined,
+  isWanted: NameTest,
+): Promise<Fetched | undefined> {
+  const { object } = slice;
+  if (object.kind === 'merged') {
+    const index = await reader.index(object);
+    const [database, ...others] = positionsOf(index, isWanted);
+    if (database === undefined) return undefined;
+    const excerpt = others.length > 0 ? undefined : await excerptOf(reader, object, index, database, slice);
+    if (excerpt !== undefined) return excerpt;
+  } else if (chunkIndex && positionsOf((await reader.chunkIndex(chunkIndex)).index, isWanted).length === 0)
+    return undefined;
+  return reader.using(object.path, () => reader.fetch(object.path));
+}
+
+/** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
+function* batchesIn(fetched: Fetched, slice: Slice, isWanted: NameTest, isCombined: boolean): Generator<Written[]> {
+  const { moments, entries } = entriesIn(fetched, slice, isCombined);
+  const timeOf = commitTimes(moments);
+  let [entry, batch, pages] = [slice.first - 1, [] as Written[], 0];
+  for (const next of entries) {
+    const command = framesOf(next);
+    entry++;
+    if (command === undefined || !isWanted(command.name)) continue;
+    batch.push({ entry, term: next.term, timeMs: timeOf(entry), command });
+    if ((pages += command.count) < BATCH_PAGES) continue;
+    yield batch;
+    [batch, pages] = [[], 0];
+  }
+  if (batch.length > 0) yield batch;
+}
+
+function entriesIn(
+  fetched: Fetched,
+  { object, first, last }: Slice,
+  isCombined: boolean,
+): { moments: readonly Moment[]; entries: Iterable<Entry> } {
+  const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
+    moments: content.commits.moments,
+    entries: content[isCombined ? 'combined' : 'entries'](first, last),
+  });
+  if (fetched instanceof MergedContent) return decode(fetched);
+  const { source, bytes, keys } = fetched;
+  if (object.kind === 'merged') return decode(MergedContent.whole(object, bytes, part => unpack(part, source, keys)));
+  const { moments, entries } = checkedChunk(object, unpack(bytes, source, keys));
+  return { moments, entries: entries.slice(first - object.first, last + 1 - object.first) };
+}

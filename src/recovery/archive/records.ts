@@ -1,0 +1,69 @@
+/** A small JSON document in the archive. Objects are never overwritten, so each version has the next number. */
+
+import type { Objects } from '../../base/host/types.ts';
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { sortKey } from './format/names.ts';
+import { SortedFolder, type Stored } from './read/sorted-folder.ts';
+
+interface Version {
+  readonly number: number;
+}
+
+type StoredVersion = Pick<Stored<Version>, 'number' | 'path'>;
+
+const parseName = (name: string): Version | undefined =>
+  /^\d{16}\.json$/.test(name) ? { number: Number.parseInt(name, 10) } : undefined;
+
+export class Records<Content> {
+  readonly #objects: Objects;
+  readonly #folder: SortedFolder<Version>;
+  readonly #validate: (content: Content) => Content | undefined;
+
+  /** `validate` receives arbitrary JSON. If it throws or returns undefined, the version is skipped. */
+  constructor(objects: Objects, path: string, validate: (content: Content) => Content | undefined) {
+    this.#objects = objects;
+    this.#folder = new SortedFolder(objects, path, parseName);
+    this.#validate = validate;
+  }
+
+  /** Returns the newest readable version. */
+  async read(): Promise<Content | undefined> {
+    return this.#newestOf(await this.#folder.around(() => true));
+  }
+
+  /** Writes the result of `next` if it differs, and returns it. Keeps the previous version in case listings lag. */
+  async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
+    const names: StoredVersion[] = [...(await this.#folder.around(() => true))];
+    let added = this.#versionAfter(names);
+    // The listing may not show the newest versions yet, and one of them would outrank an update that is skipped.
+    while ((await this.#objects.read(added.path)) !== undefined) {
+      names.push(added);
+      added = this.#versionAfter(names);
+    }
+    const before = await this.#newestOf(names);
+    const after = await next(before);
+    const text = JSON.stringify(after);
+    if (text === JSON.stringify(before)) return after;
+    await this.#objects.write(added.path, encodeUtf8(text));
+    if (names.length > 1) await this.#objects.remove(names.slice(0, -1).map(({ path }) => path));
+    return after;
+  }
+
+  #versionAfter(names: readonly Version[]): StoredVersion {
+    const number = (names.at(-1)?.number ?? 0) + 1;
+    return { number, path: `${this.#folder.path}${sortKey(number)}.json` };
+  }
+
+  async #newestOf(names: readonly StoredVersion[]): Promise<Content | undefined> {
+    for (const { path } of names.slice(-2).toReversed()) {
+      const bytes = await this.#objects.read(path);
+      try {
+        const content = bytes && this.#validate(JSON.parse(decodeUtf8(bytes)) as Content);
+        if (content !== undefined) return content;
+      } catch {
+        // The previous version may be intact.
+      }
+    }
+    return undefined;
+  }
+}

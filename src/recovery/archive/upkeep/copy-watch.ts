@@ -1,0 +1,78 @@
+/**
+ * Notices clusters that were restored from this one and archive to the same location. In the archive, a test copy of an
+ * idle cluster looks exactly like the replacement of a lost one. Only the origin can tell them apart, by still running,
+ * so it lists them in its cluster record. Automatic restore then refuses to choose (design rules, "Bootstrap").
+ */
+
+import { messageOf } from '../../../base/lib/errors.ts';
+import type { Finding } from '../../../base/lib/finding.ts';
+import { MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { readRecord, updateRecord } from '../cluster-record.ts';
+import { clustersIn } from '../read/clusters.ts';
+
+const INTERVAL_MS = 5 * MINUTE_MS;
+/** A record without an origin may still get one. After this many reads, it is from a cluster that never knew its own. */
+const MAX_READS = 3;
+
+export class CopyWatch {
+  readonly #options: ArchiverOptions;
+  readonly #cluster: string;
+  /** The other clusters in the location. An origin never changes, so a check usually takes a single request. */
+  #others = new Map<string, { readonly isCopy: boolean; readonly readsLeft: number }>();
+  #nextMs = 0;
+  #running: Promise<void> | undefined = undefined;
+
+  constructor(options: ArchiverOptions, cluster: string) {
+    this.#options = options;
+    this.#cluster = cluster;
+  }
+
+  get findings(): Finding[] {
+    return this.#copies.map(copy => ({
+      kind: 'archive-copy',
+      severity: 'warning',
+      message:
+        `cluster ${copy.slice(0, 8)} is a copy of this cluster and archives to the same location, so an automatic restore may refuse to choose: ` +
+        `if it has replaced this cluster, stop this one. If it is a test, give it its own --archive, and delete ${this.#options.objects.name}/${copy}`,
+    }));
+  }
+
+  /** Starts a check if one is due. Returns the monotonic time at which to call it again. */
+  tick(): number {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (nowMs >= this.#nextMs) {
+      this.#nextMs = nowMs + INTERVAL_MS;
+      void this.check();
+    }
+    return this.#nextMs;
+  }
+
+  /** Never rejects. The other users of the archive report an outage. */
+  check(): Promise<void> {
+    return (this.#running ??= this.#check()
+      .catch((error: unknown) => this.#options.logger.debug({ error: messageOf(error) }, 'could not look for copies'))
+      .finally(() => (this.#running = undefined)));
+  }
+
+  get #copies(): string[] {
+    return [...this.#others].filter(([, { isCopy }]) => isCopy).map(([id]) => id);
+  }
+
+  async #check(): Promise<void> {
+    const { objects } = this.#options;
+    const ids = (await clustersIn(objects)).filter(id => id !== this.#cluster);
+    this.#others = new Map(ids.map(id => [id, this.#others.get(id) ?? { isCopy: false, readsLeft: MAX_READS }]));
+    for (const [id, { readsLeft }] of this.#others) {
+      if (readsLeft === 0) continue;
+      const origin = (await readRecord(objects, id))?.origin;
+      const isCopy = origin?.kind === 'restored' && origin.cluster === this.#cluster;
+      this.#others.set(id, { isCopy, readsLeft: origin === undefined ? readsLeft - 1 : 0 });
+    }
+    const copies = this.#copies;
+    if (copies.length === 0) return;
+    await updateRecord(objects, this.#cluster, async record => {
+      if (record === undefined) throw new Error('the cluster record has not been written yet');
+      return { ...record, copies };
+    });
+  }
+}

@@ -1,0 +1,142 @@
+/**
+ * Keeps every key readable with each of the node's secrets, and reports when that fails. This includes the keys of the
+ * clusters that this one was restored from, because their archives hold its earlier restore points.
+ *
+ * Every node does this, at startup and whenever its secrets change: during a rotation, the nodes have different ones.
+ */
+
+import { secretName } from '../../../base/host/index.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
+import type { Finding } from '../../../base/lib/finding.ts';
+import { HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { readRecord } from '../cluster-record.ts';
+import { storeKeys, type Keyring } from '../keys.ts';
+import type { ChunkWriter } from '../write/chunk-writer.ts';
+
+const INTERVAL_MS = HOUR_MS;
+/** The interval while a key is unreadable: another node or the operator may fix that. */
+const UNREADABLE_MS = MINUTE_MS;
+/** After a failure, the pause doubles from this time up to a minute. */
+const MIN_PAUSE_MS = 1000;
+
+interface Failure {
+  readonly message: string;
+  readonly pauseMs: number;
+}
+
+export class KeyCheck {
+  readonly #options: ArchiverOptions;
+  readonly #writer: ChunkWriter;
+  readonly #wake: () => void;
+  /** The keys of earlier clusters, kept in case the old secret is removed during an outage. */
+  readonly #earlier = new Map<string, Keyring>();
+  /** The names of the secrets under which all readable keys are stored. Undefined until a check has succeeded. */
+  #stored: readonly string[] | undefined = undefined;
+  /** The paths of the keys that no secret decrypts, as patterns. */
+  #unreadable: readonly string[] = [];
+  #failure: Failure | undefined = undefined;
+  #isReadingEarlier = false;
+  #isRunning = false;
+  #nextMs = 0;
+
+  /** `wake` requests that `tick` be called soon. */
+  constructor(options: ArchiverOptions, writer: ChunkWriter, wake: () => void) {
+    this.#options = options;
+    this.#writer = writer;
+    this.#wake = wake;
+  }
+
+  get findings(): Finding[] {
+    let names: string[];
+    try {
+      // The file may have changed since the node last reloaded it.
+      names = this.#options.secrets().map(secretName);
+    } catch (error) {
+      const message = `the archive cannot be encrypted, because the secret is unusable: ${messageOf(error)}`;
+      return [{ kind: 'archive-key-pending', severity: 'problem', message }];
+    }
+    if (this.#unreadable.length > 0) {
+      const message =
+        `no secret of this node decrypts ${this.#unreadable.join(', ')} in ${this.#options.objects.name}, so some restore points are unreadable: ` +
+        'add the earlier secret to the secret file as its second line. If that secret is lost, move these keys out of the archive';
+      return [{ kind: 'archive-key-unreadable', severity: 'problem', message }];
+    }
+    const isStored = names.map(name => this.#stored?.includes(name) === true);
+    if (isStored.every(Boolean)) {
+      const message = `each of this node's ${names.length} secrets decrypts the whole archive: the archive does not need the old secret`;
+      return names.length > 1 ? [{ kind: 'secret-rotation', severity: 'warning', message }] : [];
+    }
+    // Until the first check, the writer reports whether the cluster's own archive is usable.
+    const isKnown = this.#stored !== undefined || (this.#failure !== undefined && this.#isReadingEarlier);
+    if (!isKnown && names.length === 1) return [];
+    const reason = this.#failure === undefined ? '' : ` (${this.#failure.message})`;
+    const message = `the archive's keys are not yet stored under every secret of this node${reason}: keep the old secret`;
+    return [{ kind: 'archive-key-pending', severity: isKnown && !isStored[0] ? 'problem' : 'warning', message }];
+  }
+
+  secretsChanged(): void {
+    this.#nextMs = 0;
+    this.#wake();
+  }
+
+  /** Starts a check if one is due. Returns the monotonic time at which to call it again. */
+  tick(): number {
+    if (this.#isRunning) return Infinity;
+    if (this.#options.clock.monotonicMs() < this.#nextMs) return this.#nextMs;
+    void this.#run();
+    return Infinity;
+  }
+
+  async #run(): Promise<void> {
+    [this.#isRunning, this.#nextMs] = [true, Infinity];
+    let delayMs: number;
+    try {
+      await this.#check();
+      this.#failure = undefined;
+      delayMs = this.#unreadable.length > 0 ? UNREADABLE_MS : INTERVAL_MS;
+    } catch (error) {
+      delayMs = Math.min(MINUTE_MS, 2 * (this.#failure?.pauseMs ?? MIN_PAUSE_MS / 2));
+      this.#failure = { message: messageOf(error), pauseMs: delayMs };
+    }
+    // The secrets may have changed again in the meantime.
+    this.#nextMs = Math.min(this.#nextMs, this.#options.clock.monotonicMs() + delayMs);
+    this.#isRunning = false;
+    if (delayMs < INTERVAL_MS || this.#nextMs === 0) this.#wake();
+  }
+
+  async #check(): Promise<void> {
+    const { objects, logger } = this.#options;
+    const secrets = this.#options.secrets();
+    if (secrets.length === 0) return;
+    this.#isReadingEarlier = false;
+    const keyrings = new Map<string, Keyring>([[this.#writer.cluster, await this.#writer.keys(true)]]);
+    let cluster = (await this.#originOf(this.#writer.cluster)) ?? this.#options.node.restoredFrom?.cluster;
+    this.#isReadingEarlier = true;
+    for (; cluster !== undefined && !keyrings.has(cluster); cluster = await this.#originOf(cluster)) {
+      const keyring = await storeKeys(objects, cluster, secrets, await this.#knownKeysOf(cluster));
+      this.#earlier.set(cluster, keyring);
+      keyrings.set(cluster, keyring);
+    }
+    const unreadable = [...keyrings].flatMap(([id, keyring]) => keyring.unreadable.map(key => `${id}/keys/${key}-*`));
+    if (unreadable.length > 0 && unreadable.join() !== this.#unreadable.join()) {
+      logger.error(
+        { place: objects.name, keys: unreadable.join() },
+        'no secret of this node decrypts these archive keys: new commits use another key, and earlier restore points need the earlier secret',
+      );
+    }
+    [this.#stored, this.#unreadable] = [secrets.map(secretName), unreadable];
+  }
+
+  /** The operator may delete the archive of an earlier cluster. Writing its keys back would recreate it. */
+  async #knownKeysOf(cluster: string): Promise<Keyring | undefined> {
+    const known = this.#earlier.get(cluster);
+    if (known === undefined) return undefined;
+    const listed = await this.#options.objects.list(`${cluster}/keys/`, { limit: 1 });
+    return listed.length > 0 ? known : undefined;
+  }
+
+  async #originOf(cluster: string): Promise<string | undefined> {
+    const origin = (await readRecord(this.#options.objects, cluster))?.origin;
+    return origin?.kind === 'restored' ? origin.cluster : undefined;
+  }
+}

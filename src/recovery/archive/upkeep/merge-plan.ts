@@ -1,0 +1,80 @@
+/** Decides which log objects to merge and which are redundant. These are pure functions of the object names. */
+
+import type { Index } from '../../../core/raft/index.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
+import type { MergedName } from '../format/names.ts';
+import { chainOf, clipped, gapsIn, type LogObject, type Slice } from '../read/chain.ts';
+import type { Stored } from '../read/sorted-folder.ts';
+
+export const SHORTEST_PERIOD_MS: number = 5 * MINUTE_MS;
+const PERIODS_MS = [DAY_MS, HOUR_MS, SHORTEST_PERIOD_MS];
+/** A period is merged this long after it ends, so that its chunks have time to appear in listings. */
+export const SETTLE_MS: number = MINUTE_MS;
+/** Objects above this load are never merged again. Any two objects at or below it fit into one. */
+const MAX_MERGED_LOAD = 50;
+
+export interface Replacement {
+  readonly object: LogObject;
+  /** The merged objects that together contain all entries of `object`. The last of them contains its last entry. */
+  readonly by: readonly Stored<MergedName>[];
+}
+
+/**
+ * Groups consecutive slices by elapsed period: a day, an hour or five minutes. A group never spans a base snapshot, so
+ * retention can remove everything before the snapshot.
+ */
+export function planMerges(chain: readonly Slice[], snapshots: readonly Index[], nowMs: number): Slice[][] {
+  const groups: Slice[][] = [];
+  let open: { key: string; load: number; slices: Slice[] } | undefined;
+  let passed = 0;
+  for (const slice of chain) {
+    const { object, first, last } = slice;
+    while ((snapshots[passed] ?? Infinity) < last) passed++;
+    const period = periodOf(object.toMs, nowMs);
+    const load = object.kind === 'merged' ? object.load : 0;
+    if (period === undefined || load > MAX_MERGED_LOAD) continue;
+    const key = `${period} ${passed}`;
+    if (open?.key !== key || open.slices.at(-1)!.last !== first - 1 || open.load + load > 100) {
+      open = { key, load: 0, slices: [] };
+      groups.push(open.slices);
+    }
+    open.slices.push(slice);
+    open.load += load;
+  }
+  return groups.filter(slices => slices.length > 1 || slices[0]!.object.kind === 'chunk');
+}
+
+/** Returns a key for the longest elapsed period containing the time. Future times (clock skew) count as elapsed. */
+function periodOf(timeMs: number, nowMs: number): string | undefined {
+  if (Math.abs(nowMs - timeMs) < SETTLE_MS) return undefined;
+  const length = PERIODS_MS.find(ms => Math.floor(timeMs / ms) !== Math.floor((nowMs - SETTLE_MS) / ms));
+  return length === undefined ? undefined : `${length} ${Math.floor(timeMs / length)}`;
+}
+
+/**
+ * Returns the objects that `merged` makes redundant. Several nodes may act on this at once, from different listings and
+ * with any delay. That is safe because replacement is a strict order: an object is only ever replaced by greater ones,
+ * so the greatest object that contains an entry is never removed.
+ */
+export function replacedBy(objects: readonly LogObject[], merged: readonly Stored<MergedName>[]): Replacement[] {
+  const cover = chainOf(merged);
+  const replaced = objects.flatMap((object): Replacement[] => {
+    if (object.kind === 'merged') {
+      const greater = cover.map(slice => slice.object as Stored<MergedName>).find(other => isGreater(other, object));
+      return greater === undefined ? [] : [{ object, by: [greater] }];
+    }
+    const slices = clipped(cover, object.first, object.last);
+    const isCovered = gapsIn(slices, object.first, object.last).length === 0;
+    return isCovered ? [{ object, by: slices.map(slice => slice.object as Stored<MergedName>) }] : [];
+  });
+  // Keep the newest replaced chunk, so that a listing that misses a merged object shows a gap, not a shorter log.
+  const chunks = replaced.filter(({ object }) => object.kind === 'chunk');
+  const newest = chunks.reduce((a, b) => (b.object.last > a!.object.last ? b : a), chunks[0]);
+  return replaced.filter(replacement => replacement !== newest);
+}
+
+function isGreater(a: Stored<MergedName>, b: Stored<MergedName>): boolean {
+  if (a.first > b.first || a.last < b.last) return false;
+  if (a.first < b.first || a.last > b.last) return true;
+  return a.writtenMs === b.writtenMs ? a.path > b.path : a.writtenMs > b.writtenMs;
+}

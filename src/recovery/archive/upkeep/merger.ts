@@ -1,0 +1,173 @@
+/**
+ * Merges chunks into large objects and removes the sources. It needs no persistent state: each pass lists the chunks
+ * and the recent merged objects, so any node can resume after a crash at any point.
+ *
+ * A source is removed only when its replacement appears in a listing, is `GRACE_MS` old, and has been read back and
+ * decoded completely.
+ */
+
+import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
+import { termIn, type Terms } from '../format/merged-index.ts';
+import { formatMerged, type MergedName } from '../format/names.ts';
+import { chainOf, type LogObject, type Slice } from '../read/chain.ts';
+import { mergeSlices } from '../read/merge-slices.ts';
+import { isDamage, isMissing, type ArchiveReader } from '../read/reader.ts';
+import type { Stored } from '../read/sorted-folder.ts';
+import type { Timeline } from '../read/timeline.ts';
+import { planMerges, replacedBy } from './merge-plan.ts';
+import { Remover } from './remover.ts';
+
+/** Gives listings on other machines time to catch up, and most running restores time to finish reading the sources. */
+export const GRACE_MS = 30_000;
+/** The maximum number of chunk names that a pass keeps in memory. */
+const WINDOW_CHUNKS = 5000;
+/** Merged objects older than this have already been merged into daily objects. */
+const RECENT_MS = 2 * DAY_MS;
+
+export interface MergePass {
+  readonly reader: ArchiveReader;
+  readonly key: Uint8Array | undefined;
+  /** Called before the first object is written. Resolves with whether format 2 may be used. */
+  readonly mayWrite: () => Promise<boolean>;
+  readonly shouldYield: () => boolean;
+}
+
+/** `waiting`: some sources are still in their grace period. `interrupted`: the pass yielded before it finished. */
+export type MergeOutcome = 'done' | 'waiting' | 'interrupted';
+
+export class Merger {
+  readonly timeline: Timeline;
+  readonly #options: ArchiverOptions;
+  readonly #remover: Remover;
+  /** Where an interrupted pass continues. */
+  #resumeAt: string | 0 = 0;
+  #recentFrom: Index = 0;
+  /** Objects whose entries differ from those of the merged object that covers them. */
+  readonly #foreign = new Set<string>();
+
+  constructor(options: ArchiverOptions, timeline: Timeline) {
+    this.timeline = timeline;
+    this.#options = options;
+    this.#remover = new Remover(options.objects);
+  }
+
+  async run(pass: MergePass): Promise<MergeOutcome> {
+    await this.#remover.retry();
+    let firstWaiting: string | 0 | undefined;
+    for (let start = this.#resumeAt; ;) {
+      const { items: chunks, next } = await this.timeline.chunks.page(start, WINDOW_CHUNKS);
+      const usable = chunks.filter(({ path }) => !pass.reader.unreadable.has(path));
+      const first = Math.min(usable[0]?.first ?? Infinity, next === undefined ? await this.#firstRecent() : Infinity);
+      const last = next === undefined ? Infinity : chunks.reduce((highest, chunk) => Math.max(highest, chunk.last), 0);
+      if (await this.#process(pass, chunks, first, last)) firstWaiting ??= start;
+      if (pass.shouldYield()) {
+        this.#resumeAt = firstWaiting ?? next ?? 0;
+        return 'interrupted';
+      }
+      if (next === undefined) break;
+      start = next;
+    }
+    this.#resumeAt = 0;
+    return firstWaiting === undefined ? 'done' : 'waiting';
+  }
+
+  async #firstRecent(): Promise<Index> {
+    const sinceMs = this.#options.clock.wallMs() - RECENT_MS;
+    const near = await this.timeline.merged.around(({ toMs }) => toMs < sinceMs, this.#recentFrom);
+    const recent = near.find(({ toMs }) => toMs >= sinceMs);
+    this.#recentFrom = recent?.first ?? near.at(-1)?.last ?? 0;
+    return recent?.first ?? Infinity;
+  }
+
+  /** Processes `chunks` and the merged objects from `first` to `last`. Returns whether any sources await removal. */
+  async #process(pass: MergePass, chunks: readonly LogObject[], first: Index, last: Index): Promise<boolean> {
+    if (first === Infinity) return false;
+    const { clock } = this.#options;
+    const isWanted = (object: MergedName): boolean => object.first <= last;
+    const isReadable = ({ path }: LogObject): boolean => !pass.reader.unreadable.has(path);
+    const merged = (await this.timeline.merged.from(first, isWanted)).filter(isWanted);
+    const objects = [...chunks, ...merged];
+    const ripe = merged.filter(({ writtenMs }) => Math.abs(clock.wallMs() - writtenMs) >= GRACE_MS);
+    await this.#removeReplaced(pass, objects, ripe.filter(isReadable));
+    const chain = chainOf(objects.filter(isReadable));
+    let isWaiting = ripe.length < merged.length;
+    if (planMerges(chain, [], clock.wallMs()).length === 0 || !(await pass.mayWrite())) return isWaiting;
+    const snapshots = await this.timeline.snapshots.from(first, ({ index }) => index <= last);
+    for (const slices of planMerges(
+      chain,
+      snapshots.map(({ index }) => index),
+      clock.wallMs(),
+    )) {
+      if (pass.shouldYield()) return true;
+      if (await this.#merge(pass, slices)) isWaiting = true;
+    }
+    return isWaiting;
+  }
+
+  /** Returns whether it wrote anything. */
+  async #merge({ reader, key, shouldYield }: MergePass, slices: readonly Slice[]): Promise<boolean> {
+    const { objects, node, clock } = this.#options;
+    let hasWritten = false;
+    for await (const built of mergeSlices(reader, slices, key, ({ object }, error) =>
+      this.#skip(reader, object, error),
+    )) {
+      const { first, last } = built.name;
+      // Non-contiguous sources are yielded separately. Do not rewrite one that is already a merged object.
+      if (slices.some(({ object }) => object.kind === 'merged' && object.first <= first && object.last >= last))
+        continue;
+      const name = formatMerged({ ...built.name, node: node.id, writtenMs: Math.floor(clock.wallMs()) });
+      await objects.write(this.timeline.merged.path + name, built.bytes, { mayUseReserve: true });
+      freeBuffers(largeBuffers(built.bytes));
+      hasWritten = true;
+      if (shouldYield()) break;
+    }
+    return hasWritten;
+  }
+
+  /** Returns true if the error is specific to this object. An unreadable object stays until retention removes it. */
+  #skip(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
+    const hasNoKey = error instanceof DqliteError && error.code === 'CONFIGURATION';
+    if (!isDamage(error) && !hasNoKey) return false;
+    reader.avoid(path);
+    // If the object is missing, another node may have merged and removed it.
+    if (!isMissing(error))
+      this.#options.logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
+    return true;
+  }
+
+  async #removeReplaced(
+    pass: MergePass,
+    objects: readonly LogObject[],
+    merged: readonly Stored<MergedName>[],
+  ): Promise<void> {
+    const { reader } = pass;
+    const verified = new Map<string, Terms | undefined>();
+    const removable: LogObject[] = [];
+    for (const { object, by } of replacedBy(objects, merged)) {
+      if (this.#foreign.has(object.path)) continue;
+      for (const replacement of by) {
+        if (!verified.has(replacement.path)) verified.set(replacement.path, await this.#verify(reader, replacement));
+      }
+      if (by.some(({ path }) => verified.get(path) === undefined)) continue;
+      // An object from an abandoned history has the same indexes but different entries.
+      if (termIn(verified.get(by.at(-1)!.path)!, object.last) === object.term) removable.push(object);
+      else if (this.#foreign.size < WINDOW_CHUNKS) this.#foreign.add(object.path);
+    }
+    if (removable.length === 0) return;
+    const indexes = await this.timeline.indexesOf(removable);
+    await this.#remover.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
+  }
+
+  async #verify(reader: ArchiveReader, object: Stored<MergedName>): Promise<Terms | undefined> {
+    try {
+      return await reader.using(object.path, async () => reader.run('verify', await reader.fetch(object.path), object));
+    } catch (error) {
+      // Fail the pass to back off, in case the store corrupts every object. The next pass redoes the merge.
+      if (!this.#skip(reader, object, error) || (isDamage(error) && !isMissing(error))) throw error;
+      return undefined;
+    }
+  }
+}

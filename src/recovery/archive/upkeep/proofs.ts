@@ -1,0 +1,209 @@
+/**
+ * Verifies once a day that the databases can be restored (`trial.ts`). To keep this load off the leader, it runs on
+ * followers, unless the leader is the only voter.
+ */
+
+import type { ArchiveProof } from '../../../client/index.ts';
+import type { Timer } from '../../../base/host/types.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { Finding } from '../../../base/lib/finding.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import type { RunJob } from '../jobs.ts';
+import { decryptionKeys } from '../keys.ts';
+import { Packer } from '../packer.ts';
+import { ArchiveReader, isDamage } from '../read/reader.ts';
+import { readTimelines } from '../read/timeline.ts';
+import { tryRestore, type Trial } from './trial.ts';
+
+const INTERVAL_MS = DAY_MS;
+/** The first verification comes soon after startup, because the node does not remember earlier ones. */
+const FIRST_MS = 10 * MINUTE_MS;
+/** After a verification failed or could not run, and while this node leads. */
+const RETRY_MS = HOUR_MS;
+/** After a failed verification, how often to look for the base snapshot that repairs the archive. */
+const REPAIR_MS = MINUTE_MS;
+
+export interface ProofLinks {
+  /** Whether the archive's current timeline is known to be this node's history. */
+  readonly isOnTimeline: () => boolean;
+  /** Called while the archive does not have the entry that is being verified. */
+  readonly onMissing: () => void;
+  /** Called with the index that cannot be restored because an object is damaged or missing. */
+  readonly onUnreadable: (index: Index) => void;
+}
+
+export class Proofs {
+  readonly #options: ArchiverOptions;
+  readonly #links: ProofLinks;
+  #packer: Packer | undefined = undefined;
+  #timer: Timer | undefined = undefined;
+  #running: Promise<ArchiveProof> | undefined = undefined;
+  #isSampling = false;
+  #isStopped = false;
+  /** The number of the next sample. It begins with the date, so that it also advances on a node that restarts daily. */
+  #sample: number;
+  /** The monotonic time of the next scheduled verification. */
+  #dueMs = 0;
+  /** Doubles the pauses after each failed verification, because a repeated one downloads everything. */
+  #backoff = 1;
+  /** The path of the newest base snapshot when the last verification began. */
+  #base: string | undefined = undefined;
+  /** Set while scheduled verifications cannot run. */
+  #failure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
+  last: ArchiveProof | undefined = undefined;
+
+  constructor(options: ArchiverOptions, links: ProofLinks) {
+    this.#options = options;
+    this.#links = links;
+    // The ID staggers the followers' samples.
+    this.#sample = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
+  }
+
+  /** A failure is reported by its node, because another node's later sample may miss the damage. */
+  get findings(): Finding[] {
+    const { entry, defect } = this.last ?? {};
+    if (defect !== undefined) {
+      const message = `archive verification failed at entry ${entry}: ${defect}`;
+      return [{ kind: 'archive-verification-failed', severity: 'problem', message }];
+    }
+    if (this.#failure === undefined) return [];
+    const isLasting = this.#options.clock.monotonicMs() - this.#failure.sinceMs >= INTERVAL_MS;
+    const message = `archive verification cannot run: ${this.#failure.message}`;
+    return [{ kind: 'archive-unverified', severity: isLasting ? 'problem' : 'warning', message }];
+  }
+
+  start(): void {
+    this.#dueMs = this.#options.clock.monotonicMs() + FIRST_MS;
+    this.#schedule();
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+    this.#packer?.close();
+    await this.#running?.catch(() => {});
+  }
+
+  /**
+   * Verifies every page. Rejects with DqliteError if the archive cannot be reached. A damaged or undecryptable archive
+   * is reported in the result.
+   */
+  async prove(): Promise<ArchiveProof> {
+    while (this.#running !== undefined && this.#isSampling) await this.#running.catch(() => {});
+    return this.#begin(undefined);
+  }
+
+  get #hasFailed(): boolean {
+    return this.last?.defect !== undefined;
+  }
+
+  #begin(sample: number | undefined): Promise<ArchiveProof> {
+    if (this.#running !== undefined) return this.#running;
+    this.#isSampling = sample !== undefined;
+    return (this.#running = this.#prove(sample).finally(() => {
+      this.#running = undefined;
+      this.#schedule();
+    }));
+  }
+
+  #schedule(): void {
+    const { clock } = this.#options;
+    this.#timer?.cancel();
+    if (this.#isStopped) return;
+    const isWatching = this.#hasFailed && this.#failure === undefined;
+    const delayMs = Math.min(
+      Math.max(0, this.#dueMs - clock.monotonicMs()),
+      isWatching ? this.#backoff * REPAIR_MS : Infinity,
+    );
+    this.#timer = clock.setTimer(delayMs, () => void this.#tick().then(() => this.#schedule()));
+  }
+
+  async #tick(): Promise<void> {
+    const { clock, node, logger } = this.#options;
+    const startMs = clock.monotonicMs();
+    const isDue = startMs >= this.#dueMs || !this.#hasFailed;
+    this.#dueMs = isDue ? startMs + RETRY_MS : this.#dueMs;
+    if (node.isBusy && !this.#hasFailed) {
+      this.#failure = undefined;
+      return;
+    }
+    try {
+      if (!isDue && (await this.#newestBase()) === this.#base) return;
+      // Only a complete verification can show that a failure is over.
+      await this.#begin(this.#hasFailed ? undefined : this.#sample);
+      this.#sample++;
+      if (!this.#hasFailed) this.#dueMs = Math.max(startMs + INTERVAL_MS, clock.monotonicMs() + RETRY_MS);
+    } catch (error) {
+      if (this.#isStopped) return;
+      logger.warn({ error: messageOf(error) }, 'archive verification could not run: retrying');
+      this.#failure = { message: messageOf(error), sinceMs: this.#failure?.sinceMs ?? startMs };
+      this.#dueMs = clock.monotonicMs() + RETRY_MS;
+    }
+  }
+
+  async #newestBase(): Promise<string | undefined> {
+    const { objects, node } = this.#options;
+    const timeline = (await readTimelines(objects, (node.clusterId ?? node.provisionalId)!)).at(-1)!;
+    return (await timeline.snapshotsUpTo(Infinity).next()).value?.path;
+  }
+
+  async #prove(sample: number | undefined): Promise<ArchiveProof> {
+    const { objects, clock, logger, node, secrets, threads } = this.#options;
+    const { isOnTimeline, onMissing, onUnreadable } = this.#links;
+    const cluster = node.clusterId ?? node.provisionalId;
+    const pinned = node.pin();
+    if (cluster === undefined || pinned === undefined) {
+      pinned?.release();
+      throw new DqliteError('IO', "this node's databases are temporarily incomplete: try again");
+    }
+    const { index: entry } = pinned;
+    const at = new Date(clock.wallMs()).toISOString();
+    let defect: string | undefined;
+    let trial: Trial | undefined;
+    // Use a dedicated thread, so that decoding large objects does not delay new chunks.
+    const packer = (this.#packer = new Packer(threads));
+    try {
+      this.#base = await this.#newestBase();
+      const keys = await decryptionKeys(objects, cluster, secrets());
+      const reader = new ArchiveReader({
+        objects,
+        clock,
+        keys,
+        run: strict(packer.run),
+        parallel: BACKGROUND_REQUESTS,
+      });
+      trial = await tryRestore(
+        { reader, cluster, clock, sample, isOnTimeline, onMissing, isStopped: () => this.#isStopped },
+        pinned,
+      );
+      defect = trial.difference;
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      defect = error.message;
+      onUnreadable(entry);
+    } finally {
+      packer.close();
+      pinned.release();
+    }
+    this.#backoff = this.#hasFailed ? 2 * this.#backoff : 1;
+    if (defect !== undefined) this.#dueMs = clock.monotonicMs() + Math.min(INTERVAL_MS, this.#backoff * RETRY_MS);
+    [this.last, this.#failure] = [{ entry, at, defect }, undefined];
+    if (defect === undefined) logger.info({ entry, pages: trial!.pages }, 'archive verified: it matches the databases');
+    else
+      logger.error(
+        { entry, defect },
+        'THE DATABASES CANNOT BE RESTORED: the archive does not match the live databases',
+      );
+    return this.last;
+  }
+}
+
+/** A job fails with CONFIGURATION if no key decrypts its object. For a restore, that is as bad as damage. */
+function strict(run: RunJob): RunJob {
+  return (name, ...parameters) =>
+    run(name, ...parameters).catch((error: unknown) => {
+      if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;
+      throw new DqliteError('DAMAGED', error.message, { cause: error, hint: error.hint });
+    });
+}

@@ -1,0 +1,96 @@
+/**
+ * The evidence that retention acts on (docs/internals/archive-format.md, "Retention records"). A wall clock that is a
+ * year ahead looks exactly like a year of downtime, so the age of a snapshot is counted in running time instead. Each
+ * version of the record is valid by itself: a stale or lost one only postpones deletion.
+ */
+
+import type { Objects } from '../../../base/host/types.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberAnswer } from '../archived-node.ts';
+import { Records } from '../records.ts';
+
+/** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at the running time `seenMs`. */
+export type Sighting = readonly [timeline: number, index: Index, seenMs: number];
+
+/** A reading of both clocks by one process. */
+export interface Reading {
+  readonly process: string;
+  readonly monotonicMs: number;
+  readonly wallMs: number;
+}
+
+export interface RetentionRecord extends Reading {
+  readonly runningMs: number;
+  /** The last known retention period of each member, by ID. 0 if the member has responded without one. */
+  readonly days: Readonly<Record<string, number>>;
+  /** Oldest first. */
+  readonly sightings: readonly Sighting[];
+}
+
+/** A restore from the oldest point in the retention period has at least this long to finish. */
+const GRACE_MS = HOUR_MS;
+/** The record is written hourly, so this covers a restart or a change of leader. */
+const HANDOVER_MS = 90 * MINUTE_MS;
+/** Bounds the size of the record, however long the retention period is. */
+const SIGHTINGS_PER_PERIOD = 1000;
+
+export function retentionRecords(objects: Objects, cluster: string): Records<RetentionRecord> {
+  return new Records(objects, `${cluster}/retention/`, record => {
+    const { monotonicMs, wallMs, runningMs, days, sightings } = record;
+    const numbers = [monotonicMs, wallMs, runningMs, ...Object.values(days), ...sightings.flat()];
+    return numbers.every(Number.isFinite) && sightings.every(({ length }) => length === 3) ? record : undefined;
+  });
+}
+
+/** Returns the next version of the record. `newest` must have been listed before `now` was read. */
+export function advance(
+  record: RetentionRecord | undefined,
+  now: Reading,
+  days: RetentionRecord['days'],
+  newest: readonly [timeline: number, index: Index],
+): RetentionRecord {
+  const runningMs = record === undefined ? 0 : record.runningMs + elapsedMs(record, now);
+  const next = { ...now, runningMs, days, sightings: record?.sightings ?? [] };
+  const expired = expiredSighting(next);
+  const sightings = next.sightings.slice(expired === undefined ? 0 : next.sightings.indexOf(expired));
+  const [timeline, index, seenMs] = sightings.at(-1) ?? [-1, 0, -Infinity];
+  const isNew = (newest[0] - timeline || newest[1] - index) > 0;
+  if (isNew && runningMs - seenMs >= periodMs(next) / SIGHTINGS_PER_PERIOD) sightings.push([...newest, runningMs]);
+  return { ...next, sightings };
+}
+
+/** Negative differences count too, so that the offset between two members' clocks cancels out when they alternate. */
+function elapsedMs(from: Reading, to: Reading): number {
+  if (from.process === to.process) return to.monotonicMs - from.monotonicMs;
+  const ms = to.wallMs - from.wallMs;
+  return Math.abs(ms) <= HANDOVER_MS ? ms : 0;
+}
+
+/** Returns by how much the wall clock is known to have jumped between two readings, or 0 if it is not much. */
+export function clockStepMs(from: Reading, to: Reading): number {
+  const ms = to.wallMs - from.wallMs;
+  // Between processes, a step forward may be downtime.
+  const stepMs = from.process === to.process ? ms - elapsedMs(from, to) : Math.min(0, ms);
+  return Math.abs(stepMs) > HANDOVER_MS ? stepMs : 0;
+}
+
+/** A member that reports no period keeps its recorded one. One that has never responded is left out. */
+export function daysOf(members: readonly MemberAnswer[], recorded: RetentionRecord['days']): RetentionRecord['days'] {
+  return Object.fromEntries(
+    members.flatMap(({ id, days, format }) => {
+      const known = days ?? recorded[String(id)] ?? (format === 'unknown' ? undefined : 0);
+      return known === undefined ? [] : [[String(id), known]];
+    }),
+  );
+}
+
+/** The age at which a snapshot expires: the longest of the members' periods, and the grace period. */
+export function periodMs({ days }: RetentionRecord): number {
+  return Math.max(...Object.values(days)) * DAY_MS + GRACE_MS;
+}
+
+/** Returns the newest sighting that is older than the retention period. */
+export function expiredSighting(record: RetentionRecord): Sighting | undefined {
+  const limitMs = record.runningMs - periodMs(record);
+  return record.sightings.findLast(([, , seenMs]) => seenMs <= limitMs);
+}

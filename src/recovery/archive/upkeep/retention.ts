@@ -1,0 +1,170 @@
+/**
+ * Removes objects older than the retention period. The remaining archive begins with a base snapshot that was read back
+ * in full, so every later entry can be restored. Only objects before such a snapshot are removed, so this is safe even
+ * if several nodes run it concurrently or with arbitrary delays.
+ */
+
+import { encodeHex } from '../../../base/lib/bytes.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { Finding } from '../../../base/lib/finding.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { DAY_MS, HOUR_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
+import type { SnapshotName } from '../format/names.ts';
+import { logAfter } from '../read/archived-log.ts';
+import { checkSnapshot } from '../read/base-snapshot.ts';
+import { isDamage, type ArchiveReader } from '../read/reader.ts';
+import type { Stored } from '../read/sorted-folder.ts';
+import { oldestObjects } from '../read/spans.ts';
+import type { BaseSnapshot, Timeline } from '../read/timeline.ts';
+import { Remover } from './remover.ts';
+import {
+  advance,
+  clockStepMs,
+  daysOf,
+  expiredSighting,
+  periodMs,
+  retentionRecords,
+  type RetentionRecord,
+} from './retention-record.ts';
+
+/** Retries after a failure do not write a new record each time. */
+const RECORD_MS = HOUR_MS / 2;
+
+export class Retention {
+  readonly #options: ArchiverOptions;
+  readonly #remover: Remover;
+  #process: string | undefined = undefined;
+  /** Timelines below this number are known to be empty. */
+  #oldest = 0;
+  /** The members that reported no period in the last run, with their recorded one. */
+  #silent: readonly { readonly address: string; readonly days: number | undefined }[] = [];
+  #clockStep: { readonly ms: number; readonly seenMs: number } | undefined = undefined;
+
+  constructor(options: ArchiverOptions) {
+    this.#options = options;
+    this.#remover = new Remover(options.objects);
+  }
+
+  get findings(): Finding[] {
+    const { clock, days: own } = this.#options;
+    const findings = this.#silent.flatMap(({ address, days }): Finding[] => {
+      if (days !== undefined && days <= own) return [];
+      const message =
+        days === undefined
+          ? `retention is paused until ${address} responds to its hourly check or is removed, because its --archive-days is not known`
+          : `retention keeps ${days} days instead of ${own}, because ${address} last ran with --archive-days ${days}`;
+      return [{ kind: 'archive-retention', severity: 'warning', message }];
+    });
+    const step = this.#clockStep;
+    if (step !== undefined && clock.monotonicMs() - step.seenMs < DAY_MS) {
+      const jump = `${step.ms < 0 ? 'back' : 'forward'} by ${Math.round(Math.abs(step.ms) / HOUR_MS)} hours`;
+      const message = `the clock that dates the archive has jumped ${jump}: check the members' clocks, and restore recent commits by entry number`;
+      findings.push({ kind: 'archive-clock', severity: 'warning', message });
+    }
+    return findings;
+  }
+
+  /** Removes one day or one snapshot per run, so a period that was shortened by mistake can be corrected in time. */
+  async run(reader: ArchiveReader, timelines: readonly Timeline[], members: readonly MemberAnswer[]): Promise<void> {
+    const record = await this.#record(timelines.at(-1)!, members);
+    const expired = expiredSighting(record);
+    if (expired === undefined || this.#silent.some(({ days }) => days === undefined)) return;
+    await this.#remover.retry();
+    const [number, index] = expired;
+    for (const timeline of timelines.slice(this.#oldest, number + 1).toReversed()) {
+      const base = await this.#newBase(reader, timeline, timeline.number < number ? Infinity : index, periodMs(record));
+      if (base === undefined) continue;
+      let removed = await this.#removeBefore(timeline, base.index);
+      // Earlier timelines were abandoned before the expired sighting.
+      for (const earlier of timelines.slice(this.#oldest, timeline.number))
+        removed += await this.#removeBefore(earlier, Infinity);
+      this.#oldest = timeline.number;
+      if (removed > 0)
+        this.#options.logger.info({ removed, first: base.index }, 'removed expired objects from the archive');
+      return;
+    }
+  }
+
+  async #record(timeline: Timeline, members: readonly MemberAnswer[]): Promise<RetentionRecord> {
+    const { objects, node, clock, random, days: own } = this.#options;
+    if (this.#process === undefined) {
+      const bytes = new Uint8Array(8);
+      random.fill(bytes);
+      this.#process = encodeHex(bytes);
+    }
+    const process = this.#process;
+    const newest = (await timeline.snapshots.around(() => true)).at(-1)?.index ?? 0;
+    return retentionRecords(objects, timeline.cluster).update(record => {
+      const now = { process, monotonicMs: Math.floor(clock.monotonicMs()), wallMs: Math.floor(clock.wallMs()) };
+      const days = { ...daysOf(members, record?.days ?? {}), [String(node.id)]: own };
+      this.#silent = members
+        .filter(member => member.days === undefined)
+        .map(({ id, address }) => ({ address, days: days[String(id)] }));
+      const stepMs = record === undefined ? 0 : clockStepMs(record, now);
+      if (stepMs !== 0) this.#clockStep = { ms: stepMs, seenMs: now.monotonicMs };
+      const isFresh = record?.process === process && now.monotonicMs - record.monotonicMs < RECORD_MS;
+      return isFresh ? { ...record, days } : advance(record, now, days, [timeline.number, newest]);
+    });
+  }
+
+  /** Returns an intact snapshot up to `expired` that has removable objects before it. */
+  async #newBase(
+    reader: ArchiveReader,
+    timeline: Timeline,
+    expired: Index,
+    keepMs: number,
+  ): Promise<BaseSnapshot | undefined> {
+    const { clock, logger } = this.#options;
+    const { items: names } = await timeline.snapshots.page();
+    // A restore by time needs a snapshot that is dated before that time. A date in the future says nothing.
+    const isRecent = (ageMs: number): boolean => ageMs > -DAY_MS && ageMs < keepMs;
+    const old = names.filter(({ index, timeMs }) => index <= expired && !isRecent(clock.wallMs() - timeMs));
+    if (old.length === 0) return undefined;
+    const log = await oldestObjects(timeline);
+    for (const name of byPreference(old)) {
+      const isPreceded = names[0]!.index < name.index || log.some(({ last }) => last <= name.index);
+      if ((!isPreceded && timeline.number === this.#oldest) || reader.unreadable.has(name.path)) continue;
+      const snapshot = await timeline.complete(name);
+      if (snapshot === undefined || (await logAfter(reader, timeline, snapshot, snapshot.index + 1)) === undefined)
+        continue;
+      try {
+        await checkSnapshot(reader, snapshot);
+        return snapshot;
+      } catch (error) {
+        if (!isDamage(error) && !(error instanceof DqliteError && error.code === 'CONFIGURATION')) throw error;
+        reader.avoid(name.path);
+        logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
+      }
+    }
+    return undefined;
+  }
+
+  /** Removes earlier snapshots, and log objects that end at or before `index`. Returns the number removed. */
+  async #removeBefore({ objects, snapshots, chunks, chunkIndexes, merged }: Timeline, index: Index): Promise<number> {
+    let removed = 0;
+    const remove = async (paths: readonly string[]): Promise<void> => {
+      await this.#remover.remove(paths);
+      removed += paths.length;
+    };
+    for (const { path, index: taken } of await snapshots.from(0, name => name.index < index)) {
+      if (taken < index) await remove((await objects.list(path)).map(({ name }) => path + name));
+    }
+    for (const folder of [merged, chunkIndexes, chunks]) {
+      for await (const page of folder.pages()) {
+        await remove(page.filter(({ last }) => last <= index).map(({ path }) => path));
+        if ((page.at(-1)?.first ?? 0) > index) break;
+      }
+    }
+    return removed;
+  }
+}
+
+/**
+ * First come the snapshots within a day of the oldest, newest first, so that a run advances by a day. Later snapshots
+ * follow, and the oldest comes last.
+ */
+function byPreference(expired: readonly Stored<SnapshotName>[]): Stored<SnapshotName>[] {
+  const [oldest, later] = [expired[0]!, expired.slice(1)];
+  const isNear = ({ timeMs }: SnapshotName): boolean => Math.abs(timeMs - oldest.timeMs) <= DAY_MS;
+  return [...later.filter(isNear).toReversed(), ...later.filter(name => !isNear(name)), oldest];
+}

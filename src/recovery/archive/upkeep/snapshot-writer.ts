@@ -1,0 +1,288 @@
+/** Uploads the node's local snapshot as a base snapshot. This does not involve the engine and uses little memory. */
+
+import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
+import type { Timer } from '../../../base/host/types.ts';
+import { assert } from '../../../base/lib/assert.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { SnapshotStream } from '../../../core/log/index.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
+import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../archived-node.ts';
+import { formatPart, formatSnapshot, type PartKind, type SnapshotName } from '../format/names.ts';
+import { encodeSnapshotIndex, PART_SLOTS, type SnapshotDatabase } from '../format/snapshot.ts';
+import type { RunJob } from '../jobs.ts';
+import type { Stored } from '../read/sorted-folder.ts';
+import type { Timeline } from '../read/timeline.ts';
+import { RESERVE_BYTES } from '../write/queue.ts';
+
+const PART_BYTES = PART_SLOTS * PAGE_SIZE;
+const QUALITY = 3;
+/** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is given up. */
+const PATIENCE_MS = HOUR_MS;
+const CHECK_MS = 2000;
+/** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
+const CHECKED_SNAPSHOTS = 8;
+
+export interface SnapshotUpload {
+  readonly timeline: Timeline;
+  readonly format: number;
+  readonly run: RunJob;
+  readonly key: Uint8Array | undefined;
+}
+
+interface Part {
+  readonly number: number;
+  readonly kind: PartKind;
+  readonly content: Uint8Array;
+}
+
+interface Progress {
+  readonly timeline: Timeline;
+  readonly format: number;
+  readonly name: SnapshotName;
+  readonly stream: SnapshotStream;
+  readonly parts: AsyncIterator<Part, void>;
+  /** The parts that the archive had when the snapshot was opened. */
+  readonly present: ReadonlySet<string>;
+  /** The part whose request has not succeeded yet. It is packed unless it is `present`. */
+  unsent: Part | undefined;
+  /** The monotonic time of the last successful write. */
+  writtenMs: number | undefined;
+}
+
+export class SnapshotWriter {
+  readonly #options: ArchiverOptions;
+  /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
+  #paused: { readonly progress: Progress; readonly timer: Timer } | undefined = undefined;
+  /** The folder of an unfinished upload whose parts turned out to have other content. */
+  #unusable: string | undefined = undefined;
+
+  constructor(options: ArchiverOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Continues the interrupted upload, or else uploads the newest local snapshot. The object that marks a snapshot as
+   * complete is written last. Calls must not overlap.
+   */
+  async upload(upload: SnapshotUpload): Promise<SnapshotName> {
+    const { logger } = this.#options;
+    const paused = this.#paused?.progress;
+    if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
+    const progress = this.#take() ?? (await this.#begin(upload));
+    const { name, stream } = progress;
+    try {
+      const parts = await this.#send(progress, upload);
+      if (parts !== undefined) {
+        logger.info({ index: name.index, bytes: stream.size, parts }, 'archived a base snapshot');
+        return name;
+      }
+    } finally {
+      if (progress.unsent === undefined || progress.writtenMs === undefined) await release(progress);
+      else this.#pause(progress);
+    }
+    return this.upload(upload);
+  }
+
+  /** Keeps an upload until it is resumed, has waited too long, or the log needs its disk space. */
+  #pause(progress: Progress): void {
+    const { clock, freeBytes } = this.#options;
+    const check = async (): Promise<void> => {
+      const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
+      if (this.#paused?.timer !== timer) return;
+      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.writtenMs! >= PATIENCE_MS) await this.close();
+      else this.#pause(progress);
+    };
+    const timer = clock.setTimer(CHECK_MS, () => void check());
+    this.#paused = { progress, timer };
+  }
+
+  /** Gives up the interrupted upload, if there is one. Never rejects. */
+  async close(): Promise<void> {
+    const progress = this.#take();
+    if (progress !== undefined) await release(progress);
+  }
+
+  #take(): Progress | undefined {
+    const paused = this.#paused;
+    this.#paused = undefined;
+    paused?.timer.cancel();
+    return paused?.progress;
+  }
+
+  /** Reuses the parts of an earlier upload of the same snapshot, such as one from before a restart. */
+  async #begin({ timeline, format }: SnapshotUpload): Promise<Progress> {
+    const { objects, node, clock, logger } = this.#options;
+    const { index, term } = node.log.snapshot!;
+    const stream = await node.log.openSnapshot();
+    try {
+      if (node.log.snapshot?.index !== index)
+        throw new DqliteError('IO', 'a newer snapshot replaced the one that was being archived');
+      const listed = await timeline.snapshots.around(name => name.index <= index);
+      const begun = listed.findLast(name => name.index === index && name.term === term && name.node === node.id);
+      const isResumed =
+        begun !== undefined && begun.path !== this.#unusable && (await timeline.complete(begun)) === undefined;
+      const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
+      const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
+      const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
+      // The node may not have permission to delete.
+      await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
+        logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
+      );
+      const parts = partsOf(stream, format);
+      return { timeline, format, name, stream, parts, present, unsent: undefined, writtenMs: undefined };
+    } catch (error) {
+      await stream.close();
+      throw error;
+    }
+  }
+
+  /** Returns the number of parts, or undefined if the upload must start over. */
+  async #send(progress: Progress, upload: SnapshotUpload): Promise<number | undefined> {
+    const { run, key } = upload;
+    const { objects, clock } = this.#options;
+    const folder = progress.timeline.snapshots.path + formatSnapshot(progress.name);
+    for (;;) {
+      const part = progress.unsent ?? (await progress.parts.next()).value!;
+      const { number, kind, content } = part;
+      if (!progress.present.has(formatPart(number, kind))) {
+        progress.unsent ??= {
+          ...part,
+          content: await (kind === 'pages'
+            ? run('packPart', number, content, QUALITY, key)
+            : run('pack', content, QUALITY, key)),
+        };
+        await objects.write(folder + formatPart(number, kind), progress.unsent.content);
+        freeBuffers(largeBuffers(progress.unsent.content));
+        progress.unsent = undefined;
+      } else if (!(await this.#isStored(progress, folder, part, upload))) {
+        this.#unusable = folder;
+        return undefined;
+      }
+      progress.writtenMs = clock.monotonicMs();
+      if (kind === 'index' || kind === 'last') return number;
+    }
+  }
+
+  /**
+   * Returns whether the archive has exactly this part. Two snapshots of the same entry can list their databases in
+   * different orders, and the key of an earlier upload may be lost.
+   */
+  async #isStored(progress: Progress, folder: string, part: Part, { run, key }: SnapshotUpload): Promise<boolean> {
+    const { number, kind, content } = part;
+    const { objects } = this.#options;
+    const path = folder + formatPart(number, kind);
+    progress.unsent = part;
+    const bytes = await objects.read(path);
+    progress.unsent = undefined;
+    if (bytes === undefined) return false;
+    const packed = { source: path, bytes, keys: key === undefined ? [] : [key] };
+    return run('hasContent', packed, content, kind === 'pages' ? number : undefined);
+  }
+
+  /**
+   * Removes this node's unfinished snapshots. Another node may still be uploading, so its snapshot must also be a day
+   * old, and precede a complete one.
+   */
+  async #removeAbandoned(timeline: Timeline, names: readonly Stored<SnapshotName>[]): Promise<void> {
+    const { objects, node, clock } = this.#options;
+    let isSuperseded = false;
+    for (const { path, node: writer, timeMs } of names.toReversed()) {
+      const parts = (await objects.list(path)).map(({ name }) => name);
+      if (parts.some(part => /\.(?:index|last)$/.test(part))) isSuperseded = true;
+      else if (writer === node.id || (isSuperseded && timeMs < clock.wallMs() - DAY_MS)) {
+        const last = parts.reduce((max, part) => Math.max(max, Number.parseInt(part, 10) || 0), 0);
+        if (last > 0 && (await endsAt(timeline, path, last))) await objects.remove(parts.map(part => path + part));
+      }
+    }
+  }
+}
+
+/** Returns whether nothing follows a part. A listing can lag, so this reads the possible successors by name. */
+async function endsAt({ objects }: Timeline, folder: string, number: number): Promise<boolean> {
+  const next = (['pages', 'part', 'last'] as const).map(kind => formatPart(number + 1, kind));
+  for (const name of [formatPart(number, 'index'), ...next]) {
+    if ((await objects.read(folder + name, { offset: 0, size: 1 })) !== undefined) return false;
+  }
+  return true;
+}
+
+async function release({ parts, stream }: Progress): Promise<void> {
+  // The snapshot was only read, so a failure to close it loses nothing.
+  await parts.return!().catch(() => {});
+  await stream.close().catch(() => {});
+}
+
+/** Ends with a part of kind `index` or `last`. */
+async function* partsOf(stream: SnapshotStream, format: number): AsyncGenerator<Part, void> {
+  const parts = new Parts(stream.size);
+  const slots = format === 1 ? undefined : new SlotWriter(parts);
+  const reader = slots === undefined ? parts : new SnapshotContentReader(slots);
+  const kind = slots === undefined ? 'part' : 'pages';
+  let number = 0;
+  for await (const chunk of stream.chunks()) {
+    reader.push(chunk);
+    for (const content of parts.full.splice(0)) yield { number: ++number, kind, content };
+  }
+  reader.finish();
+  if (slots === undefined) yield { number: number + 1, kind: 'last', content: parts.rest };
+  else {
+    if (parts.rest.length > 0) yield { number: ++number, kind, content: parts.rest };
+    yield { number, kind: 'index', content: encodeSnapshotIndex(slots.databases) };
+  }
+}
+
+/** Splits bytes into parts. A part is emitted only once more bytes follow, so the last part stays in `rest`. */
+class Parts {
+  readonly full: Uint8Array[] = [];
+  #part: Uint8Array;
+  #used = 0;
+
+  constructor(maxSize: number) {
+    this.#part = new Uint8Array(Math.min(PART_BYTES, maxSize));
+  }
+
+  get rest(): Uint8Array {
+    return this.#part.subarray(0, this.#used);
+  }
+
+  push(bytes: Uint8Array): void {
+    for (let offset = 0; offset < bytes.length;) {
+      if (this.#used === PART_BYTES) {
+        this.full.push(this.#part);
+        [this.#part, this.#used] = [new Uint8Array(PART_BYTES), 0];
+      }
+      const taken = bytes.subarray(offset, offset + this.#part.length - this.#used);
+      assert(taken.length > 0, 'a snapshot has its announced size');
+      this.#part.set(taken, this.#used);
+      this.#used += taken.length;
+      offset += taken.length;
+    }
+  }
+
+  finish(): void {}
+}
+
+class SlotWriter implements SnapshotSink {
+  readonly databases: SnapshotDatabase[] = [];
+  readonly #parts: Parts;
+  #current = { name: new Uint8Array(), mainPages: 0, walPages: [] as number[] };
+  #written = 0;
+
+  constructor(parts: Parts) {
+    this.#parts = parts;
+  }
+
+  beginDatabase(name: Uint8Array, mainPages: number): void {
+    [this.#current, this.#written] = [{ name: new Uint8Array(name), mainPages, walPages: [] }, 0];
+  }
+
+  page(page: number, bytes: Uint8Array): void {
+    if (this.#written++ >= this.#current.mainPages) this.#current.walPages.push(page);
+    this.#parts.push(bytes);
+  }
+
+  endDatabase(pageCount: number): void {
+    this.databases.push({ ...this.#current, pageCount });
+  }
+}

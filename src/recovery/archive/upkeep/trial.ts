@@ -1,0 +1,152 @@
+/**
+ * Verifies the archive: replays it up to an entry, and compares each page's checksum with this node's databases at the
+ * same entry. This needs no disk space and, unlike an integrity check, proves that the archive matches the live data.
+ *
+ * A scheduled verification lists every object that a restore needs, but reads only the log since the base snapshot and
+ * a sample of that snapshot. It keeps no state, so a restart does not make it more expensive.
+ */
+
+import type { Clock } from '../../../base/host/types.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import type { PinnedDatabases } from '../archived-node.ts';
+import { readRecord } from '../cluster-record.ts';
+import { decoding } from '../jobs.ts';
+import { PageSums } from '../page-sums.ts';
+import { ArchivedLog } from '../read/archived-log.ts';
+import { sumSnapshot } from '../read/base-snapshot.ts';
+import type { ArchiveReader } from '../read/reader.ts';
+import { oldestObjects } from '../read/spans.ts';
+import { readTimelines, type BaseSnapshot, type SnapshotPart, type Timeline } from '../read/timeline.ts';
+
+/** Checksum this many bytes at a time (about a millisecond of work), then pause for `PAUSE_MS`. */
+const SLICE_BYTES = 1024 * 1024;
+const PAUSE_MS = 10;
+/** How long to wait for the entry to be archived. The polling interval doubles up to `MAX_POLL_MS`. */
+const ARCHIVED_MS = 120_000;
+const MIN_POLL_MS = 500;
+const MAX_POLL_MS = 8000;
+/** A sample is about this many stored bytes, or more if `MAX_SAMPLES` of them would not cover the snapshot. */
+const SAMPLE_BYTES = 32 * 1024 * 1024;
+const MAX_SAMPLES = 30;
+
+export interface TrialOptions {
+  readonly reader: ArchiveReader;
+  readonly cluster: string;
+  readonly clock: Clock;
+  /** Consecutive numbers select different samples of the base snapshot. If undefined, all of it is read. */
+  readonly sample: number | undefined;
+  /** Whether the node is being stopped. */
+  readonly isStopped: () => boolean;
+  readonly isOnTimeline: () => boolean;
+  /** Called while the archive does not have the entry. */
+  readonly onMissing: () => void;
+}
+
+export interface Trial {
+  readonly index: Index;
+  readonly pages: number;
+  /** A description of the first difference, or undefined if the archive matches the databases. */
+  readonly difference: string | undefined;
+}
+
+/** Rejects with DqliteError if the archive cannot be read or is damaged. */
+export async function tryRestore(options: TrialOptions, pinned: PinnedDatabases): Promise<Trial> {
+  const { index } = pinned;
+  let size = 0;
+  const paced = (bytes: number): Promise<void> | void => {
+    if ((size += bytes) < SLICE_BYTES) return;
+    size = 0;
+    return pause(options, PAUSE_MS);
+  };
+  const own = new PageSums();
+  try {
+    const reader = new SnapshotContentReader(own);
+    for (const piece of pinned.pieces()) {
+      reader.push(piece);
+      await paced(piece.length);
+    }
+    reader.finish();
+  } finally {
+    pinned.release();
+  }
+  const archived = await sumArchive(options, index);
+  return { index, pages: own.pageCount, difference: own.difference(archived) };
+}
+
+/** The worker thread computes the checksums of one object at a time, so a starved thread accumulates no pages. */
+async function sumArchive(options: TrialOptions, index: Index): Promise<PageSums> {
+  const { reader, sample } = options;
+  const sums = new PageSums();
+  const log = await openLog(reader, await timelineWith(options, index), index);
+  const { snapshot } = log;
+  if (snapshot !== undefined)
+    await sumSnapshot(reader, snapshot, sums, sampleOf(snapshot, sample), () => pause(options, 1));
+  for await (const [{ object }, commands] of log.decoded((packed, slice) => reader.run('sumLog', packed, slice))) {
+    decoding(`${reader.objects.name}/${object.path}`, () => commands.forEach(command => sums.applySums(command)));
+    await pause(options, 0);
+  }
+  return sums;
+}
+
+function sampleOf({ size, parts }: BaseSnapshot, sample: number | undefined): (part: SnapshotPart) => boolean {
+  const count = Math.min(MAX_SAMPLES, parts.length, Math.ceil(size / SAMPLE_BYTES));
+  return ({ number }) => sample === undefined || (number + sample) % count === 0;
+}
+
+function pause({ clock, isStopped }: TrialOptions, ms: number): Promise<void> {
+  if (isStopped()) throw new DqliteError('CLOSED', 'the node is shutting down');
+  return new Promise(resolve => clock.setTimer(ms, resolve));
+}
+
+/** Waits until the current timeline has the entry. */
+async function timelineWith(options: TrialOptions, index: Index): Promise<Timeline> {
+  const { reader, cluster, clock, isOnTimeline, onMissing } = options;
+  const endMs = clock.monotonicMs() + ARCHIVED_MS;
+  for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {
+    const timeline = isOnTimeline() ? (await readTimelines(reader.objects, cluster)).at(-1) : undefined;
+    const isReady = timeline !== undefined && (await hasEntry(timeline, index)) && !(await awaitsSnapshot(timeline));
+    if (isReady) return timeline;
+    if (clock.monotonicMs() > endMs) {
+      throw new DqliteError('TIMEOUT', `entry ${index} has not been archived yet: "dqlite-node status" shows why`);
+    }
+    onMissing();
+    await pause(options, pollMs);
+  }
+}
+
+/** A restored cluster archives its first entries while its first base snapshot is still being uploaded. */
+async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
+  if (await hasSnapshot(timeline)) return false;
+  const [[oldest], record] = await Promise.all([
+    oldestObjects(timeline),
+    readRecord(timeline.objects, timeline.cluster),
+  ]);
+  // The leader writes the record just before that upload.
+  return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
+}
+
+async function hasSnapshot(timeline: Timeline): Promise<boolean> {
+  return (await timeline.snapshotsUpTo(Infinity).next()).done !== true;
+}
+
+async function hasEntry(timeline: Timeline, index: Index): Promise<boolean> {
+  if (((await timeline.head(index))?.last ?? 0) >= index) return true;
+  const { value: snapshot } = await timeline.snapshotsUpTo(index).next();
+  return snapshot?.index === index;
+}
+
+/** The entry is in the archive, so a missing base snapshot means that the archive is damaged. */
+async function openLog(reader: ArchiveReader, timeline: Timeline, index: Index): Promise<ArchivedLog> {
+  try {
+    return await ArchivedLog.open(reader, timeline, index);
+  } catch (error) {
+    if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;
+    const [oldest] = (await timeline.snapshots.page(0, 1)).items;
+    if (oldest !== undefined && oldest.index > index) {
+      throw new DqliteError('IO', `the first base snapshot was taken after entry ${index}: try again`);
+    }
+    throw new DqliteError('DAMAGED', `no base snapshot precedes entry ${index}`, { cause: error });
+  }
+}

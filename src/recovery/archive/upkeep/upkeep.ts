@@ -1,0 +1,329 @@
+/**
+ * Archive maintenance: base snapshots, the cluster record, retention and merging. The archiving node runs these steps
+ * in cycles, concurrently with the chunk writer, on a thread that exists only during a cycle. Each step is safe at any
+ * time on any node, so a deposed leader may finish its cycle.
+ */
+
+import type { ArchiveReport } from '../../../client/cluster/index.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { Finding } from '../../../base/lib/finding.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import { BACKGROUND_REQUESTS, DAY_MS, HOUR_MS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { updateRecord, type Origin } from '../cluster-record.ts';
+import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
+import { ARCHIVE_FORMAT } from '../format/names.ts';
+import type { MemberFormats } from '../member-formats.ts';
+import { Packer } from '../packer.ts';
+import { basisOf } from '../read/archived-log.ts';
+import { gapsIn } from '../read/chain.ts';
+import { newestExtent } from '../read/clusters.ts';
+import { ArchiveReader } from '../read/reader.ts';
+import { oldestObjects } from '../read/spans.ts';
+import type { Timeline } from '../read/timeline.ts';
+import type { ChunkWriter } from '../write/chunk-writer.ts';
+import { landmarkOf, relationByTerm } from '../write/history-check.ts';
+import { CopyWatch } from './copy-watch.ts';
+import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
+import { GRACE_MS, Merger } from './merger.ts';
+import { Retention } from './retention.ts';
+import { isSnapshotDue } from './snapshot-policy.ts';
+import { SnapshotWriter } from './snapshot-writer.ts';
+
+/** With a long backlog of chunks, merging yields to the other steps after this long. */
+const MERGE_BUDGET_MS = 5 * MINUTE_MS;
+/** A gap must persist this long before it counts, because the listing may just be lagging. */
+const GAP_MS = 10_000;
+/** The bounds of the exponential backoff after a failure. */
+const MIN_PAUSE_MS = 2000;
+const MAX_PAUSE_MS = 5 * MINUTE_MS;
+/** Failures are reported as a cluster problem once they have lasted this long. */
+const PATIENCE_MS = 15 * MINUTE_MS;
+
+export interface UpkeepLinks {
+  readonly isOnDuty: () => boolean;
+  readonly formats: MemberFormats;
+  /** Requests that `tick` be called soon. */
+  readonly wake: () => void;
+  readonly onSnapshot: () => void;
+}
+
+interface Cycle {
+  readonly timeline: Timeline;
+  readonly reader: ArchiveReader;
+  readonly key: Uint8Array | undefined;
+}
+
+export class Upkeep {
+  readonly #options: ArchiverOptions;
+  readonly #writer: ChunkWriter;
+  readonly #links: UpkeepLinks;
+  readonly #retention: Retention;
+  readonly #snapshots: SnapshotWriter;
+  readonly #copies: CopyWatch;
+  readonly #unreadable = new Set<string>();
+  #merger: Merger | undefined = undefined;
+  #packer: Packer | undefined = undefined;
+  #running: Promise<void> | undefined = undefined;
+  #isStopped = false;
+  /** The archive needs a base snapshot of this entry or a later one. */
+  #wanted: Index | undefined = undefined;
+  #recordedAddresses: string | undefined = undefined;
+  /** The end of the log at the previous cycle, which listings must show by now. */
+  #previous: { readonly end: Index; readonly ms: number } | undefined = undefined;
+  #suspectedGap: { readonly first: Index; readonly sinceMs: number } | undefined = undefined;
+  /** Monotonic times. */
+  #nextMs = 0;
+  #hourlyMs = 0;
+  #forgetMs = 0;
+  #busyUntilMs = 0;
+  #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
+  /** Why the archive cannot use format 2 yet. */
+  #waitsFor: string | undefined = undefined;
+
+  constructor(options: ArchiverOptions, writer: ChunkWriter, links: UpkeepLinks) {
+    this.#options = options;
+    this.#writer = writer;
+    this.#links = links;
+    this.#snapshots = new SnapshotWriter(options);
+    this.#retention = new Retention(options);
+    this.#copies = new CopyWatch(options, writer.cluster);
+  }
+
+  get report(): Pick<ArchiveReport, 'upkeepProblem' | 'mergeWaitsFor'> {
+    const { message, sinceMs = Infinity } = this.#failure ?? {};
+    const isLasting = this.#options.clock.monotonicMs() - sinceMs >= PATIENCE_MS;
+    return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#waitsFor };
+  }
+
+  get isSnapshotWanted(): boolean {
+    return this.#wanted !== undefined;
+  }
+
+  /** Writes the cluster record soon, if it is missing. */
+  checkRecord(): void {
+    this.#recordedAddresses = undefined;
+  }
+
+  get findings(): Finding[] {
+    const onDuty = this.#links.isOnDuty() ? [...this.#retention.findings, ...this.#copies.findings] : [];
+    return [...this.#links.formats.findings, ...onDuty];
+  }
+
+  /** Any node may call this, whether it is on duty or not. */
+  wantSnapshot(index: Index): void {
+    this.#wanted = Math.max(this.#wanted ?? 0, index);
+    this.#links.wake();
+  }
+
+  /** Starts whatever is due. Returns the monotonic time at which to call it again. */
+  tick(): number {
+    return Math.min(this.#tickCycle(), this.#watchesCopies ? this.#copies.tick() : Infinity);
+  }
+
+  get #watchesCopies(): boolean {
+    return !this.#isStopped && this.#links.isOnDuty();
+  }
+
+  #tickCycle(): number {
+    const { node, clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
+    const isOnDuty = this.#links.isOnDuty();
+    if (!isOnDuty && this.#wanted === undefined) this.#failure = undefined;
+    const isAwaited = this.#wanted !== undefined && !this.#hasWantedSnapshot;
+    if (isAwaited) node.wantSnapshot(this.#wanted!);
+    const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
+    // New entries cut the hour-long idle wait short.
+    if (this.#failure === undefined && node.appliedIndex !== this.#previous?.end) {
+      this.#nextMs = Math.min(this.#nextMs, this.#nextPeriodMs);
+    }
+    const dueMs = isUrgent && this.#failure === undefined ? nowMs : isOnDuty || isUrgent ? this.#nextMs : Infinity;
+    if (dueMs > nowMs) return isAwaited ? nowMs : dueMs;
+    this.#running = this.#cycle().finally(() => {
+      this.#running = undefined;
+      this.#links.wake();
+    });
+    return Infinity;
+  }
+
+  /** Never rejects. */
+  async stop(): Promise<void> {
+    // A cluster is often stopped soon after a copy of it was tried out.
+    const checked = this.#watchesCopies ? this.#copies.check() : undefined;
+    this.#isStopped = true;
+    this.#packer?.close();
+    await this.#running;
+    await this.#snapshots.close();
+    await checked;
+  }
+
+  get #hasWantedSnapshot(): boolean {
+    return (this.#options.node.log.snapshot?.index ?? -1) >= (this.#wanted ?? Infinity);
+  }
+
+  get #addresses(): string[] {
+    return this.#options.node.addresses.toSorted();
+  }
+
+  /** The monotonic time at which the next five-minute period can be merged. */
+  get #nextPeriodMs(): number {
+    const { clock } = this.#options;
+    return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - SETTLE_MS) % SHORTEST_PERIOD_MS);
+  }
+
+  async #cycle(): Promise<void> {
+    const { clock, threads, logger } = this.#options;
+    const packer = (this.#packer = new Packer(threads));
+    try {
+      this.#nextMs = await this.#steps(packer);
+      this.#failure = undefined;
+    } catch (error) {
+      const [message, nowMs] = [messageOf(error), clock.monotonicMs()];
+      const { sinceMs = nowMs, pauseMs = MIN_PAUSE_MS / 2 } = this.#failure ?? {};
+      if (!this.#isStopped && message !== this.#failure?.message) {
+        const hint = error instanceof DqliteError ? error.hint : undefined;
+        logger.warn({ error: message, hint }, 'archive maintenance failed: retrying');
+      }
+      // A missing base snapshot is urgent, because nothing after a gap can be restored without it.
+      const maxMs = this.#wanted === undefined ? MAX_PAUSE_MS : MINUTE_MS;
+      this.#failure = { message, sinceMs, pauseMs: Math.min(maxMs, 2 * pauseMs) };
+      this.#nextMs = nowMs + this.#failure.pauseMs;
+    } finally {
+      packer.close();
+    }
+  }
+
+  /** Returns when the next cycle is due. A step that fails does not keep the others from running. */
+  async #steps({ run }: Packer): Promise<number> {
+    const { objects, clock } = this.#options;
+    const { timeline } = this.#writer;
+    const [later, { current: key, all: keys }] = await Promise.all([timeline.later(), this.#writer.keys(true)]);
+    if (later.length > 0) {
+      this.#writer.distrust();
+      throw new DqliteError('CONFIGURATION', 'another node has started a new timeline in the archive');
+    }
+    if (clock.monotonicMs() >= this.#forgetMs) {
+      // The read failures may have been transient.
+      this.#unreadable.clear();
+      this.#forgetMs = clock.monotonicMs() + DAY_MS;
+    }
+    const reader = new ArchiveReader({
+      objects,
+      clock,
+      keys,
+      run,
+      parallel: BACKGROUND_REQUESTS,
+      unreadable: this.#unreadable,
+    });
+    const cycle = { timeline, reader, key };
+    const isHourly = clock.monotonicMs() >= this.#hourlyMs;
+    const errors: unknown[] = [];
+    const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
+      isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
+    const { isOnDuty } = this.#links;
+    const isRecordDue = isHourly || this.#addresses.join() !== this.#recordedAddresses;
+    await step(isOnDuty() && isRecordDue, () => this.#record());
+    await step(isOnDuty(), () => this.#inspect(cycle));
+    // The writer may have begun a new timeline during this cycle.
+    const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
+    await step(this.#hasWantedSnapshot && isCurrent, () => this.#snapshot(cycle));
+    await step(isOnDuty() && isRecordDue, async () => {
+      // The answers also count if a member is down when the first merge or base snapshot is due.
+      const { members } = await this.#links.formats.ask();
+      await this.#retention.run(reader, this.#writer.timelines, members);
+      this.#hourlyMs = clock.monotonicMs() + HOUR_MS;
+    });
+    const outcome = await step(isOnDuty(), () => this.#merge(cycle));
+    if (errors.length > 0) throw errors[0];
+    const nowMs = clock.monotonicMs();
+    if (outcome === 'interrupted') return nowMs;
+    if (this.#suspectedGap !== undefined) return nowMs + GAP_MS;
+    if (outcome === 'waiting') return nowMs + GRACE_MS;
+    return nowMs < this.#busyUntilMs ? this.#nextPeriodMs : Math.max(this.#nextPeriodMs, this.#hourlyMs);
+  }
+
+  async #record(): Promise<void> {
+    const { objects, node, clock } = this.#options;
+    const { cluster, timelines } = this.#writer;
+    const addresses = this.#addresses;
+    await updateRecord(objects, cluster, async record => {
+      if (record?.origin?.kind === 'restored' && record.originEnd === undefined) {
+        // Versions up to 0.6.0 did not record it, and only the times show whether the origin has written since.
+        const end = await newestExtent(objects, record.origin.cluster);
+        if (end !== undefined && end.toMs < record.beganMs) return { ...record, addresses, originEnd: end.last };
+      }
+      if (record?.origin !== undefined) return { ...record, addresses };
+      const [[oldest], members] = await Promise.all([oldestObjects(timelines[0]!), node.askMembers()]);
+      const from = members.find(({ restoredFrom }) => restoredFrom !== undefined)?.restoredFrom;
+      const isFromStart = oldest?.first === 1 || node.log.firstIndex === 1;
+      const origin: Origin | undefined = from
+        ? { kind: 'restored', ...from }
+        : isFromStart
+          ? { kind: 'bootstrapped' }
+          : undefined;
+      const originEnd = from && (await newestExtent(objects, from.cluster))?.last;
+      const beganMs = record?.beganMs ?? oldest?.fromMs ?? Math.floor(clock.wallMs());
+      return { addresses, beganMs, origin, originEnd, copies: record?.copies };
+    });
+    this.#recordedAddresses = addresses.join();
+  }
+
+  /** Checks that the newest entry can be restored, and whether a base snapshot is due. */
+  async #inspect({ reader, timeline }: Cycle): Promise<void> {
+    const { node, clock, days, logger } = this.#options;
+    const [previous, end, nowMs] = [this.#previous, this.#writer.end!, clock.monotonicMs()];
+    const basis = await basisOf(reader, timeline, Infinity);
+    if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + SETTLE_MS;
+    this.#previous = { end, ms: nowMs };
+    const base = basis.snapshot?.index ?? 0;
+    const last = basis.chain.at(-1)?.last ?? base;
+    const landmarks = basis.chain.map(({ object }) => landmarkOf(object));
+    const foreign = landmarks.find(landmark => relationByTerm(node, landmark) === 'foreign');
+    const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= GRACE_MS;
+    if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.distrust(foreign);
+    const suspected = this.#suspectedGap;
+    this.#suspectedGap = undefined;
+    if (foreign !== undefined || this.#wanted !== undefined) return;
+    const readable = basis.chain.filter(({ object }) => !reader.unreadable.has(object.path));
+    const gap = gapsIn(readable, base + 1, last).at(-1);
+    const sinceMs = gap?.first === suspected?.first ? suspected?.sinceMs : nowMs;
+    const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_MS;
+    if (isGap) logger.warn(gap, 'entries are missing from the archive: writing a new base snapshot');
+    else if (gap !== undefined) this.#suspectedGap = { first: gap.first, sinceMs: sinceMs! };
+    if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wanted = node.appliedIndex;
+  }
+
+  async #snapshot({ timeline, reader: { run }, key }: Cycle): Promise<void> {
+    const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
+    const { index } = await this.#snapshots.upload({ timeline, format, run, key });
+    if (index >= this.#wanted! && timeline === this.#writer.timeline) this.#wanted = undefined;
+    this.#links.onSnapshot();
+  }
+
+  #merge({ timeline, reader, key }: Cycle): ReturnType<Merger['run']> {
+    const { clock } = this.#options;
+    if (this.#merger?.timeline !== timeline) this.#merger = new Merger(this.#options, timeline);
+    const endMs = clock.monotonicMs() + MERGE_BUDGET_MS;
+    const isSnapshotReady = (): boolean => this.#hasWantedSnapshot && this.#failure === undefined;
+    return this.#merger.run({
+      ...{ reader, key, mayWrite: () => this.#mayUseNewFormat() },
+      shouldYield: () => this.#isStopped || !this.#links.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
+    });
+  }
+
+  /** Permanently switches the archive to format 2 once every member reports that it can read that format. */
+  async #mayUseNewFormat(): Promise<boolean> {
+    const { objects, logger } = this.#options;
+    const { cluster } = this.#writer;
+    const isMarked = await hasFormatMarker(objects, cluster);
+    const behind = isMarked ? undefined : (await this.#links.formats.ask()).behind;
+    const reason =
+      behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
+    if (reason !== undefined && reason !== this.#waitsFor) {
+      logger.warn({ reason }, 'archive merging is paused until every member reports support for the new format');
+    }
+    this.#waitsFor = reason;
+    if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);
+    return reason === undefined;
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * Decides whether a follower archives on behalf of the leader. If the leader runs C dqlite, has no archive or cannot
+ * reach it, the capable member with the lowest ID becomes its deputy. If two members both act as deputy, they only
+ * duplicate work.
+ *
+ * A cluster bootstrapped by C dqlite has no identity until a dqlite-node member becomes leader. Until then, the members
+ * agree on a provisional identity, which names the archive. The first dqlite-node leader proposes it as the real one.
+ */
+
+import { encodeHex } from '../../../base/lib/bytes.ts';
+import { messageOf } from '../../../base/lib/errors.ts';
+import type { ServerId, Term } from '../../../core/raft/index.ts';
+import { MINUTE_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
+import { ARCHIVE_FORMAT } from '../format/names.ts';
+import type { MemberFormats } from '../member-formats.ts';
+
+const INTERVAL_MS = 5 * MINUTE_MS;
+/** The interval while the leader is not known to archive, because its deputy may stop at any time. */
+const DEPUTY_INTERVAL_MS = MINUTE_MS;
+/** Under a dqlite-node leader, a follower learns the real identity well within this time. */
+const IDENTITY_MS = 5000;
+const ID_BYTES = 16;
+
+export class Duty {
+  readonly #options: ArchiverOptions;
+  readonly #formats: MemberFormats;
+  readonly #changed: () => void;
+  /** The leader under which `#isDeputy` was determined. */
+  #leaderId: ServerId | undefined = undefined;
+  #term: Term | undefined = undefined;
+  #isDeputy = false;
+  #askedUnder: ServerId | undefined = undefined;
+  #nextMs = 0;
+  /** No provisional identity is created before this time. */
+  #createMs = 0;
+  #isAsking = false;
+
+  /** `changed` is called after the members have answered. */
+  constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
+    this.#options = options;
+    this.#formats = formats;
+    this.#changed = changed;
+  }
+
+  get isDeputy(): boolean {
+    const { node } = this.#options;
+    return this.#isDeputy && node.leaderId === this.#leaderId && node.leaderId !== node.id;
+  }
+
+  /** Whether this node has queried the members since the current leader was elected. */
+  get hasAsked(): boolean {
+    return this.#askedUnder !== undefined && this.#askedUnder === this.#options.node.leaderId;
+  }
+
+  /** Queries the members if a query is due. Returns the monotonic time at which to call it again. */
+  tick(): number {
+    const { node, clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    const hasId = (node.clusterId ?? node.provisionalId) !== undefined;
+    if (node.leaderId !== this.#leaderId) {
+      [this.#leaderId, this.#isDeputy] = [node.leaderId, false];
+      [this.#nextMs, this.#createMs] = [nowMs, nowMs + IDENTITY_MS];
+    }
+    // The same leader may have restarted with other options.
+    if (node.term !== this.#term) [this.#term, this.#nextMs] = [node.term, nowMs];
+    if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
+    if (node.leaderId === node.id && hasId) return Infinity;
+    if (nowMs >= this.#nextMs && !this.#isAsking) {
+      this.#nextMs = nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
+      void this.#ask();
+    }
+    return this.#nextMs;
+  }
+
+  async #ask(): Promise<void> {
+    const { node, logger, clock } = this.#options;
+    const leaderId = this.#leaderId;
+    this.#isAsking = true;
+    try {
+      const { members } = await this.#formats.ask();
+      const capable = members.filter(({ format, canArchive }) => canArchive && format === ARCHIVE_FORMAT);
+      const isFirst = capable.every(({ id }) => id >= node.id) && capable.some(({ id }) => id === node.id);
+      const leader = members.find(({ id }) => id === leaderId);
+      const isReplaced = leader !== undefined && leader.format !== 'unknown' && !leader.canArchive;
+      if (leaderId === this.#leaderId) this.#isDeputy = isFirst && isReplaced;
+      if (leader?.canArchive !== true) this.#nextMs = Math.min(this.#nextMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
+      if (node.clusterId === undefined)
+        await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#createMs);
+    } catch (error) {
+      logger.warn({ error: messageOf(error) }, 'could not determine which node is writing the archive');
+    } finally {
+      [this.#isAsking, this.#askedUnder] = [false, leaderId];
+      this.#changed();
+    }
+  }
+
+  /** Partitioned members may have chosen different IDs. They converge on the lowest. */
+  async #agreeOnId(members: readonly MemberAnswer[], mayCreate: boolean): Promise<void> {
+    const { node, random } = this.#options;
+    const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
+    let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];
+    if (id === undefined && mayCreate) {
+      const bytes = new Uint8Array(ID_BYTES);
+      random.fill(bytes);
+      id = encodeHex(bytes);
+    }
+    if (id !== undefined && id !== node.provisionalId) await node.keepProvisionalId(id);
+  }
+}

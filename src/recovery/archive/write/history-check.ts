@@ -1,0 +1,62 @@
+/** Decides whether the newest entry of an archive belongs to this node's history. */
+
+import { DqliteError } from '../../../base/lib/errors.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import type { ArchivedNode } from '../archived-node.ts';
+import { entrySum } from '../format/merged-index.ts';
+import type { LogObject } from '../read/chain.ts';
+import type { ArchiveReader } from '../read/reader.ts';
+
+/** The last entry of `object`, or of a base snapshot if `object` is undefined. */
+export interface Landmark {
+  readonly last: Index;
+  readonly term: Term;
+  readonly object?: LogObject | undefined;
+}
+
+export const landmarkOf = (object: LogObject): Landmark => ({ last: object.last, term: object.term, object });
+
+/** `ahead`: this node has not applied the entry yet, so it cannot compare it. */
+export type Relation = 'own' | 'ahead' | 'foreign';
+
+/** Compares terms only. An entry that was compacted out of the log is assumed to match. */
+export function relationByTerm(node: ArchivedNode, { last, term }: Landmark): Relation {
+  if (last > node.appliedIndex) return 'ahead';
+  return (node.termAt(last) ?? term) === term ? 'own' : 'foreign';
+}
+
+/**
+ * Also compares the content, because a cluster reuses terms if all its members revert to older copies. A confirmed
+ * leader has every committed entry, so unlike a follower it can conclude that an entry beyond its log is foreign.
+ */
+export async function relationOf(node: ArchivedNode, reader: ArchiveReader, landmark: Landmark): Promise<Relation> {
+  const isInLog = (): boolean => node.termAt(landmark.last) === landmark.term;
+  if (relationByTerm(node, landmark) === 'ahead' && node.isLeading && !isInLog()) {
+    const isConfirmed = await node.confirmLeadership();
+    if (isConfirmed && relationByTerm(node, landmark) === 'ahead' && !isInLog()) return 'foreign';
+  }
+  const relation = relationByTerm(node, landmark);
+  return relation === 'own' && (await contentDiffers(node, reader, landmark)) ? 'foreign' : relation;
+}
+
+async function contentDiffers(
+  { log }: ArchivedNode,
+  reader: ArchiveReader,
+  { last, object }: Landmark,
+): Promise<boolean> {
+  if (object === undefined || last < log.firstIndex || last > log.lastIndex) return false;
+  const [entry] = await log.readEntries(last, last, 0);
+  // Only commands are encoded identically on all nodes.
+  if (entry?.type !== 'command') return false;
+  try {
+    const archived =
+      object.kind === 'merged'
+        ? (await reader.index(object)).lastSum
+        : entrySum((await reader.chunk(object)).entries.at(-1)!);
+    return archived !== entrySum(entry);
+  } catch (error) {
+    // A damaged object or a missing key does not prove that the entries differ.
+    if (error instanceof DqliteError && (error.code === 'DAMAGED' || error.code === 'CONFIGURATION')) return false;
+    throw error;
+  }
+}

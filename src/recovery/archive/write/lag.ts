@@ -1,0 +1,50 @@
+/** Determines how long ago an unarchived entry was committed. When in doubt, it overestimates. */
+
+import type { Index } from '../../../core/raft/index.ts';
+import type { ArchiverOptions } from '../archived-node.ts';
+import { Stamps } from './stamps.ts';
+
+export interface Age {
+  readonly ms: number;
+  /** If false, the entry may be older than `ms` by any amount. */
+  readonly isKnown: boolean;
+}
+
+export class Lag {
+  readonly #options: ArchiverOptions;
+  /** Monotonic times, so that a wall clock that jumps neither hides nor invents a lag. */
+  readonly #applied: Stamps;
+  readonly #startMs: number;
+  /** Entries up to this one may have been committed long before this node applied them, while it was down or cut off. */
+  #inherited: Index = Infinity;
+
+  constructor(options: ArchiverOptions) {
+    this.#options = options;
+    this.#applied = new Stamps(options.node.log.lastIndex);
+    this.#startMs = options.clock.monotonicMs();
+  }
+
+  applied(index: Index): void {
+    this.#applied.note(index, this.#options.clock.monotonicMs());
+  }
+
+  archived(index: Index): void {
+    this.#applied.forget(index);
+  }
+
+  dutyBegan(): void {
+    this.#inherited = this.#options.node.appliedIndex;
+  }
+
+  /** `floorMs`: a wall-clock time at or before the commit, for an entry whose commit this node did not witness. */
+  ageOf(index: Index, floorMs: number | undefined): Age {
+    const { node, clock } = this.#options;
+    if (index > node.appliedIndex) return { ms: 0, isKnown: true };
+    const [seen] = index < this.#applied.first ? [] : this.#applied.between(index, index);
+    const ms = Math.floor(clock.monotonicMs() - (seen?.ms ?? this.#startMs));
+    const isWitnessed = index > this.#inherited || (node.isLeading && node.termAt(index) === node.term);
+    if (seen !== undefined && isWitnessed) return { ms, isKnown: true };
+    const sinceFloorMs = Math.floor(clock.wallMs() - (floorMs ?? Infinity));
+    return { ms: Math.max(ms, sinceFloorMs), isKnown: sinceFloorMs >= 0 };
+  }
+}

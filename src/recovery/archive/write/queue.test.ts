@@ -1,0 +1,35 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import type { Clock } from '../../../base/host/types.ts';
+import { Queue } from './queue.ts';
+
+const MIB = 1024 ** 2;
+
+/** The log has entries of 1 MiB, from 1 to `lastIndex`. */
+async function queueOf(lastIndex: number, freeMib: number): Promise<Queue> {
+  const log = { firstIndex: 1, lastIndex, bytesAfter: (index: number) => Math.max(0, lastIndex - index) * MIB };
+  const clock = { monotonicMs: () => 0 } as Clock;
+  const queue = new Queue({ node: { log }, clock, freeBytes: async () => freeMib * MIB });
+  queue.measure();
+  await setImmediate();
+  return queue;
+}
+
+test('keeps 1 GiB of unarchived entries, also if the end of the archive is unknown', async () => {
+  const queue = await queueOf(1100, 500);
+  assert.equal(queue.firstKept(1000), 1001);
+  assert.equal(queue.firstKept(76), 77);
+  assert.equal(queue.firstKept(0), 77);
+  assert.deepEqual(queue.outageFindings, []);
+});
+
+test('leaves 256 MiB free, and reports the lower limit', async () => {
+  const queue = await queueOf(500, 200);
+  assert.equal(queue.firstKept(0), 57);
+  assert.match(queue.outageFindings[0]!.message, /^only 444 MiB/);
+});
+
+test('keeps a small backlog on a full disk', async () => {
+  assert.equal((await queueOf(100, 0)).firstKept(20), 21);
+});

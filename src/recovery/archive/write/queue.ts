@@ -1,0 +1,73 @@
+/**
+ * Decides how much of the log may wait for the archive. Commits take precedence over restore points, so the queue
+ * shrinks before it fills the disk.
+ */
+
+import type { Finding } from '../../../base/lib/finding.ts';
+import type { Index } from '../../../core/raft/index.ts';
+import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
+
+const MIB = 1024 ** 2;
+const MAX_BYTES = 1024 * MIB;
+/** The log retains about this much without an archive, so a smaller queue would lose restore points and free nothing. */
+const MIN_BYTES = 80 * MIB;
+/** Entries are removed only up to a snapshot. This leaves space for the next one and for the log that precedes it. */
+export const RESERVE_BYTES: number = 256 * MIB;
+const MEASURE_MS = 1000;
+
+type QueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
+  readonly node: { readonly log: Pick<ArchivedNode['log'], 'firstIndex' | 'lastIndex' | 'bytesAfter'> };
+};
+
+export class Queue {
+  readonly #options: QueueOptions;
+  /** The log's size plus the free space. Appends do not change this sum, so it stays valid under any write load. */
+  #spaceBytes = Infinity;
+  #nextMeasureMs = -Infinity;
+
+  constructor(options: QueueOptions) {
+    this.#options = options;
+  }
+
+  /** Returns the first entry to keep. `end` may be outdated or 0, so the newest entries stay if not all of them fit. */
+  firstKept(end: Index): Index {
+    const { log } = this.#options.node;
+    const limit = this.#limitBytes;
+    this.measure();
+    if (log.bytesAfter(end) <= limit) return end + 1;
+    let [dropped, kept] = [Math.max(end, log.firstIndex - 1), log.lastIndex + 1];
+    while (kept - dropped > 1) {
+      const middle = Math.floor((dropped + kept) / 2);
+      if (log.bytesAfter(middle - 1) <= limit) kept = middle;
+      else dropped = middle;
+    }
+    return kept;
+  }
+
+  /** What to report while the archive cannot be written. */
+  get outageFindings(): Finding[] {
+    const limit = this.#limitBytes;
+    if (limit === MAX_BYTES) return [];
+    const message = `only ${Math.floor(limit / MIB)} MiB of log can wait for the archive before restore points are lost: free disk space`;
+    return [{ kind: 'archive-queue-limited', severity: 'warning', message }];
+  }
+
+  /** Measures the free space in the background, unless that was done a moment ago. */
+  measure(): void {
+    const { clock, node, freeBytes } = this.#options;
+    if (freeBytes === undefined || clock.monotonicMs() < this.#nextMeasureMs) return;
+    this.#nextMeasureMs = Infinity;
+    const logBytes = node.log.bytesAfter(0);
+    void freeBytes()
+      .then(
+        free => (this.#spaceBytes = free + Math.min(logBytes, node.log.bytesAfter(0))),
+        // The previous value stays. The log reports a failing disk.
+        () => {},
+      )
+      .then(() => (this.#nextMeasureMs = clock.monotonicMs() + MEASURE_MS));
+  }
+
+  get #limitBytes(): number {
+    return Math.max(MIN_BYTES, Math.min(MAX_BYTES, this.#spaceBytes - RESERVE_BYTES));
+  }
+}

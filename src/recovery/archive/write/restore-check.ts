@@ -1,0 +1,217 @@
+/**
+ * Checks regularly that a restore would reach the last archived entry, and repairs the archive if it would not. A
+ * successful write proves nothing about the objects before it: they may have been removed, unmounted or replaced with
+ * an older copy.
+ *
+ * A check lists what a restore lists: the newest base snapshot and the log after it. Its cost therefore does not depend
+ * on the length of the history. Damage inside an object is left to verification (`upkeep/proofs.ts`).
+ */
+
+import type { Timer } from '../../../base/host/types.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import type { Index, Term } from '../../../core/raft/index.ts';
+import { BACKGROUND_REQUESTS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
+import { decodeSnapshotIndex } from '../format/snapshot.ts';
+import type { RunJob } from '../jobs.ts';
+import { basisOf, type Basis } from '../read/archived-log.ts';
+import { gapsIn, type Gap } from '../read/chain.ts';
+import { ArchiveReader, isDamage, isMissing } from '../read/reader.ts';
+import type { ChunkWriter } from './chunk-writer.ts';
+import { landmarkOf, relationByTerm, type Landmark } from './history-check.ts';
+
+const INTERVAL_MS = MINUTE_MS;
+/** Without new entries, a good result is renewed for up to this long without a request. */
+const IDLE_MS = 5 * MINUTE_MS;
+/** A result is valid for this long after its check or its last renewal. */
+const VALID_MS = 90_000;
+/** Objects must be missing for this long before a base snapshot replaces them, because a listing can lag. */
+const CONFIRM_MS = 10_000;
+const RETRY_MS = 2000;
+
+export interface RestoreCheckLinks {
+  readonly run: RunJob;
+  readonly isSnapshotWanted: () => boolean;
+  readonly wantSnapshot: (index: Index) => void;
+  /** Called when the writer must find the end of the archive again. */
+  readonly distrust: (suspect?: Landmark) => void;
+  /** Called when objects have disappeared. */
+  readonly onLoss: () => void;
+}
+
+export class RestoreCheck {
+  /** Entries that a restore needs and cannot get. If `first` is 1, the archive has no usable base snapshot. */
+  shortfall: Gap | undefined = undefined;
+  readonly #options: ArchiverOptions;
+  readonly #writer: ChunkWriter;
+  readonly #links: RestoreCheckLinks;
+  /** The term in which this node is on duty. */
+  #term: Term | undefined = undefined;
+  /** Changes whenever the result of a running check becomes outdated. */
+  #version = 0;
+  #checkedMs = -Infinity;
+  /** The last check, if it found nothing wrong. */
+  #passed: { readonly end: Index; readonly startMs: number } | undefined = undefined;
+  #failure: string | undefined = undefined;
+  /** Listings have shown the entries up to this one, so their absence is not caused by a lagging listing. */
+  #listed: Index = 0;
+  #suspected: { readonly first: Index; readonly sinceMs: number; isRewriteTried?: boolean } | undefined = undefined;
+  /** The path of the base that the current keys have decrypted. */
+  #decrypted: string | undefined = undefined;
+  #timer: Timer | undefined = undefined;
+  #isRunning = false;
+  #pauseMs = 0;
+
+  constructor(options: ArchiverOptions, writer: ChunkWriter, links: RestoreCheckLinks) {
+    this.#options = options;
+    this.#writer = writer;
+    this.#links = links;
+  }
+
+  /** Returns why there is no valid result for this term, or undefined if there is one. */
+  doubtIn(term: Term): string | undefined {
+    const isValid = term === this.#term && this.#options.clock.monotonicMs() - this.#checkedMs <= VALID_MS;
+    return isValid ? undefined : (this.#failure ?? 'the check has not finished yet');
+  }
+
+  /** `term` is undefined if the node is not on duty. Results from another term are discarded. */
+  setTerm(term: Term | undefined): void {
+    if (term === this.#term) return;
+    [this.#term, this.#checkedMs, this.#listed] = [term, -Infinity, 0];
+    this.shortfall = this.#failure = this.#suspected = this.#decrypted = undefined;
+    this.#outdate();
+  }
+
+  /** Records that the writer had to skip entries. */
+  skipped(shortfall: Gap): void {
+    this.shortfall ??= shortfall;
+    this.#outdate();
+  }
+
+  /** Checks again now, because the archive has a new base snapshot or timeline. */
+  again(): void {
+    this.#suspected = undefined;
+    this.#outdate();
+    this.tick();
+  }
+
+  /** Starts a check unless one is scheduled or running. Must be called whenever the writer has caught up. */
+  tick(): void {
+    const writer = this.#writer;
+    if (this.#term === undefined || this.#timer !== undefined || this.#isRunning) return;
+    if (!writer.isStale && writer.isOnTimeline) void this.#run();
+  }
+
+  #outdate(): void {
+    this.#version++;
+    this.#passed = undefined;
+    this.#timer?.cancel();
+    this.#timer = undefined;
+  }
+
+  async #run(): Promise<void> {
+    const { clock } = this.#options;
+    const [version, startMs, end] = [this.#version, clock.monotonicMs(), this.#writer.end!];
+    if (end === this.#passed?.end && startMs - this.#passed.startMs < IDLE_MS) {
+      this.#checkedMs = startMs;
+      return this.#schedule(INTERVAL_MS);
+    }
+    [this.#isRunning, this.#passed] = [true, undefined];
+    let delayMs = 0;
+    try {
+      const basis = await this.#usableBasis();
+      if (version === this.#version) delayMs = this.#judge(basis, end, startMs);
+      [this.#failure, this.#pauseMs] = [undefined, 0];
+    } catch (error) {
+      this.#failure = messageOf(error);
+      delayMs = this.#pauseMs = Math.min(INTERVAL_MS, this.#pauseMs + RETRY_MS);
+    }
+    this.#isRunning = false;
+    if (this.#term !== undefined) this.#schedule(version === this.#version ? delayMs : 0);
+  }
+
+  #schedule(delayMs: number): void {
+    this.#timer = this.#options.clock.setTimer(delayMs, () => {
+      this.#timer = undefined;
+      this.tick();
+    });
+  }
+
+  /** Returns what a restore of the newest entry would read, without the objects that it could not use. */
+  async #usableBasis(): Promise<Basis> {
+    const { objects, clock, node } = this.#options;
+    const { timeline, timelines } = this.#writer;
+    // The first two also write back the keys and the timeline records if they are missing.
+    const [{ all: keys }, , later] = await Promise.all([
+      this.#writer.keys(true),
+      Promise.all(timelines.slice(1).map(each => each.ensureRecord())),
+      timeline.later(),
+    ]);
+    const reader = new ArchiveReader({ objects, clock, keys, run: this.#links.run, parallel: BACKGROUND_REQUESTS });
+    const basis = await basisOf(reader, timeline, Infinity);
+    const { snapshot, chain } = basis;
+    const landmarks = chain.map(({ object }) => landmarkOf(object));
+    if (snapshot !== undefined) landmarks.push({ last: snapshot.index, term: snapshot.term });
+    // A deputy may not have applied what another node has archived.
+    const isForeign = (landmark: Landmark): boolean =>
+      (node.isLeading || landmark.last <= node.appliedIndex) && relationByTerm(node, landmark) !== 'own';
+    const foreign = landmarks.find(isForeign);
+    if (later.length > 0 || foreign !== undefined) {
+      this.#checkedMs = -Infinity;
+      this.#links.distrust(foreign);
+      throw new DqliteError('CONFIGURATION', `${objects.name} ends with a different history of this cluster`);
+    }
+    if (!(await this.#isBaseUsable(reader, basis))) return { snapshot: undefined, chain: [] };
+    return { snapshot, chain: chain.filter(({ object }) => object.size > 0) };
+  }
+
+  /** Decrypts one object of each new base. If the key was lost, the node has created another, and no name shows that. */
+  async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: Basis): Promise<boolean> {
+    const { indexPath, parts = [] } = snapshot ?? {};
+    const path = snapshot?.path ?? chain[0]?.object.path;
+    if (parts.some(({ size }) => size === 0)) return false;
+    if (path === this.#decrypted || path === undefined) {
+      return indexPath === undefined || (await reader.objects.read(indexPath, { offset: 0, size: 1 }))?.length === 1;
+    }
+    try {
+      if (snapshot === undefined) await reader.moments(chain[0]!.object);
+      else if (indexPath === undefined) await reader.decoded(parts.at(-1)!.path, undefined, () => {});
+      else await reader.decoded(indexPath, undefined, decodeSnapshotIndex);
+    } catch (error) {
+      // A merge may have replaced the object since it was listed. The next listing shows whether it is really missing.
+      if (isMissing(error)) throw error;
+      if (isDamage(error) || (error instanceof DqliteError && error.code === 'CONFIGURATION')) return false;
+      throw error;
+    }
+    this.#decrypted = path;
+    return true;
+  }
+
+  /** `end`: the last archived entry when the check began. Returns the time until the next check. */
+  #judge({ snapshot, chain }: Basis, end: Index, startMs: number): number {
+    const { node, logger } = this.#options;
+    const base = snapshot?.index ?? 0;
+    const last = Math.max(end, chain.at(-1)?.last ?? base);
+    const [gap] = gapsIn(chain, base + 1, last);
+    if (gap === undefined) {
+      [this.#checkedMs, this.#listed, this.#suspected, this.shortfall] = [startMs, last, undefined, undefined];
+      this.#passed = { end, startMs };
+      return INTERVAL_MS;
+    }
+    if (this.#suspected?.first !== gap.first) this.#suspected = { first: gap.first, sinceMs: startMs };
+    const isConfirmed = startMs - this.#suspected.sinceMs >= CONFIRM_MS;
+    const isLoss = gap.first <= this.#listed;
+    // The previous result stays valid for a while, so a listing that merely lags causes no report.
+    if (!isConfirmed && !isLoss && this.#listed > 0 && this.shortfall === undefined) return CONFIRM_MS;
+    if (isLoss && this.shortfall === undefined) {
+      logger.error(gap, 'objects have disappeared from the archive: repairing it');
+      this.#links.onLoss();
+    }
+    [this.#checkedMs, this.shortfall] = [startMs, gap];
+    if (this.#links.isSnapshotWanted()) return INTERVAL_MS;
+    // The writer gets the first chance, because rewriting entries from the log is cheaper than a base snapshot.
+    this.#links.distrust();
+    if (isConfirmed && this.#suspected.isRewriteTried) this.#links.wantSnapshot(node.appliedIndex);
+    this.#suspected.isRewriteTried = true;
+    return CONFIRM_MS;
+  }
+}

@@ -1,0 +1,76 @@
+/** When entries were seen committed. */
+
+import type { Index } from '../../../core/raft/index.ts';
+import type { Moment } from '../format/chunk.ts';
+
+/** Limits the number of unarchived commit times in memory. Beyond this limit, their resolution is reduced. */
+const MAX_MOMENTS = 100_000;
+
+export class Stamps {
+  #moments: Moment[] = [];
+  /** The newest entry that was seen committed. */
+  #last: Index;
+  /**
+   * Entries committed within the same interval all get the latest of their commit times. A restore can therefore omit a
+   * commit made just before the restore point, but never includes a later one.
+   */
+  #intervalMs = 1;
+
+  /** `known`: the end of the log when this node started. Nobody knows when these entries were committed. */
+  constructor(known: Index) {
+    this.#last = known;
+  }
+
+  /** Must be called whenever entries were committed. */
+  note(index: Index, wallMs: number): void {
+    if (index <= this.#last) return;
+    this.#append({ index: this.#last + 1, ms: Math.floor(wallMs) });
+    this.#last = index;
+    while (this.#moments.length > MAX_MOMENTS) {
+      this.#intervalMs *= 2;
+      for (const moment of this.#moments.splice(0)) this.#append(moment);
+    }
+  }
+
+  #append(moment: Moment): void {
+    const newest = this.#moments.at(-1);
+    const intervalMs = this.#intervalMs;
+    if (newest === undefined || Math.floor(newest.ms / intervalMs) !== Math.floor(moment.ms / intervalMs)) {
+      this.#moments.push(moment);
+    } else if (moment.ms > newest.ms) {
+      this.#moments[this.#moments.length - 1] = { index: newest.index, ms: moment.ms };
+    }
+  }
+
+  /** The first entry whose time is known. */
+  get first(): Index {
+    return this.#moments[0]?.index ?? this.#last + 1;
+  }
+
+  /** The commit time of the entry at `first`, if it has been committed. */
+  get firstMs(): number | undefined {
+    return this.#moments[0]?.ms;
+  }
+
+  /** Returns the moments of the entries from `first` to `last`. All of them must have been seen. */
+  between(first: Index, last: Index): Moment[] {
+    const before = this.#moments.findLastIndex(({ index }) => index <= first);
+    return this.#moments
+      .slice(Math.max(before, 0))
+      .filter(({ index }) => index <= last)
+      .map(({ index, ms }) => ({ index: Math.max(index, first), ms }));
+  }
+
+  /** Returns the last entry that was committed by a time; 0 if there is none that is remembered. */
+  lastBy(wallMs: number): Index {
+    const next = this.#moments.findIndex(({ ms }) => ms > wallMs);
+    return next === -1 ? this.#last : this.#moments[next]!.index - 1;
+  }
+
+  /** Forgets the entries up to `index`, which are archived. */
+  forget(index: Index): void {
+    const kept = this.#moments.findLastIndex(moment => moment.index <= index);
+    if (kept > 0) this.#moments = this.#moments.slice(kept);
+    if (this.#moments.length < MAX_MOMENTS / 4) this.#intervalMs = 1;
+  }
+}

@@ -1,0 +1,61 @@
+/** Converts the directory of a stopped node from the page file back to C dqlite's snapshot format. */
+
+import { silentLogger, type Host } from '../../base/host/index.ts';
+import { bytesText } from '../../base/lib/bytes-text.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { checkOnly, isDirectoryFile, Log, UNFINISHED, type Restore } from '../../core/log/index.ts';
+
+/** The free space that the snapshot's framing and the next log segment need. */
+const SPARE_RATIO = 1.001;
+const SPARE_BYTES = 16 * 2 ** 20;
+
+type OnProgress = (done: number, total: number) => void;
+
+/**
+ * Resolves with whether the directory had a root file. The directory is valid at every point, and another call finishes
+ * an interrupted one. Rejects with DqliteError CONFIGURATION, LOCKED, DAMAGED or IO, or with `FileError`.
+ */
+export async function convert(host: Host, directory: string, onProgress: OnProgress = () => {}): Promise<boolean> {
+  const names = await host.files.list(directory);
+  if (names.includes(UNFINISHED) || !names.some(isDirectoryFile)) {
+    const what = names.includes(UNFINISHED) ? 'an incomplete restore' : 'no Raft log';
+    throw new DqliteError('CONFIGURATION', `${directory} contains ${what}: there is nothing to convert`, {
+      hint: 'specify the data directory of a stopped node',
+    });
+  }
+  try {
+    return await convertNewest(host, directory, undefined, onProgress);
+  } catch (error) {
+    if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
+    // Verifying the snapshots first makes the log fall back to an older one, if that loses nothing.
+    await convertNewest(host, directory, checkOnly, onProgress);
+    return true;
+  }
+}
+
+async function convertNewest(
+  host: Host,
+  directory: string,
+  restore: Restore | undefined,
+  onProgress: OnProgress,
+): Promise<boolean> {
+  const log = await Log.open({ ...host, directory, logger: silentLogger, restore });
+  try {
+    return await log.convertSnapshot(async (done, total) => {
+      if (done === 0) await checkSpace(host, directory, total);
+      onProgress(done, total);
+    });
+  } finally {
+    await log.close();
+  }
+}
+
+async function checkSpace({ files }: Host, directory: string, snapshotBytes: number): Promise<void> {
+  const needed = Math.ceil(snapshotBytes * SPARE_RATIO + SPARE_BYTES);
+  const free = (await files.freeBytes?.(directory)) ?? Infinity;
+  if (free >= needed) return;
+  const reason = `the new snapshot needs ${bytesText(needed)} of free disk space, but ${bytesText(free)} are free`;
+  throw new DqliteError('IO', `${directory} cannot be converted: ${reason}`, {
+    hint: 'free some space, or copy the directory to a larger disk and convert it there',
+  });
+}

@@ -1,0 +1,87 @@
+/** Leaves the other databases out of a log, so that replaying it needs no space for them. */
+
+import { DecodeError, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { bytesKey } from '../../core/engine/index.ts';
+import type { LogContent, Snapshot } from '../../core/log/index.ts';
+import { sizeField } from '../../core/pages/index.ts';
+import { decodeCommand, isFork, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
+import type { Entry, Index } from '../../core/raft/index.ts';
+
+const READ_BYTES = 4 * 1024 * 1024;
+
+export class OneDatabase implements LogContent {
+  readonly snapshot: Snapshot | undefined;
+  readonly lastIndex: Index;
+  /** The names of the other databases that were read so far, unless they were deleted. */
+  readonly others: Set<string> = new Set();
+  readonly #log: LogContent;
+  readonly #key: string;
+  /** The database, and those that it was forked from. */
+  readonly #needed: ReadonlySet<string>;
+
+  static async of(log: LogContent, database: string): Promise<OneDatabase> {
+    const forks: (readonly [target: string, source: string])[] = [];
+    for (let index = (log.snapshot?.index ?? 0) + 1; index <= log.lastIndex;) {
+      for (const entry of await log.readEntries(index, log.lastIndex, READ_BYTES)) {
+        const fork = isFork(entry.data) ? framesOf(entry) : undefined;
+        if (fork !== undefined) forks.push([bytesKey(fork.name), bytesKey(fork.source!)]);
+        index++;
+      }
+    }
+    const key = bytesKey(encodeUtf8(database));
+    const needed = new Set([key]);
+    // The iteration includes the sources that it adds.
+    for (const known of needed) for (const [target, source] of forks) if (target === known) needed.add(source);
+    return new OneDatabase(log, key, needed);
+  }
+
+  private constructor(log: LogContent, key: string, needed: ReadonlySet<string>) {
+    this.snapshot = log.snapshot;
+    this.lastIndex = log.lastIndex;
+    this.#log = log;
+    this.#key = key;
+    this.#needed = needed;
+  }
+
+  readSnapshot(sink: SnapshotSink): Promise<void> {
+    let current: SnapshotSink | undefined;
+    return this.#log.readSnapshot({
+      beginDatabase: (name, pages) => {
+        current = this.#needed.has(bytesKey(name)) ? sink : undefined;
+        if (bytesKey(name) !== this.#key) this.others.add(decodeUtf8(name));
+        current?.beginDatabase(name, pages);
+      },
+      page: (page, bytes) => current?.page(page, bytes),
+      endDatabase: pages => current?.endDatabase(pages),
+    });
+  }
+
+  /** Returns barriers in place of the entries that the database does not depend on. */
+  async readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+    const entries = await this.#log.readEntries(first, last, maxBytes);
+    return entries.map(entry => (this.#isOther(entry) ? { ...entry, type: 'barrier' } : entry));
+  }
+
+  bytesAfter(index: Index): number {
+    return this.#log.bytesAfter(index);
+  }
+
+  #isOther(entry: Entry): boolean {
+    const command = framesOf(entry);
+    if (command === undefined || bytesKey(command.name) === this.#key) return false;
+    const isDeletion = command.count === 1 && command.pageNumber(0) === 1 && sizeField(command.pageData(0)) === 0;
+    this.others[isDeletion ? 'delete' : 'add'](decodeUtf8(command.name));
+    return !this.#needed.has(bytesKey(command.name));
+  }
+}
+
+function framesOf({ type, data }: Entry): FramesCommand | undefined {
+  try {
+    const command = type === 'command' ? decodeCommand(data) : undefined;
+    return command?.kind === 'frames' ? command : undefined;
+  } catch (error) {
+    // The replay reports this entry.
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * Reconfigures a cluster that has lost its quorum, in the directory of a stopped node (raft and disk spec section
+ * 6.14). It appends one entry that lists the remaining members, in a separate closed segment.
+ */
+
+import { silentLogger, type Host } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Log, ReadOnlyLog } from '../../core/log/index.ts';
+import { encodeConfiguration, type Configuration } from '../../core/raft/index.ts';
+
+/** C dqlite always writes this term. All nodes must write the same one. */
+const RECOVERY_TERM = 1;
+
+export interface Recoverable {
+  readonly term: number;
+  readonly lastIndex: number;
+  /** The term of the last entry. */
+  readonly lastTerm: number;
+  /** The members in the directory's current configuration. */
+  readonly configuration: Configuration;
+}
+
+/**
+ * Returns the current log position and membership, without changing anything. Rejects with DqliteError DAMAGED or
+ * CONFIGURATION, or with `FileError`.
+ */
+export async function inspectRecoverable(host: Host, directory: string): Promise<Recoverable> {
+  const log = await ReadOnlyLog.open({ ...host, directory, logger: silentLogger });
+  try {
+    const { term, lastIndex } = log;
+    const { lastTerm, configuration } = await log.end();
+    if (configuration !== undefined) return { term, lastIndex, lastTerm, configuration };
+  } finally {
+    await log.close();
+  }
+  throw new DqliteError('CONFIGURATION', `${directory} contains no Raft log: there is nothing to recover`, {
+    hint: 'specify the data directory of a former cluster member',
+  });
+}
+
+/**
+ * Appends the configuration, and resolves with its index once the entry is durable. Rejects with DqliteError LOCKED,
+ * DAMAGED or IO. A failure leaves only temporary files, which the next start removes.
+ */
+export async function recover(host: Host, directory: string, configuration: Configuration): Promise<number> {
+  const log = await Log.open({ ...host, directory, logger: silentLogger });
+  try {
+    await log.append([{ term: RECOVERY_TERM, type: 'change', data: encodeConfiguration(configuration) }]);
+    return log.lastIndex;
+  } finally {
+    // This also closes the segment and renames it.
+    await log.close();
+  }
+}

@@ -1,0 +1,134 @@
+/**
+ * Reads the intact data in a damaged directory: the newest readable snapshot and the entries after it,
+ * up to the first damaged or missing one. Damaged pages of a root file are read as zeros.
+ */
+
+import { parseFileName, type SnapshotSink } from '../../core/disk-format/index.ts';
+import type { Clock, Files, Logger } from '../../base/host/types.ts';
+import {
+  FrozenFiles,
+  isDirectoryFile,
+  readPastDamage,
+  rootsOf,
+  SegmentReader,
+  SnapshotStore,
+} from '../../core/log/index.ts';
+import type { DamagedPages, LogContent, SegmentIndex, Snapshot } from '../../core/log/index.ts';
+import type { Entry, Index } from '../../core/raft/index.ts';
+import {
+  surveySegments,
+  type SegmentReport,
+  type SnapshotReport,
+  type Survey,
+  type SurveyedSegment,
+} from './survey.ts';
+
+export class SalvagedLog implements LogContent {
+  readonly snapshot: Snapshot | undefined;
+  readonly lastIndex: Index;
+  /** The pages that `readSnapshot` has replaced by zeros. */
+  damagedPages: readonly DamagedPages[] = [];
+  readonly #frozen: FrozenFiles;
+  readonly #snapshots: SnapshotStore;
+  readonly #reader: SegmentReader;
+  readonly #segments: readonly SegmentIndex[];
+
+  private constructor(
+    frozen: FrozenFiles,
+    directory: string,
+    snapshots: SnapshotStore,
+    snapshot: Snapshot | undefined,
+    segments: readonly SegmentIndex[],
+  ) {
+    this.#frozen = frozen;
+    this.#snapshots = snapshots;
+    this.#reader = new SegmentReader(frozen, directory);
+    this.#segments = segments;
+    this.snapshot = snapshot;
+    this.lastIndex = Math.max(snapshot?.index ?? 0, segments.at(-1)?.lastIndex ?? 0);
+  }
+
+  /** `survey` must describe the same directory. No node may be using it. */
+  static async open(
+    { files, clock, logger }: { files: Files; clock: Clock; logger: Logger },
+    survey: Survey,
+  ): Promise<SalvagedLog> {
+    const { directory } = survey;
+    const frozen = await FrozenFiles.of(files, directory, isDirectoryFile);
+    const names = (await frozen.list(directory)).sort();
+    const surveyed = await surveySegments(frozen, directory, names, () => {});
+    const startingAt = (report: SnapshotReport | undefined): SalvagedLog => {
+      const snapshot = report && snapshotOf(report);
+      const store = new SnapshotStore(frozen, directory, clock, logger);
+      return new SalvagedLog(frozen, directory, store, snapshot, segmentsAfter(snapshot?.index ?? 0, surveyed));
+    };
+    const intact = startingAt(survey.snapshots.findLast(({ damage }) => damage === undefined));
+    const partial = startingAt(survey.snapshots.findLast(({ damagedPages }) => damagedPages !== undefined));
+    // Missing pages are accepted only in exchange for newer data.
+    return partial.lastIndex > intact.lastIndex ? partial : intact;
+  }
+
+  async readSnapshot(sink: SnapshotSink): Promise<void> {
+    const roots = await rootsOf(this.#frozen, this.snapshot!);
+    if (roots === undefined) return this.#snapshots.read(this.snapshot!, sink);
+    this.damagedPages = await readPastDamage(this.#frozen, this.snapshot!, roots, sink);
+  }
+
+  readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+    const segment = this.#segments.find(({ lastIndex }) => lastIndex >= first)!;
+    const wanted: { segment: SegmentIndex; index: Index }[] = [];
+    let bytes = 0;
+    for (let index = first; index <= Math.min(last, segment.lastIndex); index++) {
+      bytes += segment.locate(index).size;
+      if (wanted.length > 0 && bytes > maxBytes) break;
+      wanted.push({ segment, index });
+    }
+    return this.#reader.read(wanted);
+  }
+
+  bytesAfter(index: Index): number {
+    return this.#segments.reduce((sum, segment) => sum + segment.bytesFrom(index + 1), 0);
+  }
+
+  async close(): Promise<void> {
+    await this.#reader.close();
+    await this.#frozen.release();
+  }
+}
+
+/** Returns whether a segment ends with an invalid batch. */
+export function isBadEnd(end: SegmentReport['end']): boolean {
+  return end === 'truncated' || end === 'invalid' || end === 'malformed' || end === 'wrongFormat';
+}
+
+/** Returns the segments that continue a snapshot without a gap. */
+function segmentsAfter(snapshotIndex: Index, surveyed: readonly SurveyedSegment[]): SegmentIndex[] {
+  const segments: SegmentIndex[] = [];
+  let next = snapshotIndex + 1;
+  for (const { report, index } of surveyed) {
+    if (index.isEmpty && report.damage === undefined) continue;
+    if (report.firstIndex > next) break;
+    if (index.lastIndex >= next) {
+      segments.push(index);
+      next = index.lastIndex + 1;
+    }
+    // Entry indexes are unreliable after damage, unless it is in a closed segment that the snapshot covers.
+    const isCoveredBySnapshot = index.lastIndex < snapshotIndex;
+    if ((report.damage !== undefined || isBadEnd(report.end)) && !isCoveredBySnapshot) break;
+  }
+  return segments;
+}
+
+function snapshotOf(report: SnapshotReport): Snapshot | undefined {
+  if (report.configuration === undefined || report.configurationIndex === undefined) return undefined;
+  const name = parseFileName(report.file);
+  if (name?.kind !== 'snapshot') return undefined;
+  const { term, index, timestampMs } = name;
+  return {
+    term,
+    index,
+    timestampMs,
+    configuration: report.configuration,
+    configurationIndex: report.configurationIndex,
+  };
+}

@@ -1,0 +1,168 @@
+/** Lists the commits of some databases with their row counts, newest first. */
+
+import type { Archive, Change, Moment, RestorePoint, Selection, SpoolOptions, VersionStep } from '../archive/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { fold } from '../../base/sql/quote.ts';
+import { byPrimaryKey } from '../../core/row-diff/index.ts';
+import { shadowOwner, StepDiffer, tableOf } from './step-differ.ts';
+
+export interface TableCounts {
+  readonly table: string;
+  readonly inserted: number;
+  readonly updated: number;
+  readonly deleted: number;
+}
+
+export interface HistoryEntry extends Change {
+  /** The tables whose rows changed. */
+  readonly tables: readonly TableCounts[];
+  /** The tables that were created, dropped or altered. */
+  readonly schema: readonly string[];
+  /** The FTS5 and R-Tree tables that changed. Their rows are not counted. */
+  readonly virtualTables: readonly string[];
+}
+
+export interface HistoryFilter {
+  /** List only these tables, and only the entries that changed them. Names are case-insensitive. */
+  readonly tables?: readonly string[] | undefined;
+  /** List only the entries that changed at least this many rows. */
+  readonly minRows?: number | undefined;
+}
+
+/** Consecutive commits. `entries` are those that match, newest first. */
+export interface HistoryWindow {
+  readonly entries: readonly HistoryEntry[];
+  readonly oldest: Change;
+  readonly examined: number;
+  /** The tables of the filter that do not exist after the newest of these commits. */
+  readonly absentTables: readonly string[];
+  /** The commit before `oldest`, if it is large. A caller that has enough entries should stop here. */
+  readonly nextLarge?: Change | undefined;
+}
+
+/**
+ * Versions can only be computed forward, so the history is read in windows. Each needs a restore point of its own. The
+ * first is small to fill a screen quickly, and later ones grow to make up for that cost.
+ */
+const FIRST_COMMITS = 256;
+const MAX_COMMITS = 32_768;
+const GROWTH = 8;
+/** A window ends before a commit that would take it above this average, because nobody may ask for that commit. */
+const PAGES_PER_COMMIT = 16;
+/** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
+const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;
+/** Each written page is read from the log, fetched in its earlier version, and compared. */
+const STEPS_PER_PAGE = 3;
+const MAX_DIFFERS = 1000;
+
+export interface HistorySource<Databases extends Selection = string> {
+  readonly archive: Archive;
+  readonly database: Databases;
+  readonly spool: SpoolOptions;
+  /** Reports an estimate from 0 to 1 of how much of the current window is done. `largest` is its largest commit. */
+  readonly onProgress?: ((share: number, largest: Change) => void) | undefined;
+}
+
+/** Covers the commits from `since` up to `until`, both inclusive. Rejects with DqliteError. */
+export async function* historyOf(
+  source: HistorySource<Selection>,
+  { since, until }: { readonly since: Moment; readonly until: Moment },
+  filter: HistoryFilter,
+): AsyncGenerator<HistoryWindow> {
+  const { minRows = 0 } = filter;
+  tableFilter(filter.tables);
+  if (!Number.isSafeInteger(minRows) || minRows < 0) {
+    throw new DqliteError('USAGE', `"minRows" must be a whole number, not ${String(minRows)}`);
+  }
+  let [changes, pages, limit] = [[] as Change[], 0, FIRST_COMMITS];
+  let current: RestorePoint['timeline'] | undefined;
+  for await (const [timeline, change] of source.archive.locatedChangesUpTo(until, source.database)) {
+    if (since instanceof Date ? change.timeMs < since.getTime() : change.entry < (since ?? 0)) break;
+    const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
+    const isLarge = change.pages > LARGE_PAGES;
+    if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {
+      const window = await windowOf(source, current, changes, filter);
+      yield isLarge && window.examined === changes.length ? { ...window, nextLarge: change } : window;
+      // Retention has removed the state before these commits.
+      if (window.examined < changes.length) return;
+      [changes, pages, limit] = [[], 0, Math.min(MAX_COMMITS, limit * GROWTH)];
+    }
+    current = timeline;
+    changes.push(change);
+    pages += change.pages;
+  }
+  if (current !== undefined) yield windowOf(source, current, changes, filter);
+}
+
+/** Throws DqliteError USAGE. */
+export function tableFilter(tables: readonly string[] | undefined): (name: string) => boolean {
+  if (tables === undefined) return () => true;
+  if (!Array.isArray(tables) || tables.some(name => typeof name !== 'string')) {
+    throw new DqliteError('USAGE', '"tables" must be an array of table names');
+  }
+  const names = new Set(tables.map(fold));
+  return name => names.has(fold(name));
+}
+
+/** `changes` are newest first. */
+async function windowOf(
+  { archive, database, spool, onProgress }: HistorySource<Selection>,
+  timeline: RestorePoint['timeline'],
+  changes: readonly Change[],
+  { tables, minRows = 0 }: HistoryFilter,
+): Promise<HistoryWindow> {
+  const [oldest, byEntry] = [changes.at(-1)!, new Map(changes.map(change => [change.entry, change]))];
+  const [differs, isWanted] = [new Map<string, StepDiffer>(), tableFilter(tables)];
+  const entries: HistoryEntry[] = [];
+  let [examined, absentTables] = [0, [] as string[]];
+  const largest = changes.reduce((a, b) => (b.pages > a.pages ? b : a));
+  const total = STEPS_PER_PAGE * changes.reduce((sum, { pages }) => sum + pages, 0);
+  let done = 0;
+  const onPages = (count: number): void => onProgress?.(Math.min(1, (done += count) / total), largest);
+  const point = { timeline, lastIndex: oldest.entry - 1 };
+  for await (const step of archive.stepsIn(point, changes[0]!.entry, database, spool, onPages)) {
+    const page: VersionStep['after']['page'] = number => (onPages(1), step.after.page(number));
+    const differ = differs.get(step.database) ?? new StepDiffer();
+    // A differ holds a parsed schema, so keep only those of the databases that changed last.
+    differs.delete(step.database);
+    if (differs.set(step.database, differ).size > MAX_DIFFERS) differs.delete(differs.keys().next().value!);
+    const { names, ...summary } = await summaryOf(differ, { ...step, after: { ...step.after, page } }, isWanted);
+    const rows = summary.tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
+    const isRelevant = tables === undefined || Object.values(summary).some(({ length }) => length > 0);
+    if (isRelevant && rows >= minRows) entries.push({ ...byEntry.get(step.entry)!, ...summary });
+    examined++;
+    if (step.entry === changes[0]!.entry)
+      absentTables = tables?.filter(name => !names().some(tableFilter([name]))) ?? [];
+  }
+  return { entries: entries.reverse(), oldest, examined, absentTables };
+}
+
+const COUNTER = { insert: 'inserted', update: 'updated', delete: 'deleted' } as const;
+
+async function summaryOf(
+  differ: StepDiffer,
+  step: VersionStep,
+  isWanted: (name: string) => boolean,
+): Promise<Omit<HistoryEntry, keyof Change> & { names: () => string[] }> {
+  const diff = await differ.of(step);
+  const nameOf = (table: Parameters<typeof shadowOwner>[0]): string =>
+    table.kind === 'shadow' ? shadowOwner(table) : table.name;
+  const counts = new Map<string, { -readonly [Field in keyof TableCounts]: TableCounts[Field] }>();
+  const virtualTables = new Set<string>();
+  for await (const batch of diff.rows(table => table.kind !== 'internal' && isWanted(nameOf(table)))) {
+    if (tableOf(batch[0]!).kind === 'shadow') virtualTables.add(nameOf(tableOf(batch[0]!)));
+    else {
+      for (const { table, kind } of byPrimaryKey(batch)) {
+        if (!counts.has(table)) counts.set(table, { table, inserted: 0, updated: 0, deleted: 0 });
+        counts.get(table)![COUNTER[kind]]++;
+      }
+    }
+  }
+  const defined = diff.schema.map(name => diff.after.schema.tables.get(name) ?? diff.before.schema.tables.get(name)!);
+  return {
+    tables: [...counts.values()],
+    schema: [...new Set(defined.filter(({ kind }) => kind !== 'internal').map(nameOf))].filter(isWanted),
+    virtualTables: [...virtualTables],
+    names: () => [...diff.after.schema.tables.values()].map(nameOf),
+  };
+}

@@ -1,0 +1,121 @@
+/** Runs the row diff on versions whose pages may have to be fetched first. */
+
+import type { VersionPages, VersionPair } from '../archive/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { HEADER_SIZE, schemaCookie } from '../../core/pages/index.ts';
+import {
+  changedTables,
+  diffRows,
+  EMPTY,
+  MalformedPageError,
+  PageHints,
+  readSchema,
+  type RowChange,
+  type Table,
+  type Version,
+} from '../../core/row-diff/index.ts';
+
+export interface VersionDiff {
+  readonly before: Version;
+  readonly after: Version;
+  /** The tables that were created, dropped or altered. */
+  readonly schema: readonly string[];
+  /** Yields the changed rows in batches, each of one table. */
+  rows(tables?: (table: Table) => boolean): AsyncGenerator<RowChange[]>;
+}
+
+interface KnownSchema {
+  readonly schema: Version['schema'];
+  readonly firstPage: Uint8Array;
+  /** The other pages that hold it. */
+  readonly pages: readonly number[];
+}
+
+const BATCH_ROWS = 10_000;
+const BATCH_BYTES = 16 * 1024 * 1024;
+
+/** Compares consecutive versions of one database. Methods reject with DqliteError. */
+export class StepDiffer {
+  readonly #hints = new PageHints();
+  #known: KnownSchema | undefined = undefined;
+
+  /** `pair.before` must be the `after` of the previous call, if there was one. */
+  async of(pair: VersionPair): Promise<VersionDiff> {
+    const earlier = this.#known ?? (await schemaOf(pair.before, pair));
+    const isKept = earlier !== undefined && (await keepsSchema(pair, earlier));
+    const later = (this.#known = isKept ? earlier : await schemaOf(pair.after, pair));
+    const before = earlier === undefined ? EMPTY : { view: pair.before, schema: earlier.schema };
+    const after = later === undefined ? EMPTY : { view: pair.after, schema: later.schema };
+    return {
+      ...{ before, after, schema: isKept ? [] : changedTables(before.schema, after.schema) },
+      rows: tables =>
+        batchesOf(diffRows(before, after, pair.changed, { hints: this.#hints, ...(tables && { tables }) }), pair),
+    };
+  }
+}
+
+export const tableOf = ({ before, after }: RowChange): Table => (after ?? before)!.table;
+
+/** Returns the name of the virtual table that a shadow table belongs to. */
+export const shadowOwner = ({ name }: Table): string => name.slice(0, name.lastIndexOf('_'));
+
+async function firstPageOf(view: VersionPages): Promise<Uint8Array> {
+  if (view.page(1) === undefined) await view.fetch(1);
+  return view.page(1)!;
+}
+
+/** The cookie is not enough: a database that replaces another one can have the same. */
+async function keepsSchema({ after, changed }: VersionPair, { firstPage, pages }: KnownSchema): Promise<boolean> {
+  if (after.size === 0 || pages.some(page => changed.has(page))) return false;
+  if (!changed.has(1)) return true;
+  const now = await firstPageOf(after);
+  const isSameBody = Buffer.compare(now.subarray(HEADER_SIZE), firstPage.subarray(HEADER_SIZE)) === 0;
+  return isSameBody && schemaCookie(now) === schemaCookie(firstPage);
+}
+
+/** Returns undefined if the database does not exist. */
+async function schemaOf(view: VersionPages, pair: VersionPair): Promise<KnownSchema | undefined> {
+  if (view.size === 0) return undefined;
+  const pages = new Set<number>();
+  const reading = readSchema({ size: view.size, page: page => (pages.add(page), view.page(page)) });
+  for (;;) {
+    const { done, value } = advance(reading);
+    if (done === true)
+      return { schema: value, firstPage: await firstPageOf(view), pages: [...pages].filter(page => page > 1) };
+    await pair.fetch();
+  }
+}
+
+async function* batchesOf(
+  changes: Generator<RowChange | undefined, void>,
+  pair: VersionPair,
+): AsyncGenerator<RowChange[]> {
+  let [batch, bytes] = [[] as RowChange[], 0];
+  for (let next = advance(changes); next.done !== true; next = advance(changes)) {
+    const change = next.value;
+    if (change === undefined) {
+      await pair.fetch();
+      continue;
+    }
+    const isFull = batch.length >= BATCH_ROWS || bytes >= BATCH_BYTES;
+    if (isFull || (batch.length > 0 && tableOf(batch[0]!).name !== tableOf(change).name)) {
+      yield batch;
+      [batch, bytes] = [[], 0];
+    }
+    batch.push(change);
+    bytes += (change.before?.record.length ?? 0) + (change.after?.record.length ?? 0);
+  }
+  if (batch.length > 0) yield batch;
+}
+
+function advance<Item, Result>(generator: Generator<Item, Result>): IteratorResult<Item, Result> {
+  try {
+    return generator.next();
+  } catch (error) {
+    if (!(error instanceof MalformedPageError)) throw error;
+    throw new DqliteError('DAMAGED', `the rows of the database cannot be read: ${error.message}`, {
+      cause: error,
+      hint: 'run PRAGMA integrity_check on the database, and "dqlite-node verify" on the archive',
+    });
+  }
+}

@@ -1,0 +1,43 @@
+/** How long a historical query waits for the archive. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Moment } from '../archive/index.ts';
+import { Scheduler, SimulatedClock } from '../../base/simulation/index.ts';
+import { whenArchived } from './archive-wait.ts';
+
+type Report = (seconds: number) => { entry: number; lagMs: number };
+
+/** Returns the whole seconds that the wait takes. */
+async function secondsWaited(at: Moment | 'now', report: Report): Promise<number> {
+  const scheduler = new Scheduler();
+  const clock = new SimulatedClock(scheduler);
+  const startMs = clock.monotonicMs();
+  const seconds = (): number => (clock.monotonicMs() - startMs) / 1000;
+  const moment = at === 'now' ? new Date(clock.wallMs()) : at;
+  await scheduler.run(whenArchived(clock, moment, () => Promise.resolve({ archive: report(seconds()) })));
+  return Math.floor(seconds());
+}
+
+/** Archives one old entry per second, and has caught up after `total` seconds. */
+const backlog =
+  (total: number): Report =>
+  seconds => ({ entry: Math.floor(seconds), lagMs: seconds < total ? (seconds + 1) * 1000 : 0 });
+
+test('waits for an archive that is catching up, for at most 30 s', async () => {
+  assert.equal(await secondsWaited('now', backlog(12)), 12);
+  assert.equal(await secondsWaited(12, backlog(20)), 12);
+  assert.equal(await secondsWaited('now', backlog(100)), 30);
+});
+
+test('gives up after 5 s without progress', async () => {
+  const stuckAt =
+    (last: number): Report =>
+    seconds => ({ ...backlog(100)(seconds), entry: Math.min(last, Math.floor(seconds)) });
+  assert.equal(await secondsWaited('now', stuckAt(0)), 5);
+  assert.equal(await secondsWaited('now', stuckAt(7)), 12);
+});
+
+test('waits only 5 s for an entry that a busy cluster has not written', async () => {
+  assert.equal(await secondsWaited(1000, seconds => ({ entry: Math.floor(seconds), lagMs: 700 })), 5);
+});

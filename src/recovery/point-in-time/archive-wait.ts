@@ -1,0 +1,45 @@
+/** Waits until the archive of a running cluster has a restore point. */
+
+import type { Moment } from '../archive/index.ts';
+import type { ArchiveReport } from '../../client/cluster/index.ts';
+import { sleep, type Clock } from '../../base/host/index.ts';
+
+/** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
+export const ARCHIVED_MS = 5000;
+/** The limit for a lagging archive that makes progress, as it does after a VACUUM or an import. */
+const CATCH_UP_MS = 30_000;
+const POLL_MS = 200;
+
+interface Status {
+  readonly archive?: Pick<ArchiveReport, 'entry' | 'lagMs'> | undefined;
+}
+
+/** Returns the status once the restore point has been archived, or after a timeout. */
+export async function whenArchived<S extends Status>(
+  clock: Clock,
+  moment: Moment,
+  poll: () => Promise<S>,
+  onTimeout?: (entry: number | undefined) => void,
+): Promise<S> {
+  const isReached = (entry: number, lagMs: number): boolean =>
+    moment === undefined || (typeof moment === 'number' ? entry >= moment : clock.wallMs() - lagMs >= moment.getTime());
+  const startMs = clock.monotonicMs();
+  let [progressMs, previous] = [startMs, Infinity];
+  for (;;) {
+    const status = await poll();
+    if (status.archive === undefined) return status;
+    // A new archive has no entry yet.
+    const { entry, lagMs } = status.archive;
+    if (entry !== undefined && isReached(entry, lagMs)) return status;
+    const nowMs = clock.monotonicMs();
+    if (entry !== undefined && entry > previous) progressMs = nowMs;
+    previous = entry ?? previous;
+    // An archive that keeps up also advances, but need not ever reach an entry that does not exist.
+    const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVED_MS;
+    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVED_MS)) {
+      onTimeout?.(entry);
+      return status;
+    }
+    await sleep(clock, POLL_MS, true);
+  }
+}

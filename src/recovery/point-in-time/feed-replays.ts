@@ -1,0 +1,82 @@
+/** Computes the events of a change feed from the archive, on the thread of `past-program.ts` (`core/feed/replay.ts`). */
+
+import { StepDiffer } from '../index.ts';
+import type { Archive } from '../archive/index.ts';
+import {
+  MAX_REPLAYS,
+  partsOf,
+  TableFilter,
+  type ArchivedPart,
+  type ReplayBatch,
+  type ReplayEnd,
+} from '../../core/feed/index.ts';
+import { realClock } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import type { FeedTask } from '../../core/feed/index.ts';
+import { PageHints } from '../../core/row-diff/index.ts';
+import { spoolFor } from './history.ts';
+import { archiveOf, type PastOptions } from './locate.ts';
+
+const BATCH_BYTES = 256 * 1024;
+const BATCH_PARTS = 200;
+/** A slow replay returns what it has after this time, so that the node does not take it for a stalled one. */
+const BATCH_MS = 1000;
+
+export class FeedReplays {
+  /** By the id of the task, from the least recently used on. A replay that is missing starts again at its position. */
+  readonly #open = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
+
+  /** Rejects with DqliteError. */
+  async next(options: PastOptions, task: FeedTask): Promise<ReplayBatch> {
+    const replay = this.#open.get(task.id) ?? replayOf(options, task);
+    this.#open.delete(task.id);
+    const parts: ArchivedPart[] = [];
+    const endMs = realClock.monotonicMs() + BATCH_MS;
+    for (let bytes = 0; bytes < BATCH_BYTES && parts.length < BATCH_PARTS; bytes += parts.at(-1)!.bytes) {
+      const { done, value } = await replay.next();
+      if (done === true) return { parts, end: value };
+      parts.push(value);
+      if (realClock.monotonicMs() > endMs) break;
+    }
+    this.#open.set(task.id, replay);
+    for (const [id, oldest] of this.#open) {
+      if (this.#open.size <= MAX_REPLAYS) break;
+      this.#open.delete(id);
+      await oldest.return({ entry: 0, term: undefined });
+    }
+    return { parts };
+  }
+}
+
+const unusable = (reason: string): DqliteError => new DqliteError('CONFIGURATION', reason);
+
+/** Returns the entry up to which the replay is complete. */
+async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
+  const { database, after, term } = task;
+  let { inside } = task;
+  const { archive } = await archiveOf({ ...options, at: task.last });
+  const end = Math.min(task.last, (await archive.logsAt(undefined)).at(-1)!.lastIndex);
+  if (end <= after) throw unusable(`the archive ends at entry ${end}`);
+  if (term !== undefined && term !== ((await termAt(archive, inside?.to ?? after)) ?? term))
+    throw unusable('the position belongs to an earlier timeline');
+  const [differ, hints, filter] = [new StepDiffer(), new PageHints(), TableFilter.of(task.tables)];
+  for await (const step of archive.stepsAfter(after, database, spoolFor(options), end)) {
+    const { entry, changed } = step;
+    if (inside !== undefined && inside.to !== entry) break;
+    const { before, after: now } = await differ.of(step);
+    let number = 0;
+    for (const part of partsOf({ before, after: now, changed, filter, hints })) {
+      if (part === undefined) await step.fetch();
+      else if (number++ >= (inside?.parts ?? 0)) yield { ...part, entry, term: step.term, number: number - 1 };
+    }
+    if (number > (inside?.parts ?? 0)) inside = undefined;
+  }
+  if (inside !== undefined) throw unusable('the position is inside a step that the archive cannot reproduce');
+  return { entry: end, term: await termAt(archive, end) };
+}
+
+async function termAt(archive: Archive, index: number): Promise<number | undefined> {
+  const { chain, snapshot, reader } = (await archive.logsAt(index)).at(-1)!;
+  const slice = chain.at(-1);
+  return slice === undefined ? snapshot?.term : reader.termAt(slice.object, index);
+}

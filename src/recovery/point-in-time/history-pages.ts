@@ -1,0 +1,54 @@
+/** Pages of the history and of an entry's rows, as JSON for the HTTP API. */
+
+import { plainValue, type EntryRow, type HistoryEntry } from '../index.ts';
+import type { HistoryTask, RowsTask } from './past-question.ts';
+import { historyWindows, type PastEntry } from './history.ts';
+import type { PastOptions } from './locate.ts';
+
+/** A page ends after this many commits even if none has matched, so that no request reads the whole archive. */
+const MAX_EXAMINED = 15_000;
+/** A page of rows ends after about this much JSON. */
+const MAX_CHARACTERS = 8 * 1024 * 1024;
+
+export const entryJson = ({ entry, timeMs, ...rest }: HistoryEntry): object => ({
+  ...{ entry, at: new Date(timeMs).toISOString() },
+  ...rest,
+});
+
+export function rowJson({ table, kind, key, before, after }: EntryRow): object {
+  const plain = (values: EntryRow['before']): object | null =>
+    values === undefined ? null : Object.fromEntries(Object.entries(values).map(([name, v]) => [name, plainValue(v)]));
+  return { table, kind, key: plain(key), before: plain(before), after: plain(after) };
+}
+
+export async function historyPage(options: PastOptions, task: HistoryTask): Promise<string> {
+  const { database, before, since, limit } = task;
+  const filter = { ...task, since: typeof since === 'string' ? new Date(since) : since };
+  const found: HistoryEntry[] = [];
+  const page = (next: number | null): string => JSON.stringify({ entries: found.map(entryJson), next });
+  let examined = 0;
+  for await (const window of historyWindows({ ...options, at: before && before - 1 }, database, filter)) {
+    for (const entry of window.entries) {
+      // The entry numbers of an earlier timeline cannot address the next page.
+      if (found.length === limit) return page(entry.isAbandoned ? null : entry.entry + 1);
+      found.push(entry);
+    }
+    const isDone = found.length === limit && window.nextLarge !== undefined;
+    if (isDone || (examined += window.examined) >= MAX_EXAMINED)
+      return page(window.oldest.isAbandoned ? null : window.oldest.entry);
+  }
+  return page(null);
+}
+
+export async function rowsPage(entry: PastEntry, { tables, offset, limit }: RowsTask): Promise<string> {
+  const rows: string[] = [];
+  const page = (next: number | null): string => `{"entry":${entry.entry},"rows":[${rows.join(',')}],"next":${next}}`;
+  let [position, characters] = [0, 0];
+  for await (const row of entry.rows({ tables })) {
+    if (rows.length === limit || characters >= MAX_CHARACTERS) return page(position);
+    if (position++ < offset) continue;
+    rows.push(JSON.stringify(rowJson(row)));
+    characters += rows.at(-1)!.length;
+  }
+  return page(null);
+}

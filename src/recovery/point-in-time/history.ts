@@ -1,0 +1,115 @@
+/** The row-level history of a database, read from the archive. */
+
+import {
+  entryRows,
+  historyOf,
+  openStep,
+  previewRevert,
+  revert,
+  spoolOf,
+  type EntryRow,
+  type HistoryEntry,
+  type HistoryFilter,
+  type OpenedStep,
+  type RevertOptions,
+  type UndoPreview,
+  type UndoTarget,
+} from '../index.ts';
+import type { SpoolOptions } from '../archive/index.ts';
+import { nodeHost, temporaryDirectory } from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { nameMatcher, patternDefect } from '../../base/lib/name-pattern.ts';
+import { currentArchiveOf, momentOf, undoTarget, type PastOptions } from './locate.ts';
+
+/** A database name, or a pattern in which `*` matches any number of characters and `?` matches one. */
+export type HistoryDatabases = string | { readonly match: string };
+
+export interface HistoryOptions extends HistoryFilter {
+  /** The oldest entry to list: a time, a log index, or any string that `--at` accepts. Default: the oldest one. */
+  readonly since?: Date | number | string | undefined;
+}
+
+/**
+ * Yields the log entries that changed a database, with their tables and row counts, newest first, starting from `at`.
+ * With a pattern, each entry has its `database`, which may have been deleted since. Rejects with DqliteError.
+ */
+export async function* listHistory(
+  options: PastOptions,
+  database: HistoryDatabases,
+  filter: HistoryOptions = {},
+): AsyncGenerator<HistoryEntry> {
+  for await (const { entries } of historyWindows(options, database, filter)) yield* entries;
+}
+
+/** Like `listHistory`, for callers that show or limit how far the search has come. */
+export async function* historyWindows(
+  options: PastOptions,
+  databases: HistoryDatabases,
+  filter: HistoryOptions,
+  onProgress?: Parameters<typeof historyOf>[0]['onProgress'],
+): ReturnType<typeof historyOf> {
+  const defect = typeof databases === 'string' ? undefined : patternDefect(databases?.match);
+  if (defect !== undefined) throw new DqliteError('USAGE', defect);
+  const database = typeof databases === 'string' ? databases : nameMatcher(databases.match);
+  const range = { since: momentOf({ at: filter.since }, 'since'), until: momentOf(options) };
+  const { archive } = await currentArchiveOf(options);
+  yield* historyOf({ archive, database, spool: spoolFor(options), onProgress }, range, filter);
+}
+
+/** Opens one commit of a database. Rejects with DqliteError CONFIGURATION if that entry did not change the database. */
+export async function openEntry(options: Omit<PastOptions, 'at'>, database: string, entry: number): Promise<PastEntry> {
+  if (!Number.isSafeInteger(entry) || entry < 1) {
+    throw new DqliteError('USAGE', `"entry" must be a log entry number, not ${String(entry)}`);
+  }
+  const { access, archive } = await currentArchiveOf({ ...options, at: entry });
+  const spool = spoolFor(options);
+  const opened = await openStep({ archive, database, spool }, entry);
+  return new PastEntry(opened, () => undoTarget(access, { archive, point: opened.point, spool }, database));
+}
+
+export const spoolFor = ({ scratch }: PastOptions): SpoolOptions =>
+  spoolOf(nodeHost(), scratch ?? { directory: temporaryDirectory() });
+
+/** One commit of a database. Call `close` to free its memory and temporary files. */
+export class PastEntry implements AsyncDisposable {
+  /** The log index. Writes from several clients can share an entry. */
+  readonly entry: number;
+  /** The commit time, in milliseconds since the Unix epoch. */
+  readonly timeMs: number;
+  readonly #opened: OpenedStep;
+  readonly #target: () => UndoTarget;
+
+  /** Use `openEntry`. @internal */
+  constructor(opened: OpenedStep, target: () => UndoTarget) {
+    this.entry = opened.step.entry;
+    this.timeMs = opened.step.timeMs;
+    this.#opened = opened;
+    this.#target = target;
+  }
+
+  /** Yields the changed rows with their values before and after the commit. Rows of virtual tables are left out. */
+  rows({ tables }: { readonly tables?: readonly string[] | undefined } = {}): AsyncGenerator<EntryRow> {
+    return entryRows(this.#opened.step, tables);
+  }
+
+  /** Reports what `revert` would change, which rows are conflicts, and whether it would fail. Takes no write lock. */
+  async preview(options: RevertOptions = {}): Promise<UndoPreview> {
+    return previewRevert(this.#opened.step, this.#target(), options);
+  }
+
+  /**
+   * Reverts the rows of this commit in the running cluster, in one transaction (docs/operations/undo.md). A row that was
+   * changed since, or whose reversal would violate a constraint, stays as it is. Resolves with notes that name such rows.
+   */
+  async revert(options: RevertOptions = {}): Promise<readonly string[]> {
+    return revert(this.#opened.step, this.#target(), options);
+  }
+
+  close(): Promise<void> {
+    return this.#opened.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}

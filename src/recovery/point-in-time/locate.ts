@@ -1,0 +1,140 @@
+/** Finds the archive of a cluster, and waits until it has a restore point. */
+
+import { openArchive, type UndoTarget } from '../index.ts';
+import {
+  commandsOf,
+  effectOf,
+  openLastRewrite,
+  type Archive,
+  type Moment,
+  type PlaceOptions,
+  type RestorePoint,
+  type SpoolOptions,
+} from '../archive/index.ts';
+import { clusterStatus, type ClusterStatus } from '../../client/cluster/index.ts';
+import {
+  archiveSecrets,
+  fileText,
+  hostOfClient,
+  nodeHost,
+  parseRestorePoint,
+  timeText,
+  type Host,
+  type Protection,
+} from '../../base/host/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { ARCHIVED_MS, whenArchived } from './archive-wait.ts';
+
+/** An archive location and its credentials. */
+export interface PastPlace extends Omit<PlaceOptions, 'to'> {
+  /** Required if no server is running, or if this process reaches the archive under a different path or URL. */
+  readonly to?: string | undefined;
+}
+
+export interface PastOptions extends Protection {
+  /**
+   * The cluster's servers, as in `connect`. Without them, `archive` is required, and `undo` and `fork` are unavailable.
+   */
+  readonly servers?: readonly string[] | undefined;
+  /** The restore point: a time, a log index, or any string that `--at` accepts. Default: the newest archived entry. */
+  readonly at?: Date | number | string | undefined;
+  /** The archive location. Default: the one that the servers report, with S3 credentials from the environment. */
+  readonly archive?: string | PastPlace | undefined;
+  /** A prefix of the cluster id. Required if the location holds archives of several clusters. */
+  readonly cluster?: string | undefined;
+  /** Called while the restore point is opened, with the last entry read, the target entry, and the fraction done (0 to 1). */
+  readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
+  /** Called with the last archived entry if the archive has not reached the restore point in time. @internal */
+  readonly onLag?: ((entry: number | undefined) => void) | undefined;
+  /** Where a node keeps temporary files, and how much memory may replace them. @internal */
+  readonly scratch?: { readonly directory: string; readonly maxSpoolBytes: number } | undefined;
+}
+
+export interface Access {
+  readonly host: Host;
+  readonly servers: readonly string[];
+  /** The id under which the running cluster archives, if it has reported one. */
+  readonly cluster?: string | undefined;
+}
+
+export async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
+  const { servers, archive, secret, secretFile, tls } = options;
+  const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
+  const status = access && (await statusWith(momentOf(options), access, options.onLag));
+  const given = typeof archive === 'string' ? { to: archive } : archive;
+  const to = given?.to ?? status?.archive?.place;
+  if (to === undefined) {
+    throw new DqliteError('CONFIGURATION', 'the cluster has no archive, so point-in-time recovery is not available', {
+      hint: 'start its nodes with --archive, or specify an archive location',
+    });
+  }
+  const text = secretFile === undefined ? secret : fileText(secretFile);
+  const opened = await openArchive({
+    host: nodeHost(),
+    place: { ...given, to },
+    cluster: options.cluster ?? status?.cluster ?? status?.archive?.cluster,
+    restoredFrom: options.cluster === undefined ? status?.archive?.restoredFrom : undefined,
+    secrets: text === undefined ? [] : archiveSecrets(text, secretFile ?? 'the secret'),
+  });
+  return { access: access && { ...access, cluster: status?.cluster ?? status?.archive?.cluster }, archive: opened };
+}
+
+export function momentOf({ at }: PastOptions, name = 'at'): Moment {
+  if (typeof at === 'string') return parseRestorePoint(at, name, nodeHost().clock.wallMs());
+  const value = at instanceof Date ? at.getTime() : at;
+  if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
+  throw new DqliteError('USAGE', `"${name}" must be a Date or a log entry number, not ${String(at)}`);
+}
+
+/**
+ * Rejects a time that a lagging archive has not reached. It would resolve to the last archived entry, and an undo would
+ * then discard all later writes.
+ */
+export async function checkArchived(options: PastOptions): Promise<void> {
+  const [at, { servers, secret, secretFile, tls }] = [momentOf(options), options];
+  if (!(at instanceof Date) || servers === undefined) return;
+  const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+  const { entry, lagMs = 0 } = (await statusWith(at, { host, servers })).archive ?? {};
+  const end = new Date(host.clock.wallMs() - lagMs);
+  if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
+  throw new DqliteError(
+    'CONFIGURATION',
+    `${timeText(at)} is not in the archive yet: the archive ends at ${timeText(end)}`,
+    {
+      hint: `"dqlite-node status" shows why the archive is behind. The latest restore point is entry ${entry}`,
+    },
+  );
+}
+
+function statusWith(moment: Moment, { host, servers }: Access, onLag?: PastOptions['onLag']): Promise<ClusterStatus> {
+  return whenArchived(host.clock, moment, () => clusterStatus(host, servers), onLag);
+}
+
+/** Like `archiveOf`. Without a restore point, it waits until the latest change has been archived. */
+export function currentArchiveOf(options: PastOptions): ReturnType<typeof archiveOf> {
+  return archiveOf({ ...options, at: momentOf(options) ?? new Date(nodeHost().clock.wallMs()) });
+}
+
+export function runningCluster(access: Access | undefined): Access {
+  if (access !== undefined) return access;
+  throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
+}
+
+/** Returns a database of the running cluster, and the way from a restore point to its live state. */
+export function undoTarget(
+  access: Access | undefined,
+  { archive, point, spool }: { readonly archive: Archive; readonly point: RestorePoint; readonly spool: SpoolOptions },
+  database: string,
+): UndoTarget {
+  const { host, servers, cluster } = runningCluster(access);
+  const laterLog: UndoTarget['laterLog'] = async everyCommit => {
+    const log = cluster === archive.cluster ? await archive.laterLog(point, database) : undefined;
+    if (log === undefined) return undefined;
+    const end = { cluster: archive.cluster, index: log.last, term: log.term };
+    if (everyCommit) return { commands: commandsOf(log), end };
+    const rewrite = await openLastRewrite(archive, log, spool);
+    const commands = effectOf({ ...log, after: rewrite?.entry ?? log.after });
+    return { rewrite, commands, end };
+  };
+  return { host, servers, database, spool, laterLog };
+}

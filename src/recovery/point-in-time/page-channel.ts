@@ -1,0 +1,114 @@
+/**
+ * Carries pages from the thread that reads the archive to the threads that run historical queries. SQLite cannot wait
+ * for a promise, so a query thread posts a request and blocks until the reply is in their shared memory. A statement
+ * therefore runs once, however many pages it needs.
+ */
+
+import type { ArchivePageCache } from '../archive/index.ts';
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE, sizeField } from '../../core/pages/index.ts';
+import { SqliteError, type PageSource } from '../../core/sqlite/index.ts';
+
+export interface PageRequest {
+  readonly kind: 'pages';
+  /** The position of the database among those of the restore point, from 1 on. */
+  readonly database: number;
+  readonly page: number;
+  /** The reply also has the following pages up to this total, as far as they have been fetched. */
+  readonly maxPages: number;
+  readonly memory: SharedArrayBuffer;
+}
+
+/** The memory begins with a status: 0 while waiting, then the number of pages or the negated length of an error message. */
+const STATUS_BYTES = 8;
+const MAX_REPLY_PAGES = 64;
+/** Each query thread caches this many pages (16 MiB). */
+const CACHE_LINES = 4096;
+/** The shared cache starts over at this size, so that a long scan does not fill the disk. */
+const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
+
+/** Answers a request for pages of the database `key`. Never rejects. */
+export async function answerPages(cache: ArchivePageCache, key: string, request: PageRequest): Promise<void> {
+  const { page, maxPages, memory } = request;
+  const [status, reply] = [new Int32Array(memory, 0, 1), new Uint8Array(memory, STATUS_BYTES)];
+  try {
+    await cache.open([key]);
+    // Another request may trim the cache before this one continues.
+    while (!cache.has(key, page)) {
+      cache.trim(MAX_CACHE_BYTES);
+      await cache.fetchAround(key, page);
+    }
+    let count = 0;
+    while (count < maxPages && cache.read(key, page + count, pageIn(reply, count))) count++;
+    Atomics.store(status, 0, count);
+  } catch (error) {
+    const hint = error instanceof DqliteError && error.hint !== undefined ? ` (${error.hint})` : '';
+    const message = encodeUtf8(`the archive cannot be read: ${messageOf(error)}${hint}`).subarray(0, reply.length);
+    reply.set(message);
+    Atomics.store(status, 0, -message.length);
+  }
+  Atomics.notify(status, 0);
+}
+
+/** The side of a query thread. */
+export class PageChannel {
+  readonly #send: (request: PageRequest) => void;
+  readonly #aroundWait: (wait: () => void) => void;
+  readonly #memory = new SharedArrayBuffer(STATUS_BYTES + MAX_REPLY_PAGES * PAGE_SIZE);
+  /** A direct-mapped cache. Each line has the page that its tag names. */
+  readonly #lines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
+  readonly #tags = new Float64Array(CACHE_LINES);
+
+  /** `aroundWait` can measure the time for which the thread is blocked. */
+  constructor(send: (request: PageRequest) => void, aroundWait: (wait: () => void) => void = wait => wait()) {
+    this.#send = send;
+    this.#aroundWait = aroundWait;
+  }
+
+  /** Returns undefined for the number 0, which stands for a database that is not in the archive. */
+  readonly sourceOf = (database: number): PageSource | undefined => {
+    if (database === 0) return undefined;
+    let pageCount: number | undefined;
+    return {
+      pageCount: () => (pageCount ??= sizeField(this.#page(database, 1))),
+      page: page => this.#page(database, page),
+    };
+  };
+
+  #page(database: number, page: number): Uint8Array {
+    if (!this.#has(database, page)) this.#fetch(database, page);
+    return pageIn(this.#lines, lineOf(database, page));
+  }
+
+  #has(database: number, page: number): boolean {
+    return page > 0 && this.#tags[lineOf(database, page)] === tagOf(database, page);
+  }
+
+  #fetch(database: number, page: number): void {
+    const memory = this.#memory;
+    const [status, reply] = [new Int32Array(memory, 0, 1), new Uint8Array(memory, STATUS_BYTES)];
+    let maxPages = 1;
+    while (maxPages < MAX_REPLY_PAGES && this.#has(database, page - maxPages)) maxPages++;
+    Atomics.store(status, 0, 0);
+    this.#aroundWait(() => {
+      this.#send({ kind: 'pages', database, page, maxPages, memory });
+      // The notification of the previous reply may arrive only now.
+      while (Atomics.load(status, 0) === 0) Atomics.wait(status, 0, 0);
+    });
+    const count = Atomics.load(status, 0);
+    if (count < 0) throw new SqliteError(SQLITE_IOERR_READ, decodeUtf8(reply.slice(0, -count)));
+    for (let i = 0; i < count; i++) {
+      const line = lineOf(database, page + i);
+      this.#lines.set(pageIn(reply, i), line * PAGE_SIZE);
+      this.#tags[line] = tagOf(database, page + i);
+    }
+  }
+}
+
+const pageIn = (pages: Uint8Array, position: number): Uint8Array =>
+  pages.subarray(position * PAGE_SIZE, (position + 1) * PAGE_SIZE);
+/** The odd factor spreads the first pages of different databases over the cache. */
+const lineOf = (database: number, page: number): number => (page + 509 * database) % CACHE_LINES;
+const tagOf = (database: number, page: number): number => database * 2 ** 32 + page;

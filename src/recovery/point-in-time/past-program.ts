@@ -1,0 +1,108 @@
+/** The worker thread that holds a restore point and answers queries about it (`node/past-thread.ts`). */
+
+import { RemoteKeys, type KeysMessage, type ThreadMain } from '../../base/host/index.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import {
+  momentText,
+  type FromPast,
+  type PastMoment,
+  type PastTask,
+  type RevertTask,
+  type ToPast,
+} from './past-question.ts';
+import { firstRows } from '../index.ts';
+import { FeedReplays } from './feed-replays.ts';
+import { historyPage, rowsPage } from './history-pages.ts';
+import { openEntry, type PastEntry } from './history.ts';
+import type { PastOptions, PastPlace } from './locate.ts';
+import { listChanges, openPast, type Past } from './past.ts';
+
+/** The minimum interval between progress messages. */
+const PROGRESS_MS = 300;
+/** Enough to fill one page. */
+const MAX_CHANGES = 30;
+
+export const main: ThreadMain = (port, { clock }) => {
+  const post = (message: FromPast): void => port.post(message);
+  let toldMs = -Infinity;
+  const onProgress = (entry: number, last: number): void => {
+    const nowMs = clock.monotonicMs();
+    if (nowMs - toldMs < PROGRESS_MS) return;
+    toldMs = nowMs;
+    post({ entry, last });
+  };
+  let opened: Promise<Past> | undefined;
+  let restored: PastMoment | undefined;
+  // Each of these tasks opens restore points of its own. One at a time bounds their memory.
+  let queue: Promise<unknown> = Promise.resolve();
+  const inTurn = (work: () => Promise<string>): Promise<string> => {
+    const result = queue.then(work);
+    queue = result.catch(() => {});
+    return result;
+  };
+  const answer = async (task: PastTask, options: PastOptions): Promise<string> => {
+    const { database } = task;
+    if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
+    if (task.kind === 'history') return inTurn(() => historyPage(options, task));
+    if (task.kind === 'rows') return inTurn(() => withEntry(options, task, entry => rowsPage(entry, task)));
+    if (task.kind === 'revert') return inTurn(() => withEntry(options, task, entry => reverted(entry, task)));
+    opened ??= openPast({ ...options, onProgress });
+    const past = await opened;
+    restored = momentText(past.at);
+    const point = { entry: past.entry, ...(restored !== past.entry && { at: restored }) };
+    switch (task.kind) {
+      case 'read': {
+        const { host, servers } = past.access(database);
+        return JSON.stringify(await firstRows(host, servers, database, task.sql));
+      }
+      case 'compare': {
+        const changes = await past.changesSince(database);
+        const { differences, notes, refusal } = await past.preview(database, task);
+        return JSON.stringify({ ...point, changes, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+      }
+      case 'undo':
+        return JSON.stringify({ ...point, notes: await past.undo(database, task) });
+    }
+  };
+  const replays = new FeedReplays();
+  const keys = new RemoteKeys(request => port.post(request));
+  return received => {
+    const message = received as ToPast<Omit<PastOptions, 'archive'> & { readonly archive: PastPlace }> | KeysMessage;
+    if ('kind' in message) return keys.answered(message);
+    const { job, task, at, options, asksForKeys } = message;
+    const archive = asksForKeys ? { ...options.archive, keys: keys.source } : options.archive;
+    const complete = { ...options, archive, at: typeof at === 'string' ? new Date(at) : at };
+    const answered: Promise<FromPast> =
+      task.kind === 'feed'
+        ? replays.next(complete, task).then(batch => ({ job, batch }))
+        : answer(task, complete).then(json => ({ job, json, at: restored }));
+    answered.then(post, (error: unknown) =>
+      post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),
+    );
+  };
+};
+
+async function withEntry(
+  options: PastOptions,
+  { database, entry }: { readonly database: string; readonly entry: number },
+  use: (entry: PastEntry) => Promise<string>,
+): Promise<string> {
+  const opened = await openEntry(options, database, entry);
+  return use(opened).finally(() => opened.close());
+}
+
+async function reverted(opened: PastEntry, task: RevertTask): Promise<string> {
+  const { entry } = opened;
+  if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) });
+  const { differences, notes, refusal } = await opened.preview(task);
+  return JSON.stringify({ entry, tables: differences, ...(notes.length > 0 && { notes }), refusal });
+}
+
+async function latestChanges(options: PastOptions, database: string): Promise<object[]> {
+  const found: object[] = [];
+  for await (const { entry, timeMs, pages } of listChanges(options, database)) {
+    found.push({ entry, at: new Date(timeMs).toISOString(), pages });
+    if (found.length === MAX_CHANGES) break;
+  }
+  return found;
+}

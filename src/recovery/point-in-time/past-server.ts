@@ -1,0 +1,183 @@
+/**
+ * Serves the databases of a restore point to in-process clients, without a port. Queries run on another thread
+ * (`query-program.ts`), which starts with the first connection. This thread fetches the pages that they need.
+ */
+
+import { ArchivePageCache, type PageReader } from '../archive/index.ts';
+import {
+  ChannelNet,
+  LentStream,
+  streamPair,
+  withNet,
+  type ByteStream,
+  type Host,
+  type Thread,
+  type ThreadPort,
+  type Timer,
+} from '../../base/host/index.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { PAGE_SIZE } from '../../core/pages/index.ts';
+import type { PageSource } from '../../core/sqlite/index.ts';
+import { answerPages } from './page-channel.ts';
+import { ADDRESS, QueryEngine, type QuerySetup } from './query-engine.ts';
+import type { FromQueryThread, ToQueryThread } from './query-program.ts';
+
+const PROGRAM = { module: new URL('./query-program.js', import.meta.url).href };
+/** The longest delay of a timer. */
+const FOREVER_MS = 2 ** 31 - 1;
+
+interface Backend {
+  accept(stream: ByteStream): void;
+  close(): Promise<void>;
+}
+
+/** The first connection waits for the thread to start, which is slow on a busy machine. A failed start rejects it. */
+class UntimedNet extends ChannelNet {
+  override connect(address: string): ReturnType<ChannelNet['connect']> {
+    return super.connect(address, FOREVER_MS);
+  }
+}
+
+export class PastServer {
+  /** Clients connect to this server by using `host` and `servers`. */
+  readonly host: Host;
+  readonly servers: readonly string[] = [ADDRESS];
+  readonly #setup: QuerySetup;
+  readonly #directory: string;
+  readonly #cache: ArchivePageCache;
+  #backend: Promise<Backend> | undefined = undefined;
+  #isClosed = false;
+
+  /** Large sorts use temporary files in `directory`. */
+  constructor(host: Host, pages: PageReader, point: Omit<QuerySetup, 'keys'>, directory: string) {
+    this.#setup = { ...point, keys: pages.keys };
+    this.#directory = directory;
+    this.#cache = new ArchivePageCache(pages);
+    this.host = withNet(host, new UntimedNet(() => this.#dial(), host.clock));
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.#cache.close();
+    await (await this.#backend?.catch(() => undefined))?.close();
+  }
+
+  async #dial(): Promise<ByteStream> {
+    const backend = this.#isClosed ? undefined : await (this.#backend ??= this.#start());
+    if (backend === undefined || this.#isClosed) throw new DqliteError('CLOSED', 'the restore point is closed');
+    const [ours, theirs] = streamPair();
+    backend.accept(theirs);
+    return ours;
+  }
+
+  #start(): Promise<Backend> {
+    const forget = (): void => void (this.#backend = undefined);
+    try {
+      return new QueryThread(this.host, this.#cache, this.#setup, this.#directory, forget).ready;
+    } catch (error) {
+      // The process may not start threads, or its bundle has no file for them.
+      if (!(error instanceof DqliteError)) throw error;
+      const started = this.#startHere();
+      started.catch(forget);
+      return started;
+    }
+  }
+
+  /** This thread cannot block while it fetches, so it needs all pages before the first query. */
+  async #startHere(): Promise<Backend> {
+    const [cache, { keys }] = [this.#cache, this.#setup];
+    const sizes = await cache.open(keys);
+    for (const key of keys) await cache.fill(key);
+    const image = new Uint8Array(PAGE_SIZE);
+    const sourceOf = (number: number): PageSource | undefined => {
+      const page = (page: number): Uint8Array => {
+        cache.read(keys[number - 1]!, page, image);
+        return image;
+      };
+      return number === 0 ? undefined : { pageCount: () => sizes[number - 1]!, page };
+    };
+    return QueryEngine.start(this.host, this.#setup, sourceOf);
+  }
+}
+
+class QueryThread implements Backend {
+  readonly ready: Promise<Backend>;
+  readonly #host: Host;
+  readonly #thread: Thread;
+  readonly #ended: Promise<void>;
+  readonly #streams = new Map<number, LentStream>();
+  #lastStream = 0;
+  /** The number of messages about streams that the thread was sent, and whether it has finished the work for them. */
+  #messages = 0;
+  #isIdle = true;
+  /** A running request keeps the process alive, and so does a thread that is starting or stopping. An idle client does not. */
+  #keepAlive: Timer | undefined = undefined;
+  #state: 'starting' | 'running' | 'stopping' | 'ended' = 'starting';
+
+  /** Throws DqliteError if the thread cannot be started. */
+  constructor(host: Host, cache: ArchivePageCache, setup: QuerySetup, directory: string, onEnded: () => void) {
+    let started: (backend: Backend) => void, failed: (error: Error) => void, ended: () => void;
+    this.#host = host;
+    this.ready = new Promise((resolve, reject) => ([started, failed] = [resolve, reject]));
+    this.#ended = new Promise(resolve => (ended = resolve));
+    this.#thread = host.threads.start(PROGRAM, {
+      received: received => {
+        const message = received as FromQueryThread;
+        if (message.kind === 'pages') void answerPages(cache, setup.keys[message.database - 1]!, message);
+        else if (message.kind === 'idle') this.#setIdle(message.messages === this.#messages);
+        else if (message.kind !== 'ready') this.#streams.get(message.stream)?.received(message);
+        else {
+          this.#enter('running');
+          started(this);
+        }
+      },
+      ended: error => {
+        for (const stream of this.#streams.values()) stream.destroy();
+        this.#enter('ended');
+        const cause = error === undefined ? 'it was stopped' : messageOf(error);
+        failed(new DqliteError('CLOSED', `the worker thread for historical queries exited: ${cause}`));
+        onEnded();
+        ended();
+      },
+    });
+    this.#thread.post({ kind: 'begin', setup, directory } satisfies ToQueryThread);
+    this.#enter('starting');
+  }
+
+  accept(stream: ByteStream): void {
+    const id = ++this.#lastStream;
+    this.#port.post({ kind: 'connect', stream: id } satisfies ToQueryThread);
+    this.#streams.set(id, new LentStream(id, stream, this.#port, () => this.#streams.delete(id)));
+  }
+
+  readonly #port: ThreadPort = {
+    post: (...message) => {
+      this.#messages++;
+      this.#setIdle(false);
+      this.#thread.post(...message);
+    },
+  };
+
+  #setIdle(isIdle: boolean): void {
+    if (isIdle === this.#isIdle) return;
+    this.#isIdle = isIdle;
+    this.#updateKeepAlive();
+  }
+
+  close(): Promise<void> {
+    if (this.#state !== 'ended') this.#enter('stopping');
+    this.#thread.stop();
+    return this.#ended;
+  }
+
+  #enter(state: 'starting' | 'running' | 'stopping' | 'ended'): void {
+    this.#state = state;
+    this.#updateKeepAlive();
+  }
+
+  #updateKeepAlive(): void {
+    const isNeeded = this.#state === 'running' ? !this.#isIdle : this.#state !== 'ended';
+    this.#keepAlive?.cancel();
+    this.#keepAlive = isNeeded ? this.#host.clock.setTimer(FOREVER_MS, () => this.#updateKeepAlive(), true) : undefined;
+  }
+}

@@ -1,0 +1,264 @@
+/** All databases of a cluster as of a restore point. Their pages are read from the archive on demand. */
+
+import {
+  listClusters as clustersOf,
+  openPlace,
+  type AbandonedHistory,
+  type Archive,
+  type ArchivedCluster,
+  type Change,
+  type PlaceOptions,
+  type Span,
+} from '../archive/index.ts';
+import { Client, type ConnectOptions } from '../../client/index.ts';
+import { nodeHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
+import { momentText } from './past-question.ts';
+import { writeIdentity } from '../directory/restored-identity.ts';
+import {
+  databaseNames,
+  fork,
+  keyOf,
+  originOf,
+  previewUndo,
+  restore,
+  RestoredSource,
+  undo,
+  writeDatabase,
+  writeDatabases,
+  writeDirectory,
+  type Restored,
+  type SavedDatabase,
+  type SourceDatabase,
+  type TableDifference,
+  type UndoOptions,
+  type UndoPreview,
+  type UndoTarget,
+} from '../index.ts';
+import {
+  archiveOf,
+  checkArchived,
+  currentArchiveOf,
+  momentOf,
+  runningCluster,
+  undoTarget,
+  type Access,
+  type PastOptions,
+} from './locate.ts';
+import { PastServer } from './past-server.ts';
+
+/** The options of `connect` that `Past` does not supply itself. */
+export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
+
+const RESTORED_ID = 1n;
+
+/**
+ * Opens a restore point without affecting the cluster. Pages are read from the archive when they are needed, so the
+ * databases can be of any size. Rejects with DqliteError CONFIGURATION if the archive does not cover that point.
+ */
+export async function openPast(options: PastOptions): Promise<Past> {
+  await checkArchived(options);
+  const { onProgress, scratch = { directory: temporaryDirectory() } } = options;
+  const at = momentOf(options);
+  const { access, archive } = await archiveOf({ ...options, at });
+  const host = nodeHost();
+  const restored = await restore(host, archive, at, { ...scratch, onProgress });
+  try {
+    const { pages, point } = restored;
+    const name = at instanceof Date && !(await archive.isNumbered(point)) ? at : point.lastIndex;
+    const server = new PastServer(host, pages, { index: point.lastIndex, at: momentText(name) }, scratch.directory);
+    return new Past(restored, name, server, access, archive);
+  } catch (error) {
+    restored.pages.close();
+    throw error;
+  }
+}
+
+/** Lists the clusters archived in a location, most recently written first. No secret is required. */
+export async function listClusters(archive: string | PlaceOptions): Promise<ArchivedCluster[]> {
+  return clustersOf(await openPlace(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
+}
+
+/**
+ * Returns the available restore points: the cluster id, and the contiguous ranges of log entries with their times.
+ * `abandoned` is set if the cluster was ever reverted to an older copy of its data.
+ */
+export async function listMoments(
+  options: PastOptions,
+): Promise<{ cluster: string; spans: readonly Span[]; abandoned?: readonly AbandonedHistory[] }> {
+  const { archive } = await archiveOf(options);
+  const { spans, abandoned } = await archive.spans();
+  return { cluster: archive.cluster, spans, ...(abandoned.length > 0 && { abandoned }) };
+}
+
+/**
+ * Yields the log entries that changed a database, newest first, starting from `at`. To restore the state before a
+ * change, use its `entry` minus 1.
+ */
+export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
+  const { archive } = await currentArchiveOf(options);
+  yield* archive.changesUpTo(momentOf(options), database);
+}
+
+/** All databases of a cluster as of a restore point. Call `close` to free its threads and temporary files. */
+export class Past implements AsyncDisposable {
+  /** The index of the last log entry included. */
+  readonly entry: number;
+  /** The id of the cluster that committed that entry. It is an earlier cluster if there has been a restore since. */
+  readonly cluster: string;
+  /** The `at` value that reopens this state: `entry`, or the time if that index has since been reused. */
+  readonly at: number | Date;
+  /** Receives the progress of operations that read whole databases, from 0 to 1. @internal */
+  onProgress: (share: number) => void = () => {};
+  readonly #restored: Restored;
+  readonly #server: PastServer;
+  readonly #access: Access | undefined;
+  readonly #archive: Archive;
+  /** The database of the last undo, preview or fork. */
+  #last: { readonly source: RestoredSource; users: number } | undefined = undefined;
+
+  /** Use `openPast`. @internal */
+  constructor(restored: Restored, at: number | Date, server: PastServer, access: Access | undefined, archive: Archive) {
+    this.entry = restored.point.lastIndex;
+    this.cluster = restored.point.timeline.cluster;
+    this.at = at;
+    this.#restored = restored;
+    this.#server = server;
+    this.#access = access;
+    this.#archive = archive;
+  }
+
+  /** The names of the databases that existed at the restore point. */
+  get databases(): readonly string[] {
+    return databaseNames(this.#restored.pages);
+  }
+
+  /** Returns a client for historical queries. Writes fail with SQLITE_READONLY. Throws DqliteError CONFIGURATION. */
+  connect(database: string, options: PastClientOptions = {}): Client {
+    const { host, servers } = this.access(database);
+    return Client.create({ ...options, servers, database }, host);
+  }
+
+  /** Returns the host and addresses for connecting to a restored database. @internal */
+  access(database: string): Access {
+    // Connecting would create a database that does not exist.
+    keyOf(this.#restored.pages, database);
+    const { host, servers } = this.#server;
+    return { host, servers };
+  }
+
+  /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
+  async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
+    const target = this.#target(database);
+    return this.#withSource(database, restored => withOpened(restored, source => previewUndo(source, target, options)));
+  }
+
+  /** Returns the `differences` of `preview`. */
+  async compare(database: string, options: UndoOptions = {}): Promise<readonly TableDifference[]> {
+    return (await this.preview(database, options)).differences;
+  }
+
+  /**
+   * Returns the number of log entries that have changed a database since the restore point. Undoing the whole database
+   * reverts all of them. Writes from several clients can share an entry.
+   */
+  async changesSince(database: string): Promise<number> {
+    let count = 0;
+    for await (const _change of this.#archive.changesAfter(this.#restored.point, database)) count++;
+    return count;
+  }
+
+  /**
+   * Restores tables or a whole database in the running cluster, in one transaction (docs/operations/undo.md). Newer
+   * rows are deleted unless `missing` is set. Resolves with notes on what still differs. If the result would be
+   * inconsistent, it changes nothing and rejects with DqliteError CONFIGURATION.
+   */
+  async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
+    const target = this.#target(database);
+    return this.#withSource(database, async restored => {
+      // A whole database is uploaded.
+      if (options.tables === undefined) await restored.fill(this.onProgress);
+      return withOpened(restored, source => undo(source, target, options));
+    });
+  }
+
+  /** Copies a database to a new name in the running cluster. */
+  async fork(database: string, name: string): Promise<void> {
+    const target = { ...runningCluster(this.#access), database: name };
+    return this.#withSource(database, async restored => {
+      await restored.fill(this.onProgress);
+      await withOpened(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
+    });
+  }
+
+  /** Writes a database to a SQLite file. Overwrites an existing file only with `force`. */
+  save(
+    database: string,
+    file: string,
+    { force = false }: { readonly force?: boolean | undefined } = {},
+  ): Promise<void> {
+    return writeDatabase(nodeHost(), this.#restored.pages, database, file, { force, onProgress: this.onProgress });
+  }
+
+  /**
+   * Writes each database to its own SQLite file in a directory. A suffix is added if a name is not a valid file name or
+   * collides with another. Without `force`, nothing is written if any of the files exists.
+   */
+  saveAll(
+    directory: string,
+    { force = false }: { readonly force?: boolean | undefined } = {},
+  ): Promise<readonly SavedDatabase[]> {
+    return writeDatabases(nodeHost(), this.#restored.pages, directory, { force, onProgress: this.onProgress });
+  }
+
+  /** Writes a data directory with all databases. A node started on it at `address` bootstraps a new cluster. */
+  async saveDirectory(directory: string, address: string): Promise<void> {
+    parseAddress(address);
+    const host = nodeHost();
+    const self = { id: RESTORED_ID, address };
+    await writeDirectory(host, this.#restored, { directory, self, onProgress: this.onProgress }, () =>
+      writeIdentity(host, directory, self, originOf(this.#restored.point)),
+    );
+  }
+
+  /** Frees the threads, memory and temporary files. First close any clients returned by `connect`. */
+  close(): Promise<void> {
+    this.#restored.pages.close();
+    this.#last?.source.close();
+    return this.#server.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #target(database: string): UndoTarget {
+    const { point, pages } = this.#restored;
+    return undoTarget(this.#access, { archive: this.#archive, point, spool: pages.spool }, database);
+  }
+
+  /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */
+  async #withSource<T>(database: string, use: (source: RestoredSource) => Promise<T>): Promise<T> {
+    const { pages } = this.#restored;
+    const key = keyOf(pages, database);
+    if (this.#last?.source.key !== key) {
+      if (this.#last?.users === 0) this.#last.source.close();
+      this.#last = { source: new RestoredSource(pages, key), users: 0 };
+    }
+    const current = this.#last;
+    current.users++;
+    try {
+      return await use(current.source);
+    } finally {
+      if (--current.users === 0 && current !== this.#last) current.source.close();
+    }
+  }
+}
+
+async function withOpened<T>(restored: RestoredSource, use: (source: SourceDatabase) => Promise<T>): Promise<T> {
+  const source = await restored.open();
+  try {
+    return await use(source);
+  } finally {
+    source.close();
+  }
+}

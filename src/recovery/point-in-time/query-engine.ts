@@ -1,0 +1,181 @@
+/**
+ * Runs historical queries in an ordinary engine that behaves like a read-only leader, without a log or a port.
+ *
+ * The engine holds only a placeholder of one page for each database that a client has opened. The placeholder's schema
+ * cookie is the number of the database. The VFS of the engine and of its runners finds the real pages by that number.
+ */
+
+import { defaultEngineOptions, Engine, keyBytes, MEMBER, type Replicator } from '../../core/engine/index.ts';
+import {
+  ChannelNet,
+  silentLogger,
+  type ByteStream,
+  type Clock,
+  type Connection,
+  type Host,
+  type Threads,
+} from '../../base/host/index.ts';
+import { Writer } from '../../base/lib/bytes.ts';
+import type { PastMoment } from './past-question.ts';
+import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE, restate, setSchemaCookie } from '../../core/pages/index.ts';
+import type { Configuration } from '../../core/raft/index.ts';
+import { Acceptor, Gateway, RefusingHandler, type GatewayNode, type Successor } from '../../core/server/index.ts';
+import { SqliteError, type PageSource } from '../../core/sqlite/index.ts';
+
+export interface QuerySetup {
+  /** The index of the last entry of the restore point. */
+  readonly index: number;
+  /** See `Past.at`. */
+  readonly at: PastMoment;
+  /** The names of the databases, as byte strings. The first one has the number 1. */
+  readonly keys: readonly string[];
+}
+
+/** Returns undefined for the number 0. */
+type SourceOf = (database: number) => PageSource | undefined;
+
+/** A placeholder address that only the clients' host can resolve. */
+export const ADDRESS = '@past';
+const ID = 1n;
+const CONFIGURATION: Configuration = { servers: [{ id: ID, address: ADDRESS, role: 'voter' }] };
+
+const MAX_CONNECTIONS = 1000;
+const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
+const WRITER_BYTES = 64 * 1024;
+/** For statements that cannot move to a runner. Pages are slower than on a node, and no heartbeats are waiting. */
+const MAX_STEP_MS = 30_000;
+
+/** Acts as a single-node leader that never proposes anything. */
+const REPLICATOR: Replicator = {
+  canPropose: false,
+  propose: () => 0,
+  hasLease: () => true,
+  confirmLeadership: confirmed => confirmed(true),
+  confirmBeside: read => read(),
+  fail: error => {
+    throw error;
+  },
+};
+
+export class QueryEngine {
+  readonly #engine: Engine;
+  readonly #net: ChannelNet;
+  readonly #acceptor: Acceptor;
+
+  static async start({ clock, random, sameBytes }: Host, setup: QuerySetup, sourceOf: SourceOf): Promise<QueryEngine> {
+    const environment = {
+      wallMs: () => clock.wallMs(),
+      monotonicMs: () => clock.monotonicMs(),
+      fillRandom: (bytes: Uint8Array) => random.fill(bytes),
+      ...{ sameBytes, sourceOf },
+    };
+    const options = { ...defaultEngineOptions, maxStepMs: MAX_STEP_MS };
+    const started = new QueryEngine(await Engine.create(options, clock, environment, silentLogger), setup, sourceOf);
+    await started.#acceptor.listen(ADDRESS);
+    return started;
+  }
+
+  private constructor(engine: Engine, { index, at, keys }: QuerySetup, sourceOf: SourceOf) {
+    const { clock } = engine;
+    this.#engine = engine;
+    engine.start(REPLICATOR);
+    engine.startLeading();
+    const message = `a restore point (entry ${index}) is read-only: use "dqlite-node fork --at ${at}" to make a writable copy`;
+    engine.writeFailed(() => new SqliteError(SQLITE_READONLY, message));
+    const net = (this.#net = new ChannelNet(() => Promise.reject(new Error(message)), clock));
+    const node = { ...pastNode(engine, clock, index, message), archived: archivedDatabases(engine, keys, sourceOf) };
+    this.#acceptor = new Acceptor({
+      ...{ net, clock, maxConnections: MAX_CONNECTIONS },
+      ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
+      handler: (inbound, legacy) => new Gateway(inbound, node, legacy, { user: MEMBER, peer: ADDRESS }),
+      refuse: (inbound, reason) => new RefusingHandler(inbound, node, reason),
+      refusal: () => undefined,
+      complain: () => {},
+    });
+  }
+
+  /** Enables runners, whose VFS must know the same sources. Their large temporary files spill to `directory`. */
+  useThreads(threads: Threads, directory: string): void {
+    this.#engine.useThreads(threads, directory);
+  }
+
+  get isBusy(): boolean {
+    return this.#acceptor.isBusy;
+  }
+
+  accept(stream: ByteStream): void {
+    this.#net.accept(stream, new Uint8Array(), 'member');
+  }
+
+  async close(): Promise<void> {
+    await this.#acceptor.close();
+    this.#engine.close();
+  }
+}
+
+function archivedDatabases(
+  engine: Engine,
+  keys: readonly string[],
+  sourceOf: SourceOf,
+): NonNullable<GatewayNode['archived']> {
+  const numbers = new Map(keys.map((key, position) => [key, position + 1]));
+  const prepared = new Set<string>();
+  return {
+    prepare(key) {
+      const number = numbers.get(key);
+      if (number === undefined || prepared.has(key)) return;
+      // The rest of the header stays, because the engine checks the text encoding.
+      const placeholder = sourceOf(number)!.page(1).slice();
+      restate(placeholder, 1);
+      setSchemaCookie(placeholder, number);
+      const restorer = engine.restorer();
+      restorer.beginDatabase(keyBytes(key), 1);
+      restorer.page(1, placeholder);
+      restorer.endDatabase(1);
+      prepared.add(key);
+    },
+    image(key) {
+      const source = sourceOf(numbers.get(key) ?? 0);
+      if (source === undefined) return undefined;
+      const pageCount = source.pageCount();
+      return {
+        ...{ name: keyBytes(key), size: pageCount * PAGE_SIZE, release() {} },
+        *pages() {
+          for (let page = 1; page <= pageCount; page++) yield source.page(page);
+        },
+      };
+    },
+  };
+}
+
+/** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
+function pastNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
+  const refuse = (connection: Connection): Successor => {
+    connection.destroy();
+    return { received() {}, close() {} };
+  };
+  return {
+    ...{ id: ID, engine, clock, writer: new Writer(WRITER_BYTES) },
+    ...{ weight: 0n, failureDomain: 0n, doubleQuotedStrings: true },
+    leader: () => CONFIGURATION.servers[0],
+    configuration: () => CONFIGURATION,
+    commitIndex: () => index,
+    appliedIndex: () => index,
+    whenApplied: () => () => {},
+    getsData: () => true,
+    knowsThisLeader: () => true,
+    clusterId: () => undefined,
+    report: () => '{}',
+    change: (_change, finished) => finished('cannotChange'),
+    transfer: (_target, finished) => finished('noConnection'),
+    peerConnected: refuse,
+    httpConnected: refuse,
+    administered: () => {},
+    rightsObstacles: () => Promise.resolve([refusal]),
+    greeted: () => {},
+    readerCame: () => () => {},
+    found: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
+    prove: finished => finished(undefined, refusal),
+  };
+}

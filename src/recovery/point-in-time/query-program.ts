@@ -1,0 +1,100 @@
+/** The thread that serves the clients of a restore point (`past-server.ts`). It blocks while pages are fetched. */
+
+import { runnerMain } from '../../core/engine/index.ts';
+import {
+  BorrowedStream,
+  nodeHost,
+  type Clock,
+  type StreamMessage,
+  type ThreadMain,
+  type ThreadPort,
+  type Threads,
+  type Timer,
+} from '../../base/host/index.ts';
+import { PageChannel, type PageRequest } from './page-channel.ts';
+import { QueryEngine, type QuerySetup } from './query-engine.ts';
+
+export type ToQueryThread =
+  | { readonly kind: 'begin'; readonly setup: QuerySetup; readonly directory: string }
+  | { readonly kind: 'connect'; readonly stream: number }
+  | StreamMessage;
+
+export type FromQueryThread =
+  | { readonly kind: 'ready' }
+  /** No request is running, after this many messages about streams. */
+  | { readonly kind: 'idle'; readonly messages: number }
+  | PageRequest
+  | StreamMessage;
+
+const RUNNER = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
+
+/**
+ * Time limits count at most this much of each wait for pages. A slow archive thus fails no statement, but a read that
+ * waits often moves to a runner, where it can be interrupted and delays no other client.
+ */
+const COUNTED_WAIT_MS = 0.5;
+
+const IDLE_POLL_MS = 20;
+
+export const main: ThreadMain = port => {
+  const host = nodeHost();
+  let skippedMs = 0;
+  const clock: Clock = {
+    monotonicMs: () => host.clock.monotonicMs() - skippedMs,
+    wallMs: () => host.clock.wallMs(),
+    setTimer: (...timer) => host.clock.setTimer(...timer),
+    defer: callback => host.clock.defer(callback),
+  };
+  const channel = new PageChannel(
+    request => port.post(request),
+    wait => {
+      const startMs = host.clock.monotonicMs();
+      wait();
+      skippedMs += Math.max(0, host.clock.monotonicMs() - startMs - COUNTED_WAIT_MS);
+    },
+  );
+  const streams = new Map<number, BorrowedStream>();
+  let engine: QueryEngine;
+  let messages = 0;
+  let poll: Timer | undefined;
+  // Two polls in a row must find the engine idle, because responses are flushed in a later turn of the event loop.
+  const reportIdle = (idleAt: number | undefined): void => {
+    poll = host.clock.setTimer(IDLE_POLL_MS, () => {
+      if (engine.isBusy) return reportIdle(undefined);
+      if (idleAt !== messages) return reportIdle(messages);
+      poll = undefined;
+      port.post({ kind: 'idle', messages } satisfies FromQueryThread);
+    });
+  };
+  return received => {
+    const message = received as ToQueryThread;
+    if (message.kind !== 'begin') {
+      messages++;
+      if (poll === undefined) reportIdle(undefined);
+    }
+    if (message.kind === 'begin') {
+      // A rejection terminates the thread, and its parent reports the error.
+      void QueryEngine.start({ ...host, clock }, message.setup, channel.sourceOf).then(started => {
+        engine = started;
+        engine.useThreads(runnerThreads(host.threads, port), message.directory);
+        port.post({ kind: 'ready' } satisfies FromQueryThread);
+      });
+    } else if (message.kind === 'connect') {
+      const stream = new BorrowedStream(message.stream, 'this process', port, () => streams.delete(message.stream));
+      streams.set(message.stream, stream);
+      engine.accept(stream);
+    } else streams.get(message.stream)?.received(message);
+  };
+};
+
+/** Starts read runners that get their pages from the archive, and forwards their requests. */
+function runnerThreads(threads: Threads, parent: ThreadPort): Threads {
+  return {
+    start: (program, handlers) =>
+      threads.start(program.main === runnerMain ? RUNNER : program, {
+        received: message =>
+          (message as { kind: string }).kind === 'pages' ? parent.post(message) : handlers.received(message),
+        ended: error => handlers.ended(error),
+      }),
+  };
+}

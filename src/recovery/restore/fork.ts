@@ -1,0 +1,54 @@
+/** Copies a database to a new name in a running cluster, from its current state or from a restore point. */
+
+import { LeaderAccess, requestFork } from '../../client/internal.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { importDatabase } from '../transfer/import-database.ts';
+import { connectServer, type DatabaseAddress } from '../transfer/server.ts';
+import type { SourceDatabase } from '../transfer/source-database.ts';
+import { isSendable, upload } from '../transfer/upload.ts';
+
+/** How many attempts to make if the leader changes before it has proposed the fork. */
+const ATTEMPTS = 5;
+
+/** Rejects with DqliteError CONFIGURATION if the database has tables or views. */
+export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
+  const server = await connectServer(target);
+  try {
+    if ((await server.rows("SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1")).length === 0) return;
+    throw new DqliteError('CONFIGURATION', `${target.database}: the database is not empty`, {
+      hint: 'choose a new name for the copy',
+    });
+  } finally {
+    server.close();
+  }
+}
+
+/**
+ * Copies the current state of a database without moving its pages. Resolves with the index of the log entry, or with
+ * undefined if the cluster cannot do that.
+ */
+export async function forkInstantly(source: string, target: DatabaseAddress): Promise<number | undefined> {
+  const access = new LeaderAccess(target.host, target.servers);
+  for (let attempt = 1; ; attempt++) {
+    const connection = await access.connect();
+    try {
+      return await requestFork(connection, source, target.database);
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+      if (error.code === 'LEADERSHIP_LOST' || error.code === 'CONNECTION') {
+        const hint = `run the command again. If it reports that ${target.database} is not empty, the copy is complete`;
+        throw new DqliteError(error.code, error.message, { cause: error, hint, committed: 'unknown' });
+      }
+      if (error.code !== 'NOT_LEADER' || attempt === ATTEMPTS) throw error;
+    } finally {
+      connection.close();
+    }
+  }
+}
+
+export async function fork(source: SourceDatabase, sourceName: string, target: DatabaseAddress): Promise<void> {
+  await checkForkTarget(target);
+  // `importDatabase` would also count the rows, and reject modules that it does not know.
+  if (isSendable(source) && (await upload(target, { source, replaces: false }))) return;
+  await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
+}

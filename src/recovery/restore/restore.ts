@@ -1,0 +1,113 @@
+/** Opens the databases in a cluster's archive, as of a given log entry. */
+
+import {
+  Archive,
+  clustersIn,
+  listClusters,
+  openPlace,
+  PageReader,
+  type Moment,
+  type PlaceOptions,
+  type RestoredFrom,
+  type RestorePoint,
+  type SpoolOptions,
+} from '../archive/index.ts';
+import { bytesKey, keyBytes } from '../../core/engine/index.ts';
+import type { Host } from '../../base/host/index.ts';
+import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { clusterListText, shortId } from './cluster-list.ts';
+
+export interface ArchiveOptions {
+  readonly host: Host;
+  readonly place: PlaceOptions;
+  /** The cluster ID or a prefix of it. Required only if the location has archives of several clusters. */
+  readonly cluster: string | undefined;
+  /** See `archiveSecrets`. */
+  readonly secrets: readonly Uint8Array[];
+  /** Reported by the running cluster. If set, `cluster` is a full ID, and its archive may still be empty. */
+  readonly restoredFrom?: RestoredFrom | undefined;
+}
+
+/** Opens the archive of one cluster. Rejects with DqliteError. */
+export async function openArchive({ host, place, cluster, secrets, restoredFrom }: ArchiveOptions): Promise<Archive> {
+  const objects = await openPlace(host, place);
+  if (cluster !== undefined && restoredFrom !== undefined) {
+    return Archive.open(objects, cluster, secrets, host.clock, restoredFrom);
+  }
+  const found = (await clustersIn(objects)).filter(id => id.startsWith(cluster ?? ''));
+  const [id, other] = found;
+  if (id === undefined) {
+    throw new DqliteError(
+      'CONFIGURATION',
+      `${objects.name} has no archive${cluster === undefined ? '' : ` of ${cluster}`}`,
+    );
+  }
+  if (other !== undefined) {
+    const clusters = (await listClusters(objects)).filter(one => found.includes(one.cluster));
+    const message = `${objects.name} has archives of several clusters:\n${clusterListText(clusters)}`;
+    throw new DqliteError('CONFIGURATION', message, {
+      hint: `choose one with --cluster. For the most recent, use --cluster ${shortId(clusters[0]!.cluster)}`,
+    });
+  }
+  return Archive.open(objects, id, secrets, host.clock);
+}
+
+/** The databases as of a log entry. */
+export interface Restored {
+  readonly pages: PageReader;
+  readonly point: RestorePoint;
+}
+
+export interface RestoreOptions {
+  /** Where temporary files are created. */
+  readonly directory: string;
+  /** How much memory may replace a temporary file if the disk has no room. Default: no limit. */
+  readonly maxSpoolBytes?: number | undefined;
+  /** Reports on reading the archive's indexes, and its objects that have none. */
+  readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
+}
+
+/** Enough for two windows of a stream, so that a restore needs a temporary file only for scattered changes. */
+const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
+
+export function spoolOf(
+  { temporaryFile }: Host,
+  { directory, maxSpoolBytes = Infinity }: RestoreOptions,
+): SpoolOptions {
+  const open = temporaryFile && (() => temporaryFile(directory));
+  return { open, memoryBytes: SPOOL_MEMORY_BYTES, maxMemoryBytes: maxSpoolBytes };
+}
+
+/** Opens a restore point. Pages are fetched when they are read. The caller must close `pages`. Rejects with DqliteError. */
+export async function restore(
+  host: Host,
+  archive: Archive,
+  moment: Moment,
+  { onProgress, ...scratch }: RestoreOptions,
+): Promise<Restored> {
+  const logs = await archive.logsAt(moment);
+  const { timeline, lastIndex } = logs.at(-1)!;
+  const spool = spoolOf(host, scratch);
+  const pages = await PageReader.open(logs, spool, ({ entry, share }) => onProgress?.(entry, lastIndex, share));
+  return { pages, point: { timeline, lastIndex } };
+}
+
+/** Returns the origin to record for a cluster that is restored to this point. */
+export function originOf({ timeline, lastIndex }: RestorePoint): RestoredFrom {
+  return { cluster: timeline.cluster, entry: lastIndex, timeline: timeline.number };
+}
+
+export function databaseNames({ keys }: PageReader): string[] {
+  return keys.map(key => decodeUtf8(keyBytes(key)));
+}
+
+/** Returns a database's name as a byte string. Throws DqliteError CONFIGURATION if there was no such database. */
+export function keyOf(pages: PageReader, database: string): string {
+  const key = bytesKey(encodeUtf8(database));
+  if (pages.keys.includes(key)) return key;
+  const names = databaseNames(pages);
+  throw new DqliteError('CONFIGURATION', `database "${database}" did not exist at the restore point`, {
+    hint: names.length === 0 ? 'the cluster had no databases' : `available databases: ${names.join(', ')}`,
+  });
+}

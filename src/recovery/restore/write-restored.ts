@@ -1,0 +1,172 @@
+/** Writes restored databases to SQLite files or to a data directory. */
+
+import { ArchivePageCache, type PagePiece, type PageReader } from '../archive/index.ts';
+import { keyBytes } from '../../core/engine/index.ts';
+import { silentLogger, type Host } from '../../base/host/index.ts';
+import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { Log, UNFINISHED, type ReceivedSnapshot } from '../../core/log/index.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
+import {
+  encodeDatabaseHeader,
+  encodeSnapshotHeader,
+  parseFileName,
+  snapshotContentSize,
+} from '../../core/disk-format/index.ts';
+import type { Peer } from '../../core/raft/index.ts';
+import { fileNamesFor } from './file-names.ts';
+import { checkOutput, createOutput } from '../output-file.ts';
+import { keyOf, type Restored } from './restore.ts';
+
+export interface SavedDatabase {
+  readonly database: string;
+  readonly file: string;
+}
+
+/** Receives the fraction of the pages that have been written, from 0 to 1. It can throw to cancel the work. */
+type OnProgress = (share: number) => void;
+
+interface FileOptions {
+  readonly force: boolean;
+  readonly onProgress: OnProgress;
+}
+
+/** Writes one database to a plain SQLite file. Rejects with DqliteError CONFIGURATION, or with `FileError`. */
+export async function writeDatabase(
+  host: Host,
+  pages: PageReader,
+  database: string,
+  path: string,
+  options: FileOptions,
+): Promise<void> {
+  await checkOutput({ files: host.files, path, force: options.force });
+  await writeFiles(host, pages, [keyOf(pages, database)], [path], options);
+}
+
+/** Writes each database to its own file, after checking all paths. Rejects like `writeDatabase`. */
+export async function writeDatabases(
+  host: Host,
+  pages: PageReader,
+  directory: string,
+  options: FileOptions,
+): Promise<SavedDatabase[]> {
+  const { files } = host;
+  await files.makeDirectory(directory);
+  // Names may be invalid UTF-8, so only the keys identify databases uniquely.
+  const { keys } = pages;
+  const paths = (await fileNamesFor(host, directory, keys.map(keyBytes))).map(name => files.join(directory, name));
+  for (const path of paths) await checkOutput({ files, path, force: options.force });
+  await writeFiles(host, pages, keys, paths, options);
+  return keys.map((key, i) => ({ database: decodeUtf8(keyBytes(key)), file: paths[i]! }));
+}
+
+/** All files come from one stream, because small databases share their blocks in the archive. */
+async function writeFiles(
+  { files, random }: Host,
+  pages: PageReader,
+  keys: readonly string[],
+  paths: readonly string[],
+  { force, onProgress }: FileOptions,
+): Promise<void> {
+  const sizes = await pages.sizesOf(keys);
+  const pieces = piecesOf(pages, keys, onProgress);
+  try {
+    for (const [i, size] of sizes.entries()) {
+      await createOutput({ files, random, path: paths[i]!, force }, async file => {
+        for (let offset = 0; offset < size * PAGE_SIZE;) {
+          const { bytes } = (await pieces.next()).value as PagePiece;
+          if (offset === 0) bytes.set(plainFirstPage(bytes.subarray(0, PAGE_SIZE), size));
+          await file.write([bytes], offset);
+          offset += bytes.length;
+        }
+      });
+    }
+  } finally {
+    await pieces.return(undefined);
+  }
+}
+
+async function* piecesOf(
+  pages: PageReader,
+  keys: readonly string[],
+  onProgress: OnProgress,
+): AsyncGenerator<PagePiece> {
+  const total = (await pages.sizesOf(keys)).reduce((sum, size) => sum + size * PAGE_SIZE, 0);
+  let done = 0;
+  for await (const piece of ArchivePageCache.stream(pages, keys)) {
+    onProgress((done += piece.bytes.length) / total);
+    yield piece;
+  }
+}
+
+/** A preliminary check for `writeDirectory`. Rejects with DqliteError if the directory is in use or contains data. */
+export async function checkDirectory({ files }: Host, directory: string): Promise<void> {
+  const names = await files.list(directory).catch(() => undefined);
+  if (names === undefined) return;
+  const hasData = names.some(name => ['closed', 'snapshot'].includes(parseFileName(name)?.kind ?? ''));
+  if (hasData) throw hasDataAlready(directory);
+  await (await files.lock(directory)).release();
+}
+
+const hasDataAlready = (directory: string): DqliteError =>
+  new DqliteError('CONFIGURATION', `${directory} already contains data`, { hint: 'specify an empty directory' });
+
+/**
+ * Writes a data directory whose node is the only member of a new cluster. No node can start from it until
+ * `writeIdentity` has resolved. Rejects with DqliteError or `FileError` if the directory is in use or has data.
+ */
+export async function writeDirectory(
+  host: Host,
+  restored: Restored,
+  { directory, self, onProgress }: { readonly directory: string; readonly self: Peer; readonly onProgress: OnProgress },
+  writeIdentity: () => Promise<void>,
+): Promise<void> {
+  const { files } = host;
+  await checkDirectory(host, directory);
+  const log = await Log.open({ ...host, directory, logger: silentLogger });
+  try {
+    if (!log.isNew) throw hasDataAlready(directory);
+    const marker = files.join(directory, UNFINISHED);
+    if (!(await files.list(directory)).includes(UNFINISHED))
+      await (await files.open(marker, { mode: 'create' })).close();
+    await files.syncDirectory(directory);
+    await log.installSnapshot(await stageSnapshot(log, restored, self, onProgress));
+    await writeIdentity();
+    await files.remove(marker);
+    await files.syncDirectory(directory);
+  } finally {
+    await log.close();
+  }
+}
+
+/**
+ * Writes the first snapshot of a single-node cluster to a temporary file. The log stays empty until the caller installs
+ * it. Log indexes continue from the restored cluster, so that earlier indexes keep their meaning.
+ */
+export async function stageSnapshot(
+  log: Log,
+  { pages, point: { lastIndex: index } }: Restored,
+  self: Peer,
+  onProgress: OnProgress,
+): Promise<ReceivedSnapshot> {
+  const configuration = { servers: [{ id: self.id, address: self.address, role: 'voter' as const }] };
+  const { keys } = pages;
+  const sizes = await pages.sizesOf(keys);
+  const extents = new Map(keys.map((key, i) => [key, { name: keyBytes(key), pageCount: sizes[i]! }]));
+  const size = snapshotContentSize([...extents.values()]);
+  let staged: ReceivedSnapshot | undefined;
+  try {
+    await log.storeTermAndVote(1, undefined);
+    staged = await log.receiveSnapshot({ term: 1, index, configuration, configurationIndex: index }, size);
+    await staged.push(encodeSnapshotHeader(keys.length));
+    for await (const { key, first, bytes } of piecesOf(pages, keys, onProgress)) {
+      if (first === 1) await staged.push(encodeDatabaseHeader(extents.get(key)!));
+      await staged.push(bytes);
+    }
+    await staged.finish();
+    return staged;
+  } catch (error) {
+    await staged?.discard().catch(() => {});
+    throw error;
+  }
+}

@@ -1,0 +1,148 @@
+/** Streams databases from a running server to plain SQLite files. */
+
+import type { File, Host, Timer } from '../../base/host/index.ts';
+import type { EachOptions } from '../../client/index.ts';
+import {
+  absentDatabase,
+  Dump,
+  eachDatabase,
+  LeaderAccess,
+  listMatching,
+  type ServerConnection,
+} from '../../client/internal.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { abortError, DqliteError } from '../../base/lib/errors.ts';
+import { missingText } from '../../base/lib/name-pattern.ts';
+import { DQLITE_NOTFOUND, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
+import { checkOutput, createOutput } from '../output-file.ts';
+import { fileNamesFor, folded } from '../restore/file-names.ts';
+import { dumpedPages } from './dumped-pages.ts';
+import type { DatabaseAddress } from './server.ts';
+
+/** One frozen server must not hold up the export of all other databases. */
+const STALL_MS = 60_000;
+
+export interface ExportOptions extends DatabaseAddress {
+  readonly path: string;
+  /** Whether to replace an existing file. */
+  readonly force: boolean;
+  readonly onProgress: (written: number, total: number) => void;
+  /** Fails the export if it makes no progress for this long. By default, it waits for a frozen server forever. */
+  readonly stallMs?: number;
+}
+
+/** Returns the number of pages. Rejects with DqliteError or `FileError`, and creates no file in that case. */
+export async function exportDatabase(options: ExportOptions): Promise<number> {
+  const { host, servers, database, path, force } = options;
+  await checkOutput({ files: host.files, path, force });
+  const access = new LeaderAccess(host, servers);
+  const noDatabase = async (): Promise<DqliteError> =>
+    (await absentDatabase(access.cluster, database)) ??
+    new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
+      hint: 'database names are case-sensitive',
+    });
+  return save(await access.connect(), options, noDatabase);
+}
+
+export interface ExportedDatabase {
+  readonly file: string;
+  /** True if `resume` has kept an existing file. */
+  readonly isKept: boolean;
+}
+
+export interface ExportManyOptions extends EachOptions<ExportedDatabase> {
+  /** The servers to ask for the leader. */
+  readonly servers: readonly string[];
+  /** It is created if necessary. Each file is named after its database, as far as the file system allows. */
+  readonly directory: string;
+  /** Whether to replace existing files. */
+  readonly force?: boolean | undefined;
+  /** Whether to keep existing files, in order to finish an interrupted export. */
+  readonly resume?: boolean | undefined;
+}
+
+/** Rejects with DqliteError, DatabasesError or `FileError`. */
+export async function exportMatching(host: Host, options: ExportManyOptions): Promise<Map<string, ExportedDatabase>> {
+  const { servers, match, directory, force = false, resume = false, signal } = options;
+  if (force && resume) throw new DqliteError('USAGE', '"force" cannot be combined with "resume"');
+  if (typeof directory !== 'string' || directory === '') throw new DqliteError('USAGE', '"directory" must be a path');
+  const { files } = host;
+  const access = new LeaderAccess(host, servers);
+  const names = (await listMatching(access.cluster, match, { signal })).map(({ name }) => name);
+  if (names.length > 0) await files.makeDirectory(directory);
+  const fileNames = await fileNamesFor(host, directory, names.map(encodeUtf8), true);
+  // If the file system ignores case, an existing file may belong to a database whose name differs only in case.
+  const spellings = new Map<string, number>();
+  for (const name of names.map(folded)) spellings.set(name, (spellings.get(name) ?? 0) + 1);
+  const paths = new Map(names.map((name, i) => [name, files.join(directory, fileNames[i]!)]));
+  if (!resume) for (const path of paths.values()) await checkOutput({ files, path, force });
+  return eachDatabase(names, options, async (database, signal) => {
+    const path = paths.get(database)!;
+    const isAmbiguous = spellings.get(folded(database))! > 1;
+    if (resume && !isAmbiguous && (await files.kindOf?.(path)) === 'file') return { file: path, isKept: true };
+    const missing = async (): Promise<DqliteError> =>
+      new DqliteError('SQLITE', missingText(database), { sqliteCode: SQLITE_CANTOPEN });
+    const connection = await access.openChannel();
+    const abort = (): void => connection.close(abortError(signal));
+    signal.addEventListener('abort', abort);
+    try {
+      await save(
+        connection,
+        { host, database, path, force: force || (resume && isAmbiguous), onProgress() {}, stallMs: STALL_MS },
+        missing,
+      );
+    } finally {
+      signal.removeEventListener('abort', abort);
+    }
+    return { file: path, isKept: false };
+  });
+}
+
+/** Closes the connection. Returns the number of pages. */
+async function save(
+  connection: ServerConnection,
+  { host, database, path, ...options }: Omit<ExportOptions, 'servers'>,
+  noDatabase: () => Promise<DqliteError>,
+): Promise<number> {
+  const output = { files: host.files, random: host.random, path, force: options.force };
+  const stalled = (): void =>
+    connection.close(new DqliteError('TIMEOUT', `${connection.address} stopped sending the database "${database}"`));
+  let timer: Timer | undefined;
+  const progressed = (): void => {
+    timer?.cancel();
+    if (options.stallMs !== undefined) timer = host.clock.setTimer(options.stallMs, stalled);
+  };
+  try {
+    progressed();
+    const dump = await Dump.begin(connection, database).catch(async (error: unknown) => {
+      throw error instanceof DqliteError && error.sqliteCode === DQLITE_NOTFOUND ? await noDatabase() : error;
+    });
+    let pageCount = 0;
+    await createOutput(output, async file => {
+      pageCount = await write(dump, file, (written, total) => {
+        progressed();
+        options.onProgress(written, total);
+      });
+      if (pageCount === 0) throw await noDatabase();
+    });
+    return pageCount;
+  } finally {
+    timer?.cancel();
+    connection.close();
+  }
+}
+
+/** Writes a database as it arrives. Returns its page count, or 0 if it does not exist (C dqlite 1.11). */
+async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
+  let first: Uint8Array | undefined;
+  const pageCount = await dumpedPages(dump, async (page, bytes, mainSize) => {
+    if (page === 1) first = bytes.slice(0, PAGE_SIZE);
+    await file.write([bytes], (page - 1) * PAGE_SIZE);
+    if (mainSize !== undefined) onProgress((page - 1) * PAGE_SIZE + bytes.length, mainSize);
+  });
+  if (pageCount === 0) return 0;
+  await file.write([plainFirstPage(first!, pageCount)], 0);
+  await file.truncate(pageCount * PAGE_SIZE);
+  return pageCount;
+}

@@ -1,0 +1,103 @@
+/**
+ * Decides whether inserting rows can reproduce an FTS5 table, for `.dump` and for imports through SQL. An index with
+ * external content holds whatever the application has put into it, which can be some of the rows, other text, or stale
+ * entries. So the rows are indexed again in a temporary table, and the two indexes are compared.
+ */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
+import { fts5Arguments, optionOf } from '../../base/sql/virtual-table.ts';
+import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
+
+/** A connection that may create temporary tables. */
+export interface TextQueries {
+  exec(sql: string): Promise<void>;
+  /** For queries that return only text. */
+  texts(sql: string): Promise<string[][]>;
+}
+
+const TRIAL = 'dqlite-node index';
+const TRIAL_TERMS = 'temp."dqlite-node index terms"';
+const STORED_TERMS = 'temp."dqlite-node stored terms"';
+/** These keep each statement below the time limit for one step, and the temporary index small. */
+const BATCH_ROWS = 250;
+const PAGE_OCCURRENCES = 50_000;
+const PRIME = 2_147_483_647;
+
+/** Returns the table and a WHERE clause that select the rows in the index. */
+export function indexedRows(name: string, sql: string): string {
+  const mayBePartial = optionOf(sql, 'content') !== undefined && optionOf(sql, 'columnsize') !== '0';
+  const isIndexed = `EXISTS (SELECT 1 FROM ${quoteName(`${name}_docsize`)} WHERE id = f.rowid)`;
+  return `${quoteName(name)} AS f WHERE ${mayBePartial ? isIndexed : '1'}`;
+}
+
+/** Returns why inserting the `indexedRows` would not reproduce the table, or undefined if it would. */
+export async function fts5Obstacle(db: TextQueries, name: string, sql: string): Promise<string | undefined> {
+  const table = `the FTS5 table "${name}"`;
+  const content = optionOf(sql, 'content');
+  if (content === '') return `${table} is contentless`;
+  if (optionOf(sql, 'locale') === '1') return `${table} stores locales`;
+  if (content === undefined) return undefined;
+  try {
+    return (await matchesContent(db, name, sql)) ? undefined : `${table} indexes other text than its content table has`;
+  } catch (error) {
+    // For example, the content table is missing, or is a view that calls a function of the application.
+    const code = error instanceof DqliteError ? (error.sqliteCode ?? 0) & 0xff : 0;
+    if (![SQLITE_ERROR, SQLITE_CORRUPT, SQLITE_READONLY].includes(code)) throw error;
+    return `${table} cannot be compared with its content table`;
+  } finally {
+    for (const temporary of [STORED_TERMS, TRIAL_TERMS, `temp.${quoteName(TRIAL)}`]) {
+      await db.exec(`DROP TABLE IF EXISTS ${temporary}`);
+    }
+  }
+}
+
+async function matchesContent(db: TextQueries, name: string, sql: string): Promise<boolean> {
+  const columns = (await db.texts(`SELECT name FROM pragma_table_info(${quoteText(name)})`)).map(([column]) => column!);
+  const list = ['rowid', ...columns.map(quoteName)].join(', ');
+  const kept = fts5Arguments(sql).filter(({ option }) => option !== 'content' && option !== 'content_rowid');
+  const trial = quoteName(TRIAL);
+  await db.exec(
+    `CREATE VIRTUAL TABLE temp.${trial} USING fts5(${kept.map(({ text }) => text).join(', ')}, content='')`,
+  );
+  await db.exec(`CREATE VIRTUAL TABLE ${TRIAL_TERMS} USING fts5vocab(temp, ${quoteText(TRIAL)}, instance)`);
+  await db.exec(`CREATE VIRTUAL TABLE ${STORED_TERMS} USING fts5vocab(main, ${quoteText(name)}, instance)`);
+  let difference = await checksumOf(db, STORED_TERMS, columns);
+  for (let after = ''; ;) {
+    const batch = `FROM ${indexedRows(name, sql)} ${after} ORDER BY rowid LIMIT ${BATCH_ROWS}`;
+    const last = (await db.texts(`SELECT CAST(rowid AS TEXT) ${batch}`)).at(-1);
+    if (last === undefined) return difference === 0n;
+    await db.exec(`INSERT INTO temp.${trial} (${list}) SELECT ${list} ${batch}`);
+    difference -= await checksumOf(db, TRIAL_TERMS, columns);
+    await db.exec(`INSERT INTO temp.${trial} (${trial}) VALUES ('delete-all')`);
+    after = `AND rowid > ${BigInt(last[0]!)}`;
+  }
+}
+
+/** Returns a sum over all occurrences of all terms, so the checksums of the batches add up to that of the index. */
+async function checksumOf(db: TextQueries, vocabulary: string, columns: readonly string[]): Promise<bigint> {
+  const termsOf = (rest: string): Promise<string[][]> =>
+    db.texts(
+      `SELECT hex(term), CAST(${positionChecksum(columns)} AS TEXT)
+       FROM (SELECT * FROM ${vocabulary} ${rest}) GROUP BY term ORDER BY term`,
+    );
+  let sum = 0n;
+  for (let after = ''; ;) {
+    const terms = await termsOf(`${after} ORDER BY term LIMIT ${PAGE_OCCURRENCES}`);
+    // The page can end within its last term, so read that term separately.
+    const last = terms.pop();
+    if (last === undefined) return sum;
+    const text = `CAST(x'${last[0]}' AS TEXT)`;
+    for (const [term, checksum] of [...terms, ...(await termsOf(`WHERE term = ${text}`))]) {
+      sum += (BigInt(`0x1${term}`) % BigInt(PRIME)) * BigInt(checksum!);
+    }
+    after = `WHERE term > ${text}`;
+  }
+}
+
+/** Returns an aggregate over the rows of an fts5vocab table of type `instance`. */
+export function positionChecksum(columns: readonly string[]): string {
+  const column = `CASE col ${columns.map((name, i) => `WHEN ${quoteText(name)} THEN ${i}`).join(' ')} ELSE 0 END`;
+  const position = `((doc % ${PRIME} * 48271 + coalesce(offset, 0) * 2053 + ${column} + 1) % ${PRIME})`;
+  return `sum(${position} * ${position} % ${PRIME})`;
+}

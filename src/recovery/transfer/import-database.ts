@@ -1,0 +1,463 @@
+/**
+ * Loads an SQLite file into a database on a running server.
+ *
+ * The file is uploaded as is where possible (`upload.ts`). C servers, other page sizes, `auto_vacuum` and non-empty
+ * databases use SQL instead. If SQL cannot reproduce the file, a converted copy is uploaded, or the import is rejected.
+ *
+ * With SQL, a small file is loaded in one transaction. A larger one takes many, because servers limit their size and
+ * other clients would be blocked. A marker table flags the database as incomplete until the last transaction drops it.
+ * A failed import removes everything it created. If that also fails, the marker remains, and a later import with
+ * `restart` starts by removing everything.
+ */
+
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
+import { CANNOT_SHRINK } from '../../core/sqlite/index.ts';
+import { convertPages } from './convert-pages.ts';
+import { fts5Obstacle } from './fts5-rows.ts';
+import {
+  hasAutoVacuum,
+  layoutNotes,
+  planImport,
+  rejectedDefinition,
+  type ImportPlan,
+  type RowCopy,
+  type SchemaObject,
+} from './import-plan.ts';
+import { inserts } from './insert.ts';
+import { connectServer, type DatabaseAddress, type Server } from './server.ts';
+import type { SourceDatabase } from './source-database.ts';
+import { acceptsUploads, isSendable, upload } from './upload.ts';
+
+export interface ImportOptions {
+  readonly source: SourceDatabase;
+  readonly target: DatabaseAddress;
+  /** The file name to store in the marker table. */
+  readonly sourceName: string;
+  /** Whether the database may already have tables. Their names must not conflict with the imported ones. */
+  readonly add: boolean;
+  /** Whether to remove an unfinished import first. */
+  readonly restart: boolean;
+  /** Whether the file replaces the contents of the database. */
+  readonly replace: boolean;
+  /** Whether to upload a file with `auto_vacuum`, although members that run old versions cannot shrink a database. */
+  readonly keepsAutoVacuum?: boolean;
+  /** Where to write a converted copy of the file. Without it, the file is not converted. */
+  readonly temporaryDirectory?: string;
+  /** Returns true to cancel the import. Called frequently. */
+  readonly isStopped?: () => boolean;
+  /** `table` and `rows` are undefined during an upload. */
+  readonly onProgress?: (progress: Progress) => void;
+  /** Called after the last row, before the import takes effect. Throws if the file has changed in the meantime. */
+  readonly checkSource?: () => void;
+}
+
+interface Progress {
+  readonly bytes: number;
+  readonly rows?: number;
+  readonly table?: string;
+}
+
+export interface Imported {
+  readonly tables: number;
+  readonly rows: number;
+  readonly notes: readonly string[];
+}
+
+/**
+ * Larger files are loaded in several transactions. The pages of the tables and indexes must fit into the server's limit
+ * for one transaction.
+ */
+export const ONE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
+/** The amount of row data per transaction for larger files. */
+const TRANSACTION_BYTES = 4 * 1024 * 1024;
+const TRANSACTION_ROWS = 50_000;
+export const MARKER = 'dqlite-node import, unfinished';
+/** How long to wait for another client's transaction. Each attempt lasts as long as the server's busy timeout. */
+const BUSY_MS = 10_000;
+const BUSY_RETRY_MS = 20;
+/** How long to look for a leader in order to clean up after a failure. */
+const LEADER_MS = 10_000;
+const LEADER_RETRY_MS = 100;
+const NOTHING_CHANGED = 'nothing was imported';
+const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
+
+/** Rejects with DqliteError. Its message describes the state of the database. */
+export async function importDatabase(options: ImportOptions): Promise<Imported> {
+  const plan = planImport(options.source);
+  const server = await connectServer(options.target);
+  const run = new ImportRun(options, plan, server);
+  try {
+    return await run.load();
+  } finally {
+    run.server.close();
+  }
+}
+
+class ImportRun {
+  server: Server;
+  readonly #options: ImportOptions;
+  readonly #plan: ImportPlan;
+  readonly #isOneTransaction: boolean;
+  /** The objects created so far, in order. The newest may not be committed yet. */
+  readonly #made: SchemaObject[] = [];
+  #rows = 0;
+  #bytes = 0;
+  #pendingBytes = 0;
+  #pendingRows = 0;
+  #committing = false;
+  #isMarked = false;
+
+  constructor(options: ImportOptions, plan: ImportPlan, server: Server) {
+    this.#options = options;
+    this.#plan = plan;
+    this.server = server;
+    this.#isOneTransaction = options.source.size <= ONE_TRANSACTION_BYTES;
+  }
+
+  async load(): Promise<Imported> {
+    const { source, add, replace, restart } = this.#options;
+    // Rows are copied as they are, even if they violate a constraint.
+    await this.server.exec('PRAGMA foreign_keys = OFF');
+    await this.server.exec('PRAGMA ignore_check_constraints = ON');
+    if (restart) await this.#removeUnfinished();
+    const mayUpload = !add && (await acceptsUploads(this.#options.target));
+    if (mayUpload && isSendable(source) && (await this.#mayKeepLayout())) {
+      const imported = await this.#sendUnchanged();
+      if (imported !== undefined) return imported;
+    }
+    const isTooLarge = replace && !this.#isOneTransaction;
+    const obstacle = isTooLarge ? undefined : await this.#obstacle();
+    if (mayUpload && (isTooLarge || obstacle !== undefined || this.#failsWithSql())) {
+      const imported = await this.#sendConverted();
+      if (imported !== undefined) return imported;
+    }
+    if (isTooLarge) throw this.#cannotReplace();
+    if (obstacle !== undefined) throw this.#cannotCopy(obstacle);
+    await this.#begin();
+    try {
+      if (replace) await this.#removeAll();
+      else await this.#checkTarget();
+      await this.#loadAll();
+      return { tables: this.#plan.tables.length, rows: this.#rows, notes: this.#plan.notes };
+    } catch (error) {
+      const failure = await this.#failed(error);
+      // SQLite can reject a row that it has stored, for example if a generated column was added later.
+      const isRejected = !this.#committing && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      const imported = mayUpload && isRejected && this.#isOneTransaction ? await this.#sendConverted() : undefined;
+      if (imported === undefined) throw failure;
+      return imported;
+    }
+  }
+
+  /** `auto_vacuum` shrinks the database, which fails while a member runs an old version. So an import never turns it on. */
+  async #mayKeepLayout(): Promise<boolean> {
+    const { source, replace, keepsAutoVacuum } = this.#options;
+    if (keepsAutoVacuum === true || !hasAutoVacuum(source)) return true;
+    return replace && Number((await this.server.rows('PRAGMA auto_vacuum'))[0]![0]) !== 0;
+  }
+
+  /** Returns why SQL statements would produce a different database, or undefined. Reads all external-content indexes. */
+  async #obstacle(): Promise<string | undefined> {
+    const { source, target, isStopped } = this.#options;
+    const exec = async (sql: string): Promise<void> => {
+      // Let signal handlers and lease renewals run between the batches.
+      await new Promise<void>(resolve => target.host.clock.setTimer(0, resolve, true));
+      if (isStopped?.() === true) throw new DqliteError('CLOSED', `interrupted; ${NOTHING_CHANGED}`);
+      source.exec(sql);
+    };
+    for (const { name, sql } of this.#plan.tables) {
+      const obstacle = await fts5Obstacle({ exec, texts: async query => source.texts(query) }, name, sql);
+      if (obstacle !== undefined) return obstacle;
+    }
+    return undefined;
+  }
+
+  #failsWithSql(): boolean {
+    const { hasReadOnlyTable, tables, indexes } = this.#plan;
+    return hasReadOnlyTable || rejectedDefinition([...tables, ...indexes]) !== undefined;
+  }
+
+  /** Returns undefined if SQL is needed instead. */
+  async #sendUnchanged(): Promise<Imported | undefined> {
+    const { source, replace } = this.#options;
+    if (!replace) await this.#checkTarget();
+    const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: [] };
+    try {
+      return (await this.#send(source)) ? imported : undefined;
+    } catch (error) {
+      if (hasAutoVacuum(source) && messageOf(error).includes(CANNOT_SHRINK)) return undefined;
+      throw error;
+    }
+  }
+
+  /** Returns undefined if the file cannot be converted or uploaded. */
+  async #sendConverted(): Promise<Imported | undefined> {
+    const { source, target, replace, temporaryDirectory } = this.#options;
+    if (temporaryDirectory === undefined) return undefined;
+    if (!replace) await this.#checkTarget();
+    const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: layoutNotes(source) };
+    const copy = await convertPages(source, target.host, temporaryDirectory).catch((error: unknown) => {
+      throw withState(error, NOTHING_CHANGED);
+    });
+    try {
+      return copy !== undefined && (await this.#send(copy)) ? imported : undefined;
+    } finally {
+      copy?.close();
+    }
+  }
+
+  /** Uploads a file. Returns false if the server does not support uploads. */
+  async #send(source: SourceDatabase): Promise<boolean> {
+    const { target, isStopped, checkSource, onProgress, replace } = this.#options;
+    try {
+      return await upload(target, {
+        source,
+        replaces: replace,
+        isStopped,
+        checkSource,
+        onProgress: bytes => onProgress?.({ bytes }),
+      });
+    } catch (error) {
+      const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
+      throw withState(error, isUnknown ? OUTCOME_UNKNOWN : NOTHING_CHANGED);
+    }
+  }
+
+  #countRows(): number {
+    const { tables, ownTables } = this.#plan;
+    const copies = [...tables.flatMap(table => table.copies), ...ownTables.map(({ copy }) => copy)];
+    let rows = 0;
+    for (const { count } of copies) {
+      try {
+        rows += Number(this.#options.source.texts(count)[0]![0]);
+      } catch (error) {
+        // The content table of an FTS5 index can be missing, or need a function of the application.
+        if (!(error instanceof DqliteError) || error.code !== 'UNSUPPORTED') throw error;
+      }
+    }
+    return rows;
+  }
+
+  #cannotReplace(): DqliteError {
+    const { source } = this.#options;
+    const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when the import uses SQL statements`;
+    const hint = 'the leader does not support file uploads: upgrade it, or import the file under a new name';
+    return new DqliteError('LIMIT', `${message}; ${NOTHING_CHANGED}`, { hint });
+  }
+
+  #cannotCopy(obstacle: string): DqliteError {
+    const upload = this.#options.add
+      ? 'import the file into a new database without --add'
+      : 'the leader does not support file uploads: upgrade it';
+    const hint = `${upload}, or drop the table from a copy of the file and rebuild it later`;
+    return new DqliteError('UNSUPPORTED', `${obstacle}, so SQL statements cannot copy it; ${NOTHING_CHANGED}`, {
+      hint,
+    });
+  }
+
+  async #loadAll(): Promise<void> {
+    const { tables, indexes, viewsAndTriggers, ownTables, pragmas } = this.#plan;
+    const large = !this.#isOneTransaction;
+    if (large && !this.#options.add) {
+      this.#isMarked = true;
+      await this.#make({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoteName(MARKER)} (file TEXT)` });
+      await this.server.exec(`INSERT INTO ${quoteName(MARKER)} VALUES (${quoteText(this.#options.sourceName)})`);
+      await this.#commitAndBegin();
+    }
+    for (const table of tables) {
+      await this.#make(table);
+      if (large) await this.#commitAndBegin();
+    }
+    // Create indexes before inserting rows, because indexing a large table would exceed the time limit for one step.
+    if (large) for (const index of indexes) await this.#make(index);
+    for (const { copies } of tables) for (const copy of copies) await this.#copy(copy);
+    if (!large) for (const index of indexes) await this.#make(index);
+    for (const object of viewsAndTriggers) await this.#make(object);
+    for (const { make, copy } of ownTables) {
+      if (make !== undefined) await this.server.exec(make);
+      else if (!(await this.#has(copy.table))) continue;
+      // Replace only the rows that describe imported tables, and keep those that describe existing tables.
+      for (const [name] of this.#options.source.query(
+        `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
+      )) {
+        const [insert] = inserts({ ...copy, columnCount: 1 }, [[name!]]);
+        await this.server.exec(
+          `DELETE FROM ${quoteName(copy.table)} WHERE ${firstColumn(copy)} IS ?`,
+          insert!.parameters,
+        );
+      }
+      await this.#copy(copy);
+    }
+    // If the database already has tables, keep its version numbers.
+    if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
+    this.#options.checkSource?.();
+    if (this.#isMarked) await this.server.exec(`DROP TABLE ${quoteName(MARKER)}`);
+    await this.#commit();
+  }
+
+  async #copy(copy: RowCopy): Promise<void> {
+    for (const { sql, parameters, bytes, rows } of inserts(copy, this.#options.source.query(copy.select))) {
+      if (this.#options.isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
+      await this.#run(sql, copy.table, parameters);
+      this.#rows += rows;
+      this.#bytes += bytes;
+      this.#pendingBytes += bytes;
+      this.#pendingRows += rows;
+      this.#options.onProgress?.({ table: copy.table, rows: this.#rows, bytes: this.#bytes });
+      if (this.#isOneTransaction) continue;
+      if (this.#pendingBytes >= TRANSACTION_BYTES || this.#pendingRows >= TRANSACTION_ROWS)
+        await this.#commitAndBegin();
+    }
+  }
+
+  async #make(object: SchemaObject): Promise<void> {
+    await this.#run(object.sql, object.name);
+    this.#made.push(object);
+  }
+
+  /** Runs a statement, and prefixes its error with `about`. */
+  async #run(sql: string, about: string, parameters?: Parameters<Server['exec']>[1]): Promise<void> {
+    try {
+      await this.server.exec(sql, parameters);
+    } catch (error) {
+      if (!(error instanceof DqliteError) || error.code !== 'SQLITE') throw error;
+      const { message, hint, sqliteCode } = error;
+      throw new DqliteError('SQLITE', `"${about}": ${message}`, { cause: error, hint, sqliteCode });
+    }
+  }
+
+  async #commitAndBegin(): Promise<void> {
+    await this.#commit();
+    await this.#begin();
+  }
+
+  async #commit(): Promise<void> {
+    this.#committing = true;
+    await this.server.exec('COMMIT');
+    this.#committing = false;
+    this.#pendingBytes = 0;
+    this.#pendingRows = 0;
+  }
+
+  /** C dqlite returns SQLITE_BUSY immediately while another client is writing. */
+  #begin(): Promise<void> {
+    return this.#retry(BUSY_MS, BUSY_RETRY_MS, () => this.server.exec('BEGIN IMMEDIATE'), SQLITE_BUSY);
+  }
+
+  /** Retries after a DqliteError for up to `limitMs`. If `onlyCode` is set, errors with other codes are final. */
+  async #retry<T>(limitMs: number, pauseMs: number, attempt: () => Promise<T>, onlyCode?: number): Promise<T> {
+    const { clock } = this.#options.target.host;
+    const endMs = clock.monotonicMs() + limitMs;
+    for (;;) {
+      try {
+        return await attempt();
+      } catch (error) {
+        const isRetryable = error instanceof DqliteError && (onlyCode === undefined || error.sqliteCode === onlyCode);
+        if (!isRetryable || clock.monotonicMs() > endMs) throw error;
+      }
+      await new Promise<void>(resolve => clock.setTimer(pauseMs, resolve, true));
+    }
+  }
+
+  async #checkTarget(): Promise<void> {
+    const sql = "SELECT name FROM sqlite_schema WHERE name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid";
+    const names = (await this.server.rows(sql)).map(([name]) => String(name));
+    if (names.includes(MARKER)) {
+      const [row] = await this.server.rows(`SELECT file FROM ${quoteName(MARKER)}`);
+      throw new DqliteError(
+        'CONFIGURATION',
+        `an earlier import of ${String(row?.[0])} into this database did not finish`,
+        {
+          hint: 'add --restart to delete the partial data and start again',
+        },
+      );
+    }
+    if (names.length === 0 || this.#options.add) return;
+    const some = names.slice(0, 3).join(', ') + (names.length > 3 ? ', ...' : '');
+    throw new DqliteError('CONFIGURATION', `the database is not empty: it contains ${some}`, {
+      hint: 'choose another database, overwrite this one with --replace, or add the tables to it with --add',
+    });
+  }
+
+  async #has(table: string): Promise<boolean> {
+    return (await this.server.rows(`SELECT 1 FROM sqlite_schema WHERE name = ${quoteText(table)}`)).length > 0;
+  }
+
+  /** Removes the objects created so far. Returns the error to throw, which describes the state of the database. */
+  async #failed(error: unknown): Promise<unknown> {
+    const isOver = this.#isOneTransaction || this.#made.length === 0;
+    try {
+      await this.server.exec('ROLLBACK');
+    } catch {
+      // The transaction or the connection no longer exists.
+    }
+    if (isOver) {
+      const state = this.#committing ? OUTCOME_UNKNOWN : NOTHING_CHANGED;
+      return withState(error, state);
+    }
+    try {
+      await this.#removeMade();
+      return withState(error, 'the partially imported data was removed');
+    } catch (second) {
+      const what = this.#isMarked
+        ? 'the partially imported data remains: import again with --restart'
+        : `the partially imported data remains: ${this.#made.map(({ name }) => name).join(', ')}`;
+      return withState(error, `${what} (the cleanup failed: ${messageOf(second)})`);
+    }
+  }
+
+  async #removeMade(): Promise<void> {
+    this.server.close();
+    this.server = await this.#retry(LEADER_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
+    await this.server.exec('PRAGMA foreign_keys = OFF');
+    await this.#begin();
+    // The marker was created first, so it is dropped last.
+    await this.#drop(this.#made.toReversed());
+    // A transaction with an unknown outcome may have created more objects.
+    if (this.#committing) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
+    await this.#commit();
+    await this.#shrink();
+  }
+
+  /** Releases the freed pages. If the server refuses, the next import reuses them. */
+  async #shrink(): Promise<void> {
+    try {
+      await this.server.shrink();
+    } catch (error) {
+      if (!(error instanceof DqliteError)) throw error;
+    }
+  }
+
+  /** Removes everything if the marker shows an unfinished import. */
+  async #removeUnfinished(): Promise<void> {
+    await this.#begin();
+    if (await this.#has(MARKER)) await this.#removeAll();
+    await this.#commit();
+  }
+
+  /** Drops all objects in dependency order, and the marker last. */
+  async #removeAll(): Promise<void> {
+    const rows = await this.server.rows(
+      `SELECT type, name FROM sqlite_schema
+       WHERE type IN ('view', 'trigger', 'table') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'
+       ORDER BY name = ${quoteText(MARKER)}, type <> 'trigger', type <> 'view', sql NOT LIKE 'CREATE VIRTUAL%', rowid`,
+    );
+    await this.#drop(rows.map(([type, name]) => ({ type: String(type), name: String(name) })));
+  }
+
+  async #drop(objects: readonly { readonly type: string; readonly name: string }[]): Promise<void> {
+    for (const { type, name } of objects) await this.server.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
+  }
+}
+
+function firstColumn(copy: RowCopy): string {
+  return copy.table === 'sqlite_sequence' ? 'name' : 'tbl';
+}
+
+function withState(error: unknown, state: string): unknown {
+  if (!(error instanceof DqliteError)) return error;
+  const { code, message, hint, sqliteCode } = error;
+  return new DqliteError(code, `${message}; ${state}`, { cause: error, hint, sqliteCode });
+}

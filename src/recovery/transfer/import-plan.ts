@@ -1,0 +1,200 @@
+/**
+ * Plans an import before anything is written: the tables and their columns, what to create before and after copying the
+ * rows, and whether the database can be imported at all.
+ */
+
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, optionOf, shadowTables } from '../../base/sql/virtual-table.ts';
+import { indexedRows } from './fts5-rows.ts';
+import { SourceDatabase } from './source-database.ts';
+
+export interface SchemaObject {
+  readonly type: 'table' | 'index' | 'view' | 'trigger';
+  readonly name: string;
+  readonly sql: string;
+}
+
+/** The rows of one table. */
+export interface RowCopy {
+  readonly table: string;
+  /** The query that reads the rows from the source. */
+  readonly select: string;
+  /** The query that counts these rows. */
+  readonly count: string;
+  /** `INSERT INTO ... `, up to VALUES. */
+  readonly insert: string;
+  readonly columnCount: number;
+}
+
+export interface TablePlan extends SchemaObject {
+  readonly type: 'table';
+  readonly copies: readonly RowCopy[];
+}
+
+export interface ImportPlan {
+  readonly tables: readonly TablePlan[];
+  /** The indexes, in an order in which they can be created. */
+  readonly indexes: readonly SchemaObject[];
+  readonly viewsAndTriggers: readonly SchemaObject[];
+  /** SQLite's internal tables, which are filled last. */
+  readonly ownTables: readonly OwnTable[];
+  readonly pragmas: readonly string[];
+  /** Notes for the user on what will differ after the import. */
+  readonly notes: readonly string[];
+  /** Whether an application's table has the name of a shadow table, so that SQL may not write to it. */
+  readonly hasReadOnlyTable: boolean;
+}
+
+/** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
+export interface OwnTable {
+  /** The statement that creates the table, if one is needed. */
+  readonly make?: string;
+  readonly copy: RowCopy;
+}
+
+const ROWID_NAMES = ['_rowid_', 'rowid', 'oid'];
+
+/** Throws DqliteError UNSUPPORTED or DAMAGED. */
+export function planImport(source: SourceDatabase): ImportPlan {
+  const objects = schemaObjects(source);
+  refuseUnknownModules(objects);
+  const kinds = new Map<string, { kind: string; withoutRowid: boolean }>();
+  for (const [name, kind, withoutRowid] of source.texts(
+    "SELECT name, type, wr FROM pragma_table_list WHERE schema = 'main'",
+  )) {
+    kinds.set(name!, { kind: kind!, withoutRowid: withoutRowid === '1' });
+  }
+  const shadows = new Set(objects.flatMap(({ name, sql }) => shadowTables(name, sql)));
+  const tables: TablePlan[] = [];
+  const ownTables: OwnTable[] = [];
+  const notes: string[] = [];
+  for (const { type, name, sql } of objects) {
+    if (type !== 'table') continue;
+    const kind = kinds.get(name);
+    if (name.startsWith('sqlite_')) {
+      if (name === 'sqlite_sequence') ownTables.push({ copy: copyOf(name, ['name', 'seq'].map(quoteName)) });
+      else if (name === 'sqlite_stat1') {
+        ownTables.push({ make: 'ANALYZE sqlite_schema', copy: copyOf(name, ['tbl', 'idx', 'stat'].map(quoteName)) });
+      } else notes.push(`${name} is not imported; run ANALYZE to regenerate the statistics`);
+    } else if (kind?.kind === 'virtual') {
+      tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
+    } else if (!shadows.has(fold(name))) {
+      const copy = tableCopy(source, name, kind?.withoutRowid === true);
+      tables.push({ type, name, sql, copies: [copy] });
+    }
+  }
+  const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
+  return {
+    tables,
+    indexes: objects.filter(({ type }) => type === 'index'),
+    viewsAndTriggers: [
+      ...objects.filter(({ type }) => type === 'view'),
+      ...objects.filter(({ type }) => type === 'trigger'),
+    ],
+    ownTables,
+    pragmas: ['user_version', 'application_id'].map(pragma => `PRAGMA ${pragma} = ${number(pragma)}`),
+    notes: [...notes, ...layoutNotes(source)],
+    hasReadOnlyTable: tables.some(({ name }) => kinds.get(name)?.kind === 'shadow'),
+  };
+}
+
+export const hasAutoVacuum = (source: SourceDatabase): boolean => source.texts('PRAGMA auto_vacuum')[0]![0] !== '0';
+
+/** Returns what changes unless the file is uploaded as is. */
+export function layoutNotes(source: SourceDatabase): string[] {
+  const pageSize = source.texts('PRAGMA page_size')[0]![0];
+  return [
+    ...(pageSize === '4096' ? [] : [`the page size will change from ${pageSize} to 4096 bytes`]),
+    ...(hasAutoVacuum(source) ? ['the auto_vacuum setting is not imported'] : []),
+  ];
+}
+
+/** Returns the first definition that plain SQLite rejects, for example because it calls a function of the application. */
+export function rejectedDefinition(objects: readonly SchemaObject[]): string | undefined {
+  const scratch = SourceDatabase.scratch();
+  try {
+    for (const { name, sql } of objects) {
+      try {
+        scratch.exec(sql);
+      } catch (error) {
+        if (!(error instanceof DqliteError)) throw error;
+        return `"${name}": ${messageOf(error.cause ?? error)}`;
+      }
+    }
+    return undefined;
+  } finally {
+    scratch.close();
+  }
+}
+
+/** Returns the objects in the order of the schema table. */
+function schemaObjects(source: SourceDatabase): SchemaObject[] {
+  const sql = 'SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid';
+  return source.texts(sql).map(([type, name, text]) => {
+    if (type !== 'table' && type !== 'index' && type !== 'view' && type !== 'trigger') {
+      throw new DqliteError('DAMAGED', `the file's schema contains "${name}" of unknown type "${type}"`);
+    }
+    return { type, name: name!, sql: text! };
+  });
+}
+
+/** Rejects virtual tables that no query could use after the import. */
+function refuseUnknownModules(objects: readonly SchemaObject[]): void {
+  const modules = [...Object.keys(COPYABLE_MODULES), ...COMPUTED_MODULES];
+  const remedy = 'copy the file, drop the table from the copy, and import the copy';
+  for (const { name, sql } of objects) {
+    const module = moduleOf(sql);
+    if (module === undefined || modules.includes(module)) continue;
+    throw new DqliteError('UNSUPPORTED', `the virtual table "${name}" uses the unsupported module ${module}`, {
+      hint: `only ${modules.join(', ')} can be imported: ${remedy}`,
+    });
+  }
+  const tokenized = objects.filter(({ sql }) => optionOf(sql, 'tokenize') !== undefined);
+  const rejected = tokenized.length === 0 ? undefined : rejectedDefinition(tokenized);
+  if (rejected !== undefined) throw new DqliteError('UNSUPPORTED', `the FTS5 table ${rejected}`, { hint: remedy });
+}
+
+/** Omits generated columns and the hidden columns of virtual tables. */
+function columnsOf(source: SourceDatabase, table: string): string[] {
+  return source
+    .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)}) WHERE hidden = 0`)
+    .map(([name]) => name!);
+}
+
+function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopy {
+  const columns = columnsOf(source, table);
+  const all = source.texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`).map(([name]) => fold(name!));
+  // Copy the rowid, because other tables can refer to it. It is inaccessible if columns shadow all three of its names.
+  const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
+  return copyOf(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
+}
+
+function virtualCopies(source: SourceDatabase, table: string, sql: string): RowCopy[] {
+  const module = moduleOf(sql)!;
+  if (COMPUTED_MODULES.includes(module) || optionOf(sql, 'content') === '') return [];
+  const columns = columnsOf(source, table).map(quoteName);
+  if (module !== 'fts5') return [copyOf(table, columns)];
+  const config = quoteName(`${table}_config`);
+  return [
+    copyOf(table, ['rowid', ...columns], indexedRows(table, sql)),
+    {
+      table,
+      select: `SELECT k, v FROM ${config} WHERE k <> 'version'`,
+      count: `SELECT count(*) FROM ${config} WHERE k <> 'version'`,
+      insert: `INSERT INTO ${quoteName(table)} (${quoteName(table)}, rank)`,
+      columnCount: 2,
+    },
+  ];
+}
+
+function copyOf(table: string, columns: readonly string[], from = quoteName(table)): RowCopy {
+  const list = columns.join(', ');
+  return {
+    table,
+    select: `SELECT ${list} FROM ${from}`,
+    count: `SELECT count(*) FROM ${from}`,
+    insert: `INSERT INTO ${quoteName(table)} (${list})`,
+    columnCount: columns.length,
+  };
+}

@@ -1,0 +1,95 @@
+/** A session with the leader, for imports and undo. */
+
+import {
+  acceptsFiles,
+  LeaderAccess,
+  Plan,
+  Plans,
+  STORED,
+  type Parameter,
+  type LeaderSession,
+} from '../../client/internal.ts';
+import type { Value } from '../../client/index.ts';
+import type { Host } from '../../base/host/index.ts';
+import { encodeUtf8, Reader } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { decodeCommand, type FramesCommand } from '../../core/disk-format/index.ts';
+
+/** An entry in the log of a cluster. */
+export interface LogPosition {
+  readonly cluster: string;
+  readonly index: number;
+  readonly term: number;
+}
+
+interface LogPiece {
+  readonly commands: readonly FramesCommand[];
+  readonly end: LogPosition;
+  /** The leader's commit index. */
+  readonly committed: number;
+}
+
+/** A database of a running cluster. */
+export interface DatabaseAddress {
+  readonly host: Host;
+  readonly servers: readonly string[];
+  readonly database: string;
+  /** Set if a supervised application is writing. See `ConnectOptions`. */
+  readonly epoch?: string | undefined;
+}
+
+/** Connects to the leader and opens a database, which is created if it does not exist. */
+export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<Server> {
+  // Old schemas can contain double-quoted strings.
+  return new Server(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
+}
+
+/** All methods reject with DqliteError. */
+export class Server {
+  readonly #session: LeaderSession;
+  readonly #plans = new Plans();
+
+  constructor(session: LeaderSession) {
+    this.#session = session;
+  }
+
+  /** Runs a statement that returns no rows. Text parameters must not contain a NUL. */
+  async exec(sql: string, parameters: readonly Parameter[] = []): Promise<void> {
+    const plan = parameters.length === 0 ? new Plan(sql, { keepsComments: true }) : this.#plans.of(sql);
+    await this.#session.execute({ plan, parameters }, STORED);
+  }
+
+  async rows(sql: string): Promise<Value[][]> {
+    const { rows } = await this.#session.execute({ plan: this.#plans.of(sql), parameters: [] }, STORED);
+    return rows as Value[][];
+  }
+
+  /** Whether `readLog` may be called. C dqlite 1.11.1 never responds to a request that it does not know. */
+  get hasLog(): boolean {
+    return this.#session.hasReceipts;
+  }
+
+  /** Reads the next committed commands of a database. Returns undefined if the server cannot or may not send them. */
+  async readLog(database: string, after: LogPosition): Promise<LogPiece | undefined> {
+    const request = { kind: 'log', ...after, name: encodeUtf8(database) } as const;
+    const answer = await this.#session.connection.call(request).catch((error: unknown) => {
+      if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;
+    });
+    if (answer?.kind !== 'log') return undefined;
+    const commands: FramesCommand[] = [];
+    for (const reader = new Reader(answer.commands); reader.remaining > 0;) {
+      const command = decodeCommand(reader.slice(reader.safeUint64('size'), 'command'));
+      if (command.kind === 'frames') commands.push(command);
+    }
+    return { commands, end: { ...after, index: answer.index, term: answer.term }, committed: answer.committed };
+  }
+
+  /** Releases free pages for use by other databases. Skipped on C dqlite, where VACUUM can break old versions. */
+  async shrink(): Promise<void> {
+    if (await acceptsFiles(this.#session.connection)) await this.exec('VACUUM');
+  }
+
+  close(): void {
+    this.#session.close();
+  }
+}

@@ -1,0 +1,454 @@
+/**
+ * Reads a UTF-8 SQLite database with any page size and journal mode. SQLite's WebAssembly build accesses it through a
+ * read-only VFS, which returns the newest pages from the write-ahead log or the main file, as if the database were in
+ * rollback mode. No files are created next to it, and the file can be of any size.
+ */
+
+import type { TemporaryFile } from '../../base/host/index.ts';
+import { PAGE_SIZE } from '../../core/pages/index.ts';
+import { Instance, SqliteError, withStandIns } from '../../core/sqlite/index.ts';
+import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB, OPEN_READWRITE_CREATE } from '../../core/sqlite/index.ts';
+import type { Exports, Heap, Pointer } from '../../core/sqlite/index.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import {
+  SQLITE_CANTOPEN,
+  SQLITE_DONE,
+  SQLITE_ERROR,
+  SQLITE_IOERR_READ,
+  SQLITE_IOERR_SHORT_READ,
+  SQLITE_IOERR_WRITE,
+  SQLITE_NOTFOUND,
+  SQLITE_OK,
+  SQLITE_ROW,
+} from '../../base/lib/sqlite-codes.ts';
+import { inMemory, readWal, type SyncFile, type WalOverlay } from './wal-overlay.ts';
+
+/** A TEXT value as raw bytes, which may be invalid UTF-8 or contain NULs. */
+export class SourceText {
+  readonly bytes: Uint8Array;
+
+  constructor(bytes: Uint8Array) {
+    this.bytes = bytes;
+  }
+}
+
+export type SourceValue = null | bigint | number | SourceText | Uint8Array;
+
+const MAGIC = 'SQLite format 3\0';
+const HEADER_SIZE = 100;
+const OPEN_READONLY = 1;
+const OPEN_URI = 0x40;
+const FORMAT_VERSIONS_OFFSET = 18;
+/** The text encoding in the header, as a big-endian word: 1 for UTF-8, 2 and 3 for UTF-16. */
+const ENCODING_OFFSET = 56;
+/** SQLITE_IOCAP_IMMUTABLE: SQLite takes no locks and looks for no journal. */
+const IMMUTABLE = 0x2000;
+const SECTOR_SIZE = 4096;
+
+export interface SourceOptions {
+  readonly main: SyncFile;
+  /** The `-wal` file, if there is one. */
+  readonly wal?: SyncFile | undefined;
+  /** Called after each read with the number of bytes. */
+  readonly onRead?: (size: number) => void;
+  /**
+   * For a file whose `read` throws until a page has been fetched. Fetches what the reads since its last call have
+   * missed, or returns undefined if they missed nothing.
+   */
+  readonly fetchMissed?: () => Promise<void> | undefined;
+  readonly onClose?: () => void;
+}
+
+/** The target of `vacuumInto`. */
+interface Output {
+  readonly file: TemporaryFile;
+  size: number;
+  /** What a write has thrown. */
+  error?: unknown;
+}
+
+interface ConnectionOptions extends Pick<SourceOptions, 'fetchMissed' | 'onClose'> {
+  readonly isScratch?: boolean;
+  readonly output?: Output;
+}
+
+export class SourceDatabase {
+  /** The size of the database in bytes, which can differ from the file size. */
+  readonly size: number;
+  readonly #file: VirtualFile;
+  readonly #fetchMissed: SourceOptions['fetchMissed'];
+  readonly #onClose: SourceOptions['onClose'];
+  readonly #instance: Instance;
+  readonly #exports: Exports;
+  readonly #heap: Heap;
+  readonly #pointer: Pointer;
+  readonly #out: Pointer;
+
+  private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
+    const instance = new Instance();
+    const { exports } = instance;
+    this.size = file.size;
+    this.#file = file;
+    this.#fetchMissed = fetchMissed;
+    this.#onClose = onClose;
+    this.#instance = instance;
+    this.#exports = exports;
+    this.#heap = instance.heap;
+    this.#out = instance.out;
+    installVfs(instance, file, output);
+    const [path, flags] =
+      isScratch === true ? [':memory:', OPEN_READWRITE_CREATE] : ['source', OPEN_READONLY | OPEN_URI];
+    const code = exports.sqlite3_open_v2(instance.text(path), this.#out, flags, 0);
+    this.#pointer = this.#heap.uint32(this.#out);
+    if (code !== SQLITE_OK) throw this.#error('the database');
+    for (const option of [DBCONFIG_DQS_DML, DBCONFIG_DQS_DDL]) {
+      exports.sqlite3__wasm_db_config_ip(this.#pointer, option, 1, 0);
+    }
+    for (const pragma of ['temp_store = MEMORY', 'trusted_schema = OFF', 'query_only = ON']) {
+      for (const _row of this.query(`PRAGMA ${pragma}`)) break;
+    }
+  }
+
+  /** Throws DqliteError UNSUPPORTED if the file is not an SQLite database, DAMAGED if SQLite cannot read it. */
+  static async open({ main, wal, onRead = () => {}, ...rest }: SourceOptions): Promise<SourceDatabase> {
+    const overlay = wal === undefined ? undefined : readWal(wal);
+    const file = new VirtualFile(main, wal, overlay, onRead);
+    const source = new SourceDatabase(file, rest);
+    try {
+      await source.fetching(() => source.texts('SELECT count(*) FROM sqlite_schema'));
+    } catch (error) {
+      source.close();
+      throw error;
+    }
+    return source;
+  }
+
+  /** Returns an empty database in memory, for trying out definitions with `exec`. */
+  static scratch(): SourceDatabase {
+    const empty = new VirtualFile(inMemory(new Uint8Array(0)), undefined, undefined, () => {});
+    return new SourceDatabase(empty, { isScratch: true });
+  }
+
+  /** Runs a statement that writes to temporary tables or to a scratch database. The source file is never written. */
+  exec(sql: string): void {
+    this.texts('PRAGMA query_only = OFF');
+    try {
+      this.texts(sql);
+    } finally {
+      this.texts('PRAGMA query_only = ON');
+    }
+  }
+
+  /**
+   * Writes a copy with 4096-byte pages and without `auto_vacuum`, and returns its size. VACUUM INTO copies the records of
+   * tables and indexes as they are, with their rowids. Throws DqliteError or `FileError`.
+   */
+  vacuumInto(file: TemporaryFile): number {
+    const output: Output = { file, size: 0 };
+    const copier = new SourceDatabase(this.#file, { output });
+    const instance = copier.#instance;
+    // The copy must not depend on the result of a stand-in.
+    const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
+    try {
+      withStandIns(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {
+        output.size = 0;
+        file.truncate(0);
+        copier.exec(`PRAGMA page_size = ${PAGE_SIZE}`);
+        copier.exec('PRAGMA auto_vacuum = NONE');
+        copier.exec("VACUUM INTO 'file:output?reserve=0'");
+      });
+    } catch (error) {
+      throw output.error ?? error;
+    } finally {
+      copier.close();
+    }
+    return output.size;
+  }
+
+  /** Runs `work`, and runs it again whenever it has needed pages that had not been fetched. */
+  async fetching<Result>(work: () => Result): Promise<Result> {
+    for (;;) {
+      let fetched: Promise<void> | undefined;
+      try {
+        const result = work();
+        // SQLite ignores some read errors.
+        fetched = this.#fetchMissed?.();
+        if (fetched === undefined) return result;
+      } catch (error) {
+        fetched = this.#fetchMissed?.();
+        if (fetched === undefined) throw error;
+      }
+      await fetched;
+    }
+  }
+
+  /** Returns each row of a query as an array. Throws DqliteError SQLITE. */
+  *query(sql: string): Generator<SourceValue[]> {
+    const exports = this.#exports;
+    const text = encodeUtf8(`${sql}\0`);
+    const pointer = exports.sqlite3_malloc(text.length);
+    this.#heap.bytes.set(text, pointer);
+    const prepared = exports.sqlite3_prepare_v3(this.#pointer, pointer, text.length, 0, this.#out, 0);
+    exports.sqlite3_free(pointer);
+    if (prepared !== SQLITE_OK) throw this.#error(sql);
+    const statement = this.#heap.uint32(this.#out);
+    try {
+      for (;;) {
+        const code = exports.sqlite3_step(statement);
+        if (code === SQLITE_DONE) return;
+        if (code !== SQLITE_ROW) throw this.#error(sql);
+        const count = exports.sqlite3_column_count(statement);
+        yield Array.from({ length: count }, (_, column) => this.#value(statement, column));
+      }
+    } finally {
+      exports.sqlite3_finalize(statement);
+    }
+  }
+
+  /** Returns the rows of a query as strings. The values must be small and not blobs. */
+  texts(sql: string): string[][] {
+    return [...this.query(sql)].map(row => row.map(value => textOf(value)));
+  }
+
+  /** Reads the current pages, as if in rollback mode. Returns false on a short read. */
+  read(target: Uint8Array, offset: number): boolean {
+    return this.#file.read(target, offset);
+  }
+
+  close(): void {
+    this.#exports.sqlite3_close_v2(this.#pointer);
+    this.#onClose?.();
+  }
+
+  #value(statement: Pointer, column: number): SourceValue {
+    const exports = this.#exports;
+    switch (exports.sqlite3_column_type(statement, column)) {
+      case 1:
+        return exports.sqlite3_column_int64(statement, column);
+      case 2:
+        return exports.sqlite3_column_double(statement, column);
+      case 3: {
+        const start = exports.sqlite3_column_text(statement, column);
+        const size = exports.sqlite3_column_bytes(statement, column);
+        return new SourceText(this.#heap.bytes.slice(start, start + size));
+      }
+      case 4: {
+        const start = exports.sqlite3_column_blob(statement, column);
+        const size = exports.sqlite3_column_bytes(statement, column);
+        return this.#heap.bytes.slice(start, start + size);
+      }
+      default:
+        return null;
+    }
+  }
+
+  #error(what: string): DqliteError {
+    const message = this.#heap.string(this.#exports.sqlite3_errmsg(this.#pointer)) ?? 'unknown error';
+    const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#pointer);
+    // A healthy file can need a function, collation or tokenizer that only its application has.
+    if ((sqliteCode & 0xff) === SQLITE_ERROR) {
+      const cause = new SqliteError(sqliteCode, message);
+      return new DqliteError('UNSUPPORTED', `the file cannot be read: ${message} (${what})`, { sqliteCode, cause });
+    }
+    return new DqliteError('DAMAGED', `the file cannot be read: ${message} (${what})`, {
+      sqliteCode,
+      hint: 'check the file with PRAGMA integrity_check in sqlite3, or repair it with .recover',
+    });
+  }
+}
+
+export function textOf(value: SourceValue): string {
+  if (value instanceof SourceText) return new TextDecoder().decode(value.bytes);
+  return value === null ? '' : String(value);
+}
+
+/** The file as SQLite sees it. */
+class VirtualFile {
+  readonly pageSize: number;
+  readonly size: number;
+  readonly #main: SyncFile;
+  readonly #wal: SyncFile | undefined;
+  readonly #overlay: WalOverlay | undefined;
+  readonly #onRead: (size: number) => void;
+
+  constructor(
+    main: SyncFile,
+    wal: SyncFile | undefined,
+    overlay: WalOverlay | undefined,
+    onRead: (size: number) => void,
+  ) {
+    this.#main = main;
+    this.#wal = wal;
+    this.#onRead = onRead;
+    if (main.size === 0 && overlay === undefined) {
+      this.pageSize = SECTOR_SIZE;
+      this.size = 0;
+      return;
+    }
+    const header = new Uint8Array(HEADER_SIZE);
+    const size = main.read(header, 0);
+    const isDatabase = size === HEADER_SIZE && MAGIC === String.fromCharCode(...header.subarray(0, MAGIC.length));
+    // The main file may be empty, because all pages may still be in the write-ahead log.
+    if (!isDatabase && main.size > 0) {
+      throw new DqliteError('UNSUPPORTED', 'the file is not an SQLite database', {
+        hint: header.subarray(0, size).some(byte => byte < 9)
+          ? 'if the database is encrypted, decrypt it first'
+          : 'use "dqlite-node sql" to load an SQL script (from standard input) or a CSV file (with .import)',
+      });
+    }
+    const stated = (header[16]! << 8) | header[17]!;
+    this.pageSize = !isDatabase ? overlay!.pageSize : stated === 1 ? 65536 : stated;
+    if (overlay !== undefined && overlay.pageSize !== this.pageSize) {
+      throw new DqliteError(
+        'DAMAGED',
+        `the page size is ${this.pageSize} bytes in the database, but ${overlay.pageSize} in its -wal file`,
+        {
+          hint: 'remove the -wal file if it belongs to another database',
+        },
+      );
+    }
+    this.#overlay = overlay;
+    this.#checkEncoding(isDatabase ? header : undefined);
+    this.size = overlay === undefined ? main.size : overlay.pageCount * this.pageSize;
+  }
+
+  /** This build of SQLite does not support UTF-16. It would report a malformed schema. */
+  #checkEncoding(mainHeader: Uint8Array | undefined): void {
+    const place = this.#overlay?.pages.get(1);
+    const header = new Uint8Array(HEADER_SIZE);
+    if (place !== undefined) this.#wal!.read(header, place);
+    else if (mainHeader !== undefined) header.set(mainHeader);
+    if (header[ENCODING_OFFSET + 3]! < 2) return;
+    throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but dqlite supports only UTF-8', {
+      hint: 'make a UTF-8 copy first: sqlite3 old.db .dump | sqlite3 new.db',
+    });
+  }
+
+  /** Fills `target` starting at `offset`. Returns false if the file is too short. */
+  read(target: Uint8Array, offset: number): boolean {
+    let done = 0;
+    while (done < target.length) {
+      const position = offset + done;
+      const page = Math.floor(position / this.pageSize) + 1;
+      const within = position % this.pageSize;
+      const piece = target.subarray(done, done + Math.min(target.length - done, this.pageSize - within));
+      const place = position < this.size ? this.#overlay?.pages.get(page) : undefined;
+      const file = place === undefined ? this.#main : this.#wal!;
+      const count = position < this.size ? file.read(piece, place === undefined ? position : place + within) : 0;
+      piece.fill(0, count);
+      if (page === 1) {
+        for (let i = FORMAT_VERSIONS_OFFSET; i <= FORMAT_VERSIONS_OFFSET + 1; i++) {
+          if (i >= within && i < within + count) piece[i - within] = 1;
+        }
+      }
+      this.#onRead(count);
+      if (count < piece.length) {
+        target.fill(0, done + count);
+        return false;
+      }
+      done += count;
+    }
+    return true;
+  }
+}
+
+interface FileAccess {
+  /** Returns false on a short read. */
+  read(target: Uint8Array, offset: number): boolean;
+  /** Returns false if the write fails. */
+  write(source: Uint8Array, offset: number): boolean;
+  size(): number;
+}
+
+/** The journal of `vacuumInto`. A copy that fails is discarded, so it is never rolled back. */
+const DISCARDED: FileAccess = { read: target => (target.fill(0), false), write: () => true, size: () => 0 };
+
+const outputAccess = (output: Output): FileAccess => ({
+  read(target, offset) {
+    output.file.read(target, offset);
+    return offset + target.length <= output.size;
+  },
+  write(source, offset) {
+    try {
+      output.file.reserve(source.length);
+      output.file.write(source, offset);
+    } catch (error) {
+      output.error = error;
+      return false;
+    }
+    output.size = Math.max(output.size, offset + source.length);
+    return true;
+  },
+  size: () => output.size,
+});
+
+/** Returns a pointer to the I/O methods of a file. */
+function fileMethods(instance: Instance, file: FileAccess, characteristics: number): Pointer {
+  const { heap } = instance;
+  return instance.struct('sqlite3_io_methods', {
+    iVersion: 1,
+    xClose: (_file: Pointer) => SQLITE_OK,
+    xRead: (_file: Pointer, target: Pointer, size: number, offset: bigint) => {
+      try {
+        const piece = heap.bytes.subarray(target, target + size);
+        return file.read(piece, Number(offset)) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
+      } catch {
+        // A callback must not throw.
+        return SQLITE_IOERR_READ;
+      }
+    },
+    xWrite: (_file: Pointer, source: Pointer, size: number, offset: bigint) =>
+      file.write(heap.bytes.subarray(source, source + size), Number(offset)) ? SQLITE_OK : SQLITE_IOERR_WRITE,
+    // SQLite truncates these files only when it rolls back.
+    xTruncate: () => SQLITE_OK,
+    xSync: (_file: Pointer, _flags: number) => SQLITE_OK,
+    xFileSize: (_file: Pointer, out: Pointer) => {
+      heap.view.setBigInt64(out, BigInt(file.size()), true);
+      return SQLITE_OK;
+    },
+    xLock: (_file: Pointer, _level: number) => SQLITE_OK,
+    xUnlock: (_file: Pointer, _level: number) => SQLITE_OK,
+    xCheckReservedLock: (_file: Pointer, out: Pointer) => heap.setUint32(out, 0),
+    xFileControl: (_file: Pointer, _operation: number, _argument: Pointer) => SQLITE_NOTFOUND,
+    xSectorSize: (_file: Pointer) => SECTOR_SIZE,
+    xDeviceCharacteristics: (_file: Pointer) => characteristics,
+  });
+}
+
+/** Registers the callbacks as the default VFS of this database's dedicated SQLite instance. */
+function installVfs(instance: Instance, file: VirtualFile, output: Output | undefined): void {
+  const { heap } = instance;
+  const access = { read: file.read.bind(file), write: () => false, size: () => file.size };
+  // VACUUM keeps the page size of an immutable file.
+  const methods = fileMethods(instance, access, output === undefined ? IMMUTABLE : 0);
+  instance.registerVfs('dqlite-source', {
+    iVersion: 1,
+    xOpen: (_vfs: Pointer, _name: Pointer, pointer: Pointer, flags: number, out: Pointer) => {
+      const isDatabase = (flags & OPEN_MAIN_DB) !== 0;
+      if (isDatabase && (flags & OPEN_READONLY) !== 0) heap.setUint32(pointer, methods);
+      else if (output === undefined) return SQLITE_CANTOPEN;
+      else heap.setUint32(pointer, fileMethods(instance, isDatabase ? outputAccess(output) : DISCARDED, 0));
+      if (out !== 0) heap.setUint32(out, flags);
+      return SQLITE_OK;
+    },
+    xDelete: (_vfs: Pointer, _name: Pointer, _sync: number) => SQLITE_OK,
+    xAccess: (_vfs: Pointer, _name: Pointer, _flags: number, out: Pointer) => heap.setUint32(out, 0),
+    xFullPathname: (_vfs: Pointer, name: Pointer, size: number, out: Pointer) => {
+      const length = heap.stringLength(name) + 1;
+      if (length > size) return SQLITE_CANTOPEN;
+      heap.bytes.copyWithin(out, name, name + length);
+      return SQLITE_OK;
+    },
+    xRandomness: (_vfs: Pointer, size: number, out: Pointer) => {
+      heap.bytes.fill(1, out, out + size);
+      return size;
+    },
+    xSleep: (_vfs: Pointer, _microseconds: number) => 0,
+    xCurrentTime: (_vfs: Pointer, out: Pointer) => {
+      heap.view.setFloat64(out, 0, true);
+      return SQLITE_OK;
+    },
+    xGetLastError: (_vfs: Pointer, _size: number, _out: Pointer) => 0,
+  });
+}

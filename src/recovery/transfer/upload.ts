@@ -1,0 +1,94 @@
+/**
+ * Uploads an SQLite file to the leader page by page (wire spec section 3.23), which is many times faster than SQL. Only
+ * dqlite-node servers support this.
+ */
+
+import { acceptsFiles, LeaderAccess, sendPiece, stateEpoch, type ServerConnection } from '../../client/internal.ts';
+import { UPLOAD_PIECE_BYTES } from '../../core/engine/index.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { headerDefect, PAGE_SIZE } from '../../core/pages/index.ts';
+import type { DatabaseAddress } from './server.ts';
+import type { SourceDatabase } from './source-database.ts';
+
+export interface UploadOptions {
+  readonly source: SourceDatabase;
+  /** Whether the file replaces the contents of the database. */
+  readonly replaces: boolean;
+  /** Returns true to cancel the upload. */
+  readonly isStopped?: (() => boolean) | undefined;
+  readonly onProgress?: (bytes: number) => void;
+  /** Called before the last chunk is sent. Throws if the file has changed in the meantime. */
+  readonly checkSource?: (() => void) | undefined;
+}
+
+/** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
+const ATTEMPTS = 5;
+/** These errors indicate that the leader has changed or restarted. */
+const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
+
+/** Returns whether the pages of a file can be used unchanged in a replicated database. */
+export function isSendable(source: SourceDatabase): boolean {
+  const first = new Uint8Array(PAGE_SIZE);
+  return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined;
+}
+
+/** Returns whether the leader supports uploads. */
+export async function acceptsUploads({ host, servers }: DatabaseAddress): Promise<boolean> {
+  const connection = await new LeaderAccess(host, servers).connect();
+  try {
+    return await acceptsFiles(connection);
+  } finally {
+    connection.close();
+  }
+}
+
+/** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */
+export async function upload(
+  { host, servers, database, epoch }: DatabaseAddress,
+  options: UploadOptions,
+): Promise<boolean> {
+  const access = new LeaderAccess(host, servers);
+  for (let attempt = 1; ; attempt++) {
+    const connection = await access.connect();
+    try {
+      if (epoch !== undefined) await stateEpoch(connection, epoch);
+      if (!(await acceptsFiles(connection))) return false;
+      await send(connection, database, options);
+      return true;
+    } catch (error) {
+      const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
+      if (!isUnchanged || attempt === ATTEMPTS || !LEADER_GONE.includes(error.code)) throw error;
+    } finally {
+      connection.close();
+    }
+  }
+}
+
+/** Rejects with DqliteError. `committed` is `'unknown'` if the upload may have taken effect. */
+async function send(
+  connection: ServerConnection,
+  database: string,
+  { source, replaces, isStopped, onProgress, checkSource }: UploadOptions,
+): Promise<void> {
+  const size = Number(source.texts('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
+  // Read the next chunk while the previous one is in flight.
+  let sent: Promise<unknown> = Promise.resolve();
+  for (let offset = 0; offset < size; offset += UPLOAD_PIECE_BYTES) {
+    const content = new Uint8Array(Math.min(UPLOAD_PIECE_BYTES, size - offset));
+    if (!source.read(content, offset)) throw new DqliteError('DAMAGED', 'the file is truncated');
+    await sent;
+    if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
+    const isLast = offset + content.length === size;
+    if (isLast) checkSource?.();
+    sent = sendPiece(connection, { database, content, isLast, replaces });
+    sent.catch(() => {}); // reported before the next chunk is sent
+    onProgress?.(offset + content.length);
+  }
+  try {
+    await sent;
+  } catch (error) {
+    if (!(error instanceof DqliteError) || !['LEADERSHIP_LOST', 'CONNECTION'].includes(error.code)) throw error;
+    const { code, message, hint } = error;
+    throw new DqliteError(code, message, { cause: error, hint, committed: 'unknown' });
+  }
+}

@@ -1,0 +1,181 @@
+/** Applies a plan, inside a write transaction with foreign keys off. */
+
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
+import { inserts } from '../transfer/insert.ts';
+import type { Server } from '../transfer/server.ts';
+import { isUnchanged } from './comparison.ts';
+import { hasInternalTable } from './counters.ts';
+import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
+import type { Plan } from './plan.ts';
+import { RowIds } from './row-ids.ts';
+import type { Schema, SchemaObject, Table, Trigger } from './schema.ts';
+import { SchemaCheck } from './schema-check.ts';
+import { tablesRead, TriggerReplay } from './trigger-replay.ts';
+import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
+import { removeRows, writeRows, type Written } from './write-rows.ts';
+
+export interface ApplyOptions {
+  readonly missing: boolean;
+  /** Indexes that the caller creates after the commit. */
+  readonly deferred: ReadonlySet<string>;
+  /** Called with each index before it is created, and with undefined afterwards. */
+  readonly onIndex: (index: SchemaObject | undefined) => void;
+}
+
+/** Adds any problems to the plan's notes and objections. Rejects with DqliteError. */
+export async function applyPlan(server: Server, plan: Plan, options: ApplyOptions): Promise<void> {
+  const { comparison, scope } = plan;
+  const { created, dropped, result } = scope;
+  const check = await SchemaCheck.before(server, scope);
+  const replays = await prepareReplays(server, plan);
+
+  // Recreate all triggers of a table, because creation order determines firing order.
+  const touched = new Set([...(await tablesWithWrites(plan)), ...[...created].map(({ owner }) => owner)]);
+  const suspended = comparison.present.schema.triggers.filter(({ owner }) => touched.has(owner));
+  const isVirtual = (object: SchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
+  for (const { type, name } of [...suspended, ...[...dropped].filter(isVirtual), ...dropped]) {
+    await server.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
+  }
+  for (const object of created) {
+    if (object.type === 'view') await server.exec(object.sql);
+    if (object.type === 'table') for (const sql of [object.sql, ...object.settings]) await server.exec(sql);
+  }
+  await removeRows(server, plan);
+  await createIndexes(server, plan, options);
+  const written = await writeRows(server, plan);
+  await writeCounters(server, plan);
+  await writeStatistics(server, plan);
+
+  const triggers = result.triggers.filter(({ owner }) => touched.has(owner));
+  // A replayed statement may write to an index through a view.
+  for (const { owner, sql } of triggers) if (result.table(owner) === undefined) await server.exec(sql);
+  for (const [replay, source] of replays) {
+    const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
+    await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? new RowIds());
+  }
+  for (const step of plan.indexes) {
+    if (step.method === 'rebuild') await rebuild(server, plan, step);
+    else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table, written);
+  }
+  for (const { owner, sql } of triggers) if (result.table(owner) !== undefined) await server.exec(sql);
+  await check.after(plan);
+}
+
+async function tablesWithWrites({ copied, completed, reverted, comparison, missingRows }: Plan): Promise<string[]> {
+  const names = completed.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
+  for (const { owner } of copied) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
+  return [...names, ...reverted.map(({ table }) => table.owner)];
+}
+
+/** Runs before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
+async function createIndexes(server: Server, { scope, notes }: Plan, options: ApplyOptions): Promise<void> {
+  for (const index of scope.created) {
+    if (index.type !== 'index' || options.deferred.has(index.name)) continue;
+    options.onIndex(index);
+    try {
+      await server.exec(index.sql);
+    } catch (error) {
+      if (!options.missing || !(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE')
+        throw error;
+      notes.push(
+        `the index ${index.name} was not restored because newer rows violate its constraint: ${messageOf(error)}`,
+      );
+    }
+    options.onIndex(undefined);
+  }
+}
+
+async function writeCounters(server: Server, { sequences, pragmas }: Plan): Promise<void> {
+  for (const [{ name }, value] of sequences) {
+    await server.exec(`DELETE FROM sqlite_sequence WHERE name = ${quoteText(name)} COLLATE NOCASE`);
+    if (value !== undefined) await server.exec('INSERT INTO sqlite_sequence VALUES (?, ?)', [name, value]);
+  }
+  for (const [name, value] of pragmas) await server.exec(`PRAGMA ${name} = ${value}`);
+}
+
+/** DROP also removes the ANALYZE statistics of a table or index. */
+async function writeStatistics(server: Server, { comparison: { past, present }, scope }: Plan): Promise<void> {
+  const names = [...scope.created].map(({ name }) => quoteText(name)).join(', ');
+  for (const { reader } of [past, present])
+    if (names === '' || !(await hasInternalTable(reader, 'sqlite_stat1'))) return;
+  const from = `FROM sqlite_stat1 WHERE tbl IN (${names}) OR idx IN (${names})`;
+  await server.exec(`DELETE ${from}`);
+  const rows = await past.reader.select(['tbl', 'idx', 'stat'], from);
+  for (const { sql, parameters } of inserts({ insert: 'INSERT INTO sqlite_stat1', columnCount: 3 }, rows)) {
+    await server.exec(sql, parameters);
+  }
+}
+
+function replaysOf(
+  server: Server,
+  { comparison, reverted, scope: { result } }: Plan,
+  index: Table,
+): [TriggerReplay, string][] {
+  const feeders = result.feeders(index);
+  // Without a foreign key, the parent is the table whose trigger creates index entries from its own rows.
+  const createsEntries = (trigger: Trigger): boolean =>
+    trigger.body.event === 'insert' &&
+    tablesRead(result, index, trigger).every(name => name === trigger.owner) &&
+    result.statementsFor(index, trigger).some(({ words }) => /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''));
+  const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
+  const sources = parentsFirst(result, owners);
+  const { reader } = comparison.present;
+  const tableOf = (name: string): Table =>
+    reverted.find(({ table }) => table.owner === name)?.table ?? result.table(name)!;
+  return sources.map(name => [new TriggerReplay(server, reader, result, index, tableOf(name)), name]);
+}
+
+/** The triggers of a child table may extend the index entry of its parent row, which must exist by then. */
+function parentsFirst(schema: Schema, names: readonly string[]): string[] {
+  const seen = new Set<string>();
+  const withAncestors = (name: string): string[] => {
+    if (seen.has(name)) return [];
+    seen.add(name);
+    return [...(schema.table(name)?.foreignKeys ?? []).flatMap(({ parent }) => withAncestors(parent)), name];
+  };
+  return names.flatMap(withAncestors).filter(name => names.includes(name));
+}
+
+async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerReplay, string][]> {
+  const { comparison, copied, indexes } = plan;
+  const { reader, schema } = comparison.present;
+  const replays = indexes.flatMap(({ table, method }) => (method === 'replay' ? replaysOf(server, plan, table) : []));
+  for (const [replay, source] of replays) {
+    const reversal = plan.reverted.find(({ table }) => table.owner === source);
+    if (reversal !== undefined) await replay.remember(reader, reversal.table, reversal.removed);
+    if (!copied.some(({ owner }) => owner === source)) continue;
+    const { inserted, updated } = await comparison.changes(source);
+    await replay.remember(reader, schema.table(source), RowIds.of(inserted, updated));
+  }
+  return replays;
+}
+
+/** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
+async function catchUp(server: Server, plan: Plan, index: Table, written: Written): Promise<void> {
+  const { comparison, scope } = plan;
+  const { past } = comparison;
+  for (const [replay, source] of replaysOf(server, plan, index)) {
+    const { inserted, deleted, updated } = await comparison.changesAfter(
+      scope.result,
+      source,
+      written.get(source) ?? [],
+    );
+    await replay.remember(past.reader, past.schema.table(source), RowIds.of(deleted, updated));
+    await replay.run(RowIds.of(inserted, updated));
+  }
+}
+
+async function rebuild(server: Server, plan: Plan, { table, isExact }: IndexStep): Promise<void> {
+  const { past, present } = plan.comparison;
+  await clearIndex(server, table);
+  if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
+  else for (const [replay] of replaysOf(server, plan, table)) await replay.fill();
+  if (!isExact || (await isSameIndex(past.reader, present.reader, table))) return;
+  const message = `the rebuilt index ${table.name} differs from the restore point: the index was out of sync with its source tables at that point`;
+  if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);
+  else {
+    const hint = 'use the "missing" option or restore the whole database. The "force" option keeps the rebuilt index';
+    plan.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+  }
+}

@@ -1,0 +1,46 @@
+/** Turns the output of the row diff into the keys with which SQL finds those rows. */
+
+import { fold } from '../../base/sql/quote.ts';
+import { fieldsOf, valuesOf, type Row, type RowChange, type Table as StoredTable } from '../../core/row-diff/index.ts';
+import { shadowOwner } from '../history/step-differ.ts';
+import { SourceText, type SourceValue } from '../transfer/source-database.ts';
+import type { RowId } from './row-ids.ts';
+import { idOf } from './rows.ts';
+import type { KeyColumn, Table } from './schema.ts';
+
+/** Returns the case-folded name of a table, or of the virtual table that it belongs to. */
+export const ownerOf = (table: StoredTable): string => fold(table.kind === 'shadow' ? shadowOwner(table) : table.name);
+
+/** Returns the values of stored columns, with text as its exact bytes. */
+export function keyValues(row: Row, key: readonly KeyColumn[]): SourceValue[] {
+  const fields = fieldsOf(row);
+  return key.map(({ name }) => {
+    const field = fields[row.table.columns.findIndex(column => fold(column.name) === fold(name))]!;
+    return typeof field === 'object' && field !== null && 'text' in field ? new SourceText(field.text) : field;
+  });
+}
+
+export const rowIdOf = (row: Row, { key }: Table): RowId =>
+  idOf(row.rowid === undefined ? keyValues(row, key) : [row.rowid]);
+
+/** An R-Tree node begins with its depth and its number of cells. A cell has a 64-bit id and 32-bit coordinates. */
+const [NODE_COUNT_OFFSET, NODE_HEADER_BYTES, ID_BYTES, COORDINATE_BYTES] = [2, 4, 8, 4];
+
+/** Yields the keys of the rows that a change to a table, or to its shadow tables, may have affected. */
+export function* affectedIds({ before, after }: RowChange, table: Table): Generator<RowId> {
+  for (const row of [before, after]) {
+    if (row === undefined) continue;
+    const { name } = row.table;
+    if (table.kind === 'ordinary' || /_(?:content|rowid)$/i.test(name)) yield rowIdOf(row, table);
+    else if (/_node$/i.test(name)) yield* cellIds(valuesOf(row)[1] as Uint8Array, table);
+  }
+}
+
+/** The cells of an interior node have node numbers instead, which only add false positives. */
+function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: Table): Generator<RowId> {
+  const view = new DataView(node.buffer, node.byteOffset, node.length);
+  const cellBytes = ID_BYTES + COORDINATE_BYTES * (columns.length - 1 - auxiliaryColumns);
+  for (let cell = 0; cell < view.getUint16(NODE_COUNT_OFFSET); cell++) {
+    yield idOf([view.getBigInt64(NODE_HEADER_BYTES + cell * cellBytes)]);
+  }
+}

@@ -1,0 +1,109 @@
+/** Describes a plan for the user. */
+
+import { quoteName } from '../../base/sql/quote.ts';
+import { isUnchanged } from './comparison.ts';
+import type { Plan } from './plan.ts';
+import { countOf } from './reader.ts';
+import type { Reversal } from './reversal.ts';
+import { hasRows, type SchemaObject, type Table } from './schema.ts';
+
+export interface TableDifference {
+  /** The name of the table, or of the object that `type` describes. */
+  readonly table: string;
+  /**
+   * Undefined for a table's rows and definition. `fts5` is the index of an FTS5 table that stores no content,
+   * `sequence` is a table's AUTOINCREMENT counter, and `pragma` is `user_version` or `application_id`.
+   */
+  readonly type?: 'view' | 'index' | 'trigger' | 'fts5' | 'sequence' | 'pragma';
+  /**
+   * How the definition compares with the restore point: unchanged (`same`), changed (`other`), dropped (`gone`), or
+   * created since (`new`). A dropped or changed table is rewritten completely.
+   */
+  readonly state: 'same' | 'other' | 'gone' | 'new';
+  /**
+   * The numbers of rows added, removed and changed since the restore point. With `missing`, `added` is 0, `removed`
+   * counts the rows to restore, and `changed` counts the rows to skip.
+   */
+  readonly added: number;
+  readonly removed: number;
+  readonly changed: number;
+  /** Only when one entry is reverted: the number of its rows that stay as they are. The other numbers exclude them. */
+  readonly conflicts?: number;
+}
+
+const NO_ROWS = { added: 0, removed: 0, changed: 0 };
+
+export async function differencesOf(plan: Plan): Promise<TableDifference[]> {
+  const { scope, comparison, indexes, sequences, pragmas } = plan;
+  const { past, present } = comparison;
+  const found = plan.reversals
+    .map(differenceOf)
+    .filter(one => one.added + one.removed + one.changed + one.conflicts! > 0);
+  const rowsOf = async ({ reader }: typeof past, object: SchemaObject | undefined): Promise<number> =>
+    object?.type === 'table' && hasRows(object) ? countOf(reader, quoteName(object.name)) : 0;
+  const typeOf = (object: SchemaObject): Pick<TableDifference, 'type'> => {
+    if (object.type !== 'table') return { type: object.type };
+    return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
+  };
+  /** Indexes and triggers are not listed if their table is created or dropped. */
+  const isImplied = (object: SchemaObject, all: ReadonlySet<SchemaObject>, { schema }: typeof past): boolean =>
+    schema.named(object.owner) !== object && all.has(schema.named(object.owner)!);
+
+  for (const object of past.schema.objects) {
+    const now = present.schema.counterpart(object);
+    if (!scope.created.has(object)) {
+      if (object.type === 'table') found.push(...(await rowDifference(plan, object)));
+    } else if (!isImplied(object, scope.created, past)) {
+      const leftOut =
+        object.type === 'table' && plan.completed.includes(object) ? plan.missingRows.leftOutCount(object) : 0;
+      found.push({
+        ...{ table: object.name, ...typeOf(object), state: now === undefined ? 'gone' : 'other' },
+        ...{ added: await rowsOf(present, now), removed: (await rowsOf(past, object)) - leftOut, changed: leftOut },
+      });
+    }
+  }
+  for (const object of scope.dropped) {
+    const isReplaced = scope.result.counterpart(object) !== undefined;
+    const goesWithTable = isImplied(object, scope.dropped, present) && scope.result.named(object.owner) === undefined;
+    if (isReplaced || goesWithTable) continue;
+    found.push({
+      table: object.name,
+      ...typeOf(object),
+      state: 'new',
+      ...NO_ROWS,
+      added: await rowsOf(present, object),
+    });
+  }
+  const changed = (table: string, type: NonNullable<TableDifference['type']>): number =>
+    found.push({ table, type, state: 'other', ...NO_ROWS });
+  for (const { table, method } of indexes) {
+    if ((method === 'rebuild' || method === 'none') && !hasRows(table) && !scope.created.has(table))
+      changed(table.name, 'fts5');
+  }
+  for (const table of sequences.keys()) {
+    if (!found.some(other => other.table === table.name && other.type === undefined)) changed(table.name, 'sequence');
+  }
+  for (const name of pragmas.keys()) changed(name, 'pragma');
+  return found;
+}
+
+function differenceOf({ table, inserted, deleted, updated, conflicts }: Reversal): TableDifference {
+  return {
+    ...{ table: table.name, state: 'same', added: inserted.length, removed: deleted.length, changed: updated.length },
+    conflicts: [...conflicts.values()].reduce((sum, { length }) => sum + length, 0),
+  };
+}
+
+async function rowDifference(plan: Plan, table: Table): Promise<TableDifference[]> {
+  const same = { table: table.name, state: 'same' } as const;
+  if (plan.copied.includes(table)) {
+    const changes = await plan.comparison.changes(table.owner);
+    if (isUnchanged(changes)) return [];
+    return [
+      { ...same, added: changes.inserted.length, removed: changes.deleted.length, changed: changes.updated.length },
+    ];
+  }
+  if (!plan.completed.includes(table)) return [];
+  const [removed, changed] = [plan.missingRows.restorable(table).length, plan.missingRows.leftOutCount(table)];
+  return removed + changed === 0 ? [] : [{ ...same, added: 0, removed, changed }];
+}

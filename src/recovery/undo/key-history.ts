@@ -1,0 +1,162 @@
+/**
+ * What the commits since the restore point have done to the keys of parent tables (design rules, "Undo"). The two states
+ * alone cannot show that: a row that was deleted and restored looks like one that has existed all along.
+ */
+
+import type { VersionPair } from '../archive/index.ts';
+import { fold } from '../../base/sql/quote.ts';
+import { valuesOf, type Row, type RowChange } from '../../core/row-diff/index.ts';
+import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
+import { keyValues } from './changed-rows.ts';
+import { readCounters } from './counters.ts';
+import type { LivePages } from './live-pages.ts';
+import { addTo, RowIds } from './row-ids.ts';
+import { idOf, isSameRow, rowsById } from './rows.ts';
+import type { KeyColumn, Table, Side } from './schema.ts';
+
+export interface TableHistory {
+  /** The rowids that may have been free while a commit reused a lower one. */
+  readonly vacated: RowIds;
+  /** The rowids that were deleted, and then given to a row with other values than at the restore point. */
+  readonly reused: RowIds;
+}
+
+export interface KeyEvidence {
+  /** The parent tables that have rowids, by case-folded name. */
+  readonly tables: ReadonlyMap<string, TableHistory>;
+  /** The tables whose AUTOINCREMENT counter has been lower than at the restore point. */
+  readonly lowered: ReadonlySet<string>;
+}
+
+/** Compares every commit, so it reads nothing until a plan needs it. The caller must call `close`. */
+export class KeyHistory {
+  readonly #pages: LivePages;
+  readonly #entry: VersionPair | undefined;
+  readonly #differ = new StepDiffer();
+  readonly #tables = new Map<string, TableHistory>();
+  readonly #lowered = new Set<string>();
+  #counters: ReadonlyMap<string, bigint> | undefined = undefined;
+
+  /** `entry` is the commit to revert, if any. */
+  constructor(pages: LivePages, entry: VersionPair | undefined) {
+    this.#pages = pages;
+    this.#entry = entry;
+  }
+
+  /** Covers all commits so far. Resolves with undefined if one of them is unavailable. Rejects with DqliteError. */
+  async read(past: Side, present: Side): Promise<KeyEvidence | undefined> {
+    if (this.#counters === undefined) {
+      this.#counters = (await readCounters(past.reader)).sequences;
+      const parents = [past, present].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
+      for (const { owner } of past.schema.tables.filter(hasRowid)) {
+        if (parents.some(({ parent }) => parent === owner))
+          this.#tables.set(owner, { vacated: new RowIds(), reused: new RowIds() });
+      }
+      if (this.#entry !== undefined) await this.#addEntry(this.#entry);
+    }
+    const isComplete = await this.#pages.walk(step => this.#add(step, past, present));
+    return isComplete ? { tables: this.#tables, lowered: this.#lowered } : undefined;
+  }
+
+  close(): void {
+    this.#pages.close();
+  }
+
+  /** The revert itself changes these rows back, so a second run must not take them as evidence. */
+  async #addEntry(entry: VersionPair): Promise<void> {
+    const diff = await new StepDiffer().of(entry);
+    for await (const batch of diff.rows(({ name }) => this.#tables.has(fold(name)))) {
+      const { vacated } = this.#tables.get(fold(tableOf(batch[0]!).name))!;
+      for (const { before } of batch) if (before?.rowid !== undefined) vacated.add(idOf([before.rowid]));
+    }
+  }
+
+  async #add(step: VersionPair, past: Side, present: Side): Promise<void> {
+    const diff = await this.#differ.of(step);
+    const updated = new Map<string, RowIds>();
+    for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(fold(name)))) {
+      const name = fold(tableOf(batch[0]!).name);
+      const history = this.#tables.get(name);
+      if (history === undefined) {
+        for (const change of batch) this.#addCounter(change, table => diff.after.schema.tables.has(table));
+        continue;
+      }
+      const original = past.schema.table(name)!;
+      const returned: Row[] = [];
+      for (const { before, after } of batch) {
+        const rowid = before?.rowid ?? after?.rowid;
+        if (rowid === undefined) continue;
+        const id = idOf([rowid]);
+        if (before === undefined && history.vacated.has(id)) returned.push(after!);
+        if (before === undefined || after === undefined) history.vacated.add(id);
+        else if (!hasSameColumns(before, after, original)) addTo(updated, name, id);
+      }
+      if (returned.length > 0) await findReused(past, original, returned, history.reused);
+    }
+    // Within one commit, a delete and an insert look like an update. A single such row has freed no lower rowid.
+    const suspects = [...updated].filter(([, ids]) => ids.length > 1);
+    if (suspects.length === 0 || !(await removesReference(diff, past, present))) return;
+    for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);
+  }
+
+  #addCounter({ before, after }: RowChange, exists: (table: string) => boolean): void {
+    const table = String(valuesOf((before ?? after)!)[0]);
+    const original = this.#counters!.get(fold(table));
+    const value = after && valuesOf(after)[1];
+    // DROP TABLE removes the counter too. A new table with that name then starts with a low one.
+    const isLowered = after === undefined ? exists(table) : typeof value !== 'bigint' || value < (original ?? value);
+    if (isLowered && original !== undefined) this.#lowered.add(fold(table));
+  }
+}
+
+export const hasRowid = ({ key }: Table): boolean => key[0] !== undefined && key[0].collation === undefined;
+
+const keyColumnsOf = ({ columns }: Table): KeyColumn[] => columns.map(name => ({ name }));
+
+const storedColumns = (row: Row, columns: readonly KeyColumn[]): KeyColumn[] =>
+  columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
+
+/** A commit that deletes a parent row must also delete its children, or change their foreign keys. */
+async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<boolean> {
+  const referencesOf = ({ name: table }: { readonly name: string }): KeyColumn[] =>
+    sides
+      .flatMap(({ schema }) => schema.table(table)?.foreignKeys ?? [])
+      .flatMap(({ columns }) => columns.map(name => ({ name })));
+  for await (const batch of diff.rows(table => referencesOf(table).length > 0)) {
+    const references = referencesOf(tableOf(batch[0]!));
+    for (const { before, after } of batch) {
+      if (before === undefined) continue;
+      if (after === undefined) return true;
+      const columns = storedColumns(before, storedColumns(after, references));
+      if (!isSameRow(keyValues(before, columns), keyValues(after, columns))) return true;
+    }
+  }
+  return false;
+}
+
+/** A migration can rewrite rows without changing them, or fill a column that `original` does not have. */
+function hasSameColumns(before: Row, after: Row, original: Table): boolean {
+  let columns: KeyColumn[];
+  if (before.table.sql === after.table.sql) {
+    if (after.table.columns.length <= original.columns.length) return false;
+    columns = storedColumns(after, keyColumnsOf(original));
+    // A renamed column may be the only one that tells two rows apart.
+    if (columns.length < original.columns.length) return false;
+  } else {
+    columns = storedColumns(after, before.table.columns);
+  }
+  return isSameRow(keyValues(before, columns), keyValues(after, columns));
+}
+
+/** An undo inserts the row of the restore point again. Any other row has taken over its key. */
+async function findReused({ reader }: Side, table: Table, rows: readonly Row[], reused: RowIds): Promise<void> {
+  const columns = storedColumns(rows[0]!, keyColumnsOf(table));
+  const names = columns.map(({ name }) => name);
+  const ids = rows.map(({ rowid }) => idOf([rowid!]));
+  const originals = await rowsById(reader, table, names, ids);
+  for (const [position, id] of ids.entries()) {
+    const original = originals.get(id);
+    if (original === undefined || isSameRow(original, keyValues(rows[position]!, columns))) reused.delete(id);
+    else reused.add(id);
+  }
+}

@@ -1,0 +1,211 @@
+/** The pages of the live database, as the restore point plus the commits since then (design rules, "Undo"). */
+
+import {
+  PageOverlay,
+  wholePair,
+  type Rewrite,
+  type SpoolOptions,
+  type VersionPages,
+  type VersionPair,
+} from '../archive/index.ts';
+import { Dump, LeaderAccess, sleep } from '../../client/internal.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
+import { PAGE_SIZE } from '../../core/pages/index.ts';
+import type { FramesCommand } from '../../core/disk-format/index.ts';
+import { dumpedPages } from '../transfer/dumped-pages.ts';
+import type { DatabaseAddress, LogPosition, Server } from '../transfer/server.ts';
+import type { SourceDatabase } from '../transfer/source-database.ts';
+
+/** The log from a restore point up to `end`, which the leader's log continues. */
+interface LaterLog {
+  /** The newest commit that rewrote the database. The consumer must close it. */
+  readonly rewrite?: Rewrite | undefined;
+  /** Commands with the same effect on the database as that log, or as the part of it after `rewrite`. */
+  readonly commands: AsyncIterable<FramesCommand> | Iterable<FramesCommand>;
+  readonly end: LogPosition;
+}
+
+export interface UndoTarget extends DatabaseAddress {
+  /**
+   * Resolves with undefined if the restore point is not part of the running cluster's history. With `everyCommit`, the
+   * result has no `rewrite`, and combines no commands.
+   */
+  readonly laterLog?: ((everyCommit: boolean) => Promise<LaterLog | undefined>) | undefined;
+  /** Default: pages stay in memory. */
+  readonly spool?: SpoolOptions | undefined;
+}
+
+const IN_MEMORY: SpoolOptions = { open: undefined, memoryBytes: Infinity, maxMemoryBytes: Infinity };
+/** Followers can commit an entry before the leader has stored it. The leader gets this long to catch up. */
+const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
+
+/** Methods reject with DqliteError. */
+export class LivePages {
+  readonly #source: VersionPages;
+  /** If set, the overlay is based on it instead of the restore point. */
+  #rewrite: Rewrite | undefined = undefined;
+  #overlay: PageOverlay;
+  readonly #server: Server;
+  readonly #target: UndoTarget;
+  /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
+  #position: LogPosition | undefined = undefined;
+  #hasWalked = false;
+
+  /** The caller must call `start` or only `walk`, and finally `close`. */
+  constructor(source: SourceDatabase, server: Server, target: UndoTarget) {
+    this.#source = pagesOf(source);
+    this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
+    this.#server = server;
+    this.#target = target;
+  }
+
+  /** The restore point, and the live database as of the last update. */
+  get versions(): VersionPair {
+    const { total } = this.#overlay;
+    return this.#rewrite === undefined ? total : wholePair(this.#source, total.after);
+  }
+
+  /** Whether `update` reports single commits. */
+  get followsLog(): boolean {
+    return this.#position !== undefined;
+  }
+
+  async start(): Promise<void> {
+    this.#position = await this.#replay().catch((error: unknown) => {
+      // A gap or damage after the restore point does not prevent an undo.
+      if (!isDamage(error)) throw error;
+      return undefined;
+    });
+    await this.update(async () => {});
+  }
+
+  /** Catches up with all earlier commits, and passes each to `onCommit`. Returns false if it had to skip that. */
+  async update(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+    try {
+      if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+    } catch (error) {
+      if (!this.recoversFrom(error)) throw error;
+    }
+    this.#position = undefined;
+    if (this.#rewrite !== undefined) this.#rebase(undefined);
+    await this.#readDump();
+    return false;
+  }
+
+  /** Passes each commit since the restore point or the last call to `onCommit`. Returns false if the log has a gap. */
+  async walk(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+    try {
+      if (!this.#hasWalked) {
+        this.#hasWalked = true;
+        this.#position = await this.#replay(onCommit);
+      }
+      if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+    }
+    this.#position = undefined;
+    return false;
+  }
+
+  /**
+   * The pages of a rewrite are read on demand, so damage to them appears late. Returns true if `error` may be such
+   * damage. The next `update` then uses a dump.
+   */
+  recoversFrom(error: unknown): boolean {
+    if (this.#rewrite === undefined || !isDamage(error)) return false;
+    this.#position = undefined;
+    return true;
+  }
+
+  close(): void {
+    this.#overlay.close();
+    this.#rewrite?.close();
+  }
+
+  #rebase(rewrite: Rewrite | undefined): void {
+    this.close();
+    this.#rewrite = rewrite;
+    this.#overlay = new PageOverlay(rewrite?.version ?? this.#source, this.#target.spool ?? IN_MEMORY);
+  }
+
+  /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
+  async #replay(onCommit?: (step: VersionPair) => Promise<void>): Promise<LogPosition | undefined> {
+    const later = this.#server.hasLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
+    if (later?.rewrite !== undefined) this.#rebase(later.rewrite);
+    for await (const command of later?.commands ?? []) {
+      if (!this.#overlay.accepts(command)) return undefined;
+      if (!this.#overlay.add(command)) continue;
+      await onCommit?.(this.#overlay.step);
+      this.#overlay.commit();
+    }
+    return later?.end;
+  }
+
+  async #follow(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+    const overlay = this.#overlay;
+    for (let [goal, pauses] = [Infinity, 0]; this.#position!.index < goal;) {
+      const piece = await this.#server.readLog(this.#target.database, this.#position!);
+      if (piece === undefined) return false;
+      for (const command of piece.commands) {
+        if (!overlay.accepts(command)) return false;
+        if (!overlay.add(command)) continue;
+        await onCommit(overlay.step);
+        overlay.commit();
+      }
+      goal = Math.min(goal, piece.committed);
+      if (piece.end.index === this.#position!.index && piece.end.index < goal) {
+        if (++pauses > MAX_STORE_PAUSES) return false;
+        await sleep(this.#target.host.clock, STORE_PAUSE_MS);
+      }
+      this.#position = piece.end;
+    }
+    return true;
+  }
+
+  async #readDump(): Promise<void> {
+    const { host, servers, database } = this.#target;
+    const overlay = this.#overlay;
+    overlay.discard();
+    const known = overlay.total.after;
+    const connection = await new LeaderAccess(host, servers).connect();
+    try {
+      const dump = await Dump.begin(connection, database).catch((error: unknown) => {
+        if (!(error instanceof DqliteError) || error.sqliteCode !== DQLITE_NOTFOUND) throw error;
+      });
+      const stageChanged = async (first: number, bytes: Uint8Array, mainSize: number | undefined): Promise<void> => {
+        for (let [page, offset] = [first, 0]; offset < bytes.length; page++, offset += PAGE_SIZE) {
+          const image = bytes.subarray(offset, offset + PAGE_SIZE);
+          if (known.page(page) === undefined) await known.fetch(page);
+          if (mainSize === undefined || Buffer.compare(known.page(page)!, image) !== 0) overlay.stage(page, image);
+        }
+      };
+      overlay.resize(dump ? await dumpedPages(dump, stageChanged) : 0);
+      overlay.commit();
+    } finally {
+      connection.close();
+    }
+  }
+}
+
+const isDamage = (error: unknown): boolean => error instanceof DqliteError && error.code === 'DAMAGED';
+
+function pagesOf(source: SourceDatabase): VersionPages {
+  const read = (page: number): Uint8Array => {
+    const bytes = new Uint8Array(PAGE_SIZE);
+    source.read(bytes, (page - 1) * PAGE_SIZE);
+    return bytes;
+  };
+  return {
+    size: source.size / PAGE_SIZE,
+    page(page) {
+      try {
+        return read(page);
+      } catch {
+        // `fetch` reports any error other than a page that has not been fetched.
+        return undefined;
+      }
+    },
+    fetch: async page => void (await source.fetching(() => read(page))),
+  };
+}

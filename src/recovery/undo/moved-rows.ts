@@ -1,0 +1,189 @@
+/**
+ * An entry that changes a primary key moves a row: it leaves a deleted or updated row under the old key, and an inserted
+ * or updated one under the new key. Reverting only the new key would lose the row. Two versions do not show which rows
+ * moved, so the rows that may hold an unrestored row are kept (design rules, "Moved rows").
+ */
+
+import { fold } from '../../base/sql/quote.ts';
+import type { SourceValue } from '../transfer/source-database.ts';
+import type { Comparison } from './comparison.ts';
+import type { Reader, Row } from './reader.ts';
+import type { Reversal } from './reversal.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import { batches, idOf, isSameValue, readRows, rowsById } from './rows.ts';
+
+/** Each search reads all changed rows, and follows a chain of moves by one step. A longer chain keeps all of them. */
+const MAX_SEARCHES = 8;
+
+const isString = (value: SourceValue): boolean => typeof value === 'object';
+
+/** Returns the values other than NULL, each with the position of its column. */
+const cellsOf = (row: Row, isWanted: (value: SourceValue, position: number) => boolean = () => true): string[] =>
+  row.flatMap((value, i) => (value !== null && isWanted(value, i) ? [`${i} ${idOf([value])}`] : []));
+
+export class MovedRows {
+  /** Whether a deleted row is neither restored nor found under another key, so that it may be in another table. */
+  hasMissingRow = false;
+  readonly #reversal: Reversal;
+  readonly #comparison: Comparison;
+  readonly #after: Reader;
+  readonly #trustKeys: boolean;
+  /** The columns outside the primary key. */
+  readonly #columns: readonly string[];
+  /** The number of unrestored rows with each content. */
+  readonly #claims = new Map<string, number>();
+  /** The rows that were not found under another key, and that `takeMissing` has not returned yet. */
+  #missing: RowId[] = [];
+  #searches = 0;
+
+  constructor(reversal: Reversal, comparison: Comparison, after: Reader, trustKeys: boolean) {
+    const { columns, primaryKey } = reversal.table;
+    this.#reversal = reversal;
+    this.#comparison = comparison;
+    this.#after = after;
+    this.#trustKeys = trustKeys;
+    this.#columns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
+  }
+
+  /** Returns the rows to keep for those that became unrestorable since the last call. */
+  async takeHolders(): Promise<RowIds> {
+    const { inserted, updated, original } = this.#reversal;
+    const unrestored = [...this.#reversal.takeUnrestored()].filter(id => !this.#trustKeys || original.deleted.has(id));
+    if (unrestored.length === 0) return new RowIds();
+    const candidates = RowIds.of(inserted, this.#trustKeys ? [] : updated);
+    if (++this.#searches > MAX_SEARCHES) {
+      this.hasMissingRow = true;
+      return candidates;
+    }
+    const rows = await this.#read(this.#comparison.past.reader, unrestored);
+    const stayed = await this.#takeStayed(rows);
+    const copies = await this.#takeCopies(rows);
+    this.#missing = [...this.#missing, ...stayed.keys(), ...rows.keys()];
+    // The entry may have changed the value that seems to have stayed while it moved the row, and reused the key.
+    const holders = RowIds.of(copies, await this.#findSimilar(stayed, inserted), await this.#takeEdited(rows));
+    if (rows.size === 0) return holders;
+    this.hasMissingRow ||= [...rows.keys()].some(id => original.deleted.has(id));
+    // After a shift of keys, any row can be anywhere, with any values.
+    if (original.inserted.length > 0 && original.deleted.length > 0) return candidates;
+    return RowIds.of(holders, await this.#findSimilar(rows, candidates));
+  }
+
+  /** Returns the unrestored rows that no search found under another key, since the last call. */
+  takeMissing(): RowId[] {
+    return this.#missing.splice(0);
+  }
+
+  #read(reader: Reader, ids: Iterable<RowId>): Promise<Map<RowId, Row>> {
+    return rowsById(reader, this.#reversal.table, this.#columns, ids);
+  }
+
+  /**
+   * Removes and returns the updated rows that have a unique string in a column which the entry did not update. A row that
+   * moved would have taken that string along.
+   */
+  async #takeStayed(rows: Map<RowId, Row>): Promise<Map<RowId, Row>> {
+    const { inserted, updated, columns: written } = this.#reversal.original;
+    const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
+    const stringsOf = ([id, row]: [RowId, Row]): string[] =>
+      updated.has(id) ? cellsOf(row, (value, i) => isUnwritten[i]! && isString(value)) : [];
+    const unique = await this.#onlyHolders(this.#after, RowIds.of(inserted, updated), [...rows].flatMap(stringsOf));
+    const stayed = new Map<RowId, Row>();
+    for (const [id, row] of rows) {
+      if (!stringsOf([id, row]).some(cell => unique.has(cell))) continue;
+      stayed.set(id, row);
+      rows.delete(id);
+    }
+    return stayed;
+  }
+
+  /** Returns the live rows that differ from one of `rows` only in their keys, and removes the latter from `rows`. */
+  async #takeCopies(rows: Map<RowId, Row>): Promise<RowIds> {
+    const { table, original } = this.#reversal;
+    if (rows.size === 0) return new RowIds();
+    const counts = new Map<string, number>();
+    for (const values of rows.values()) {
+      const content = idOf(values);
+      counts.set(content, 0);
+      this.#claims.set(content, (this.#claims.get(content) ?? 0) + 1);
+    }
+    const copies = new RowIds();
+    const ids = RowIds.of(original.inserted, this.#trustKeys ? [] : original.updated);
+    for await (const batch of readRows(this.#comparison.present.reader, table, this.#columns, ids)) {
+      for (const { id, values } of batch) {
+        const content = idOf(values);
+        if (!counts.has(content)) continue;
+        counts.set(content, counts.get(content)! + 1);
+        copies.add(id);
+      }
+    }
+    for (const [id, values] of rows) if (counts.get(idOf(values))! >= this.#claims.get(idOf(values))!) rows.delete(id);
+    return copies;
+  }
+
+  /** Removes the deleted rows that a unique string identifies in both versions. Returns the rows that have their unique values. */
+  async #takeEdited(rows: Map<RowId, Row>): Promise<RowIds> {
+    const { inserted, deleted, updated } = this.#reversal.original;
+    const holders = new RowIds();
+    const sought = [...rows].filter(([id]) => deleted.has(id) && inserted.length > 0);
+    if (sought.length === 0) return holders;
+    const values = sought.flatMap(([, row]) => cellsOf(row));
+    const earlier = await this.#onlyHolders(this.#comparison.past.reader, RowIds.of(deleted, updated), values);
+    const later = await this.#onlyHolders(this.#after, RowIds.of(inserted, updated), values);
+    for (const [id, row] of sought) {
+      if (!cellsOf(row, isString).some(cell => earlier.has(cell) && later.has(cell))) continue;
+      for (const cell of cellsOf(row)) if (later.has(cell)) holders.add(later.get(cell)!);
+      rows.delete(id);
+    }
+    return holders;
+  }
+
+  /** Maps each of `cells` that exactly one of the rows has to that row. */
+  async #onlyHolders(reader: Reader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
+    const [unseen, holders] = [new Set(cells), new Map<string, RowId>()];
+    for await (const batch of readRows(reader, this.#reversal.table, this.#columns, cells.length > 0 ? ids : [])) {
+      for (const { id, values } of batch) {
+        for (const cell of cellsOf(values)) {
+          if (unseen.delete(cell)) holders.set(cell, id);
+          else holders.delete(cell);
+        }
+      }
+    }
+    return holders;
+  }
+
+  /** Returns the candidates that got a value which one of `rows` lost, or that nothing distinguishes from a deleted one. */
+  async #findSimilar(rows: ReadonlyMap<RowId, Row>, candidates: RowIds): Promise<RowIds> {
+    if (rows.size === 0 || candidates.length === 0) return new RowIds();
+    const { inserted, deleted, columns: written } = this.#reversal.original;
+    const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
+    const unwritten = (row: Row): string => idOf(row.filter((_value, i) => isUnwritten[i]));
+    // Numbers coincide after `SET n = n + 1`. Rows that only swapped keys would have taken the other columns along.
+    const groupOf = (row: Row, i: number): string =>
+      inserted.length + deleted.length === 0 && typeof row[i] !== 'object' ? unwritten(row) : '';
+    const differing = (row: Row, other: Row | undefined): string[] =>
+      row.flatMap((value, i) =>
+        value === null || (other !== undefined && isSameValue(value, other[i]!))
+          ? []
+          : [`${i} ${idOf([value])}, ${groupOf(row, i)}`],
+      );
+    const [lost, deletedRows] = [new Set<string>(), new Set<string>()];
+    for (const batch of batches(rows.keys())) {
+      const successors = await this.#read(this.#after, batch);
+      for (const id of batch) {
+        for (const value of differing(rows.get(id)!, successors.get(id))) lost.add(value);
+        if (deleted.has(id)) deletedRows.add(unwritten(rows.get(id)!));
+      }
+    }
+    const found = new RowIds();
+    for (const batch of batches(candidates)) {
+      const later = await this.#read(this.#after, batch);
+      const hasLostValue = (id: RowId, earlier?: Row): boolean =>
+        differing(later.get(id)!, earlier).some(value => lost.has(value));
+      const suspects = batch.filter(id => hasLostValue(id));
+      const earlier = await this.#read(this.#comparison.past.reader, suspects);
+      for (const id of suspects) if (hasLostValue(id, earlier.get(id))) found.add(id);
+      for (const id of batch) if (deletedRows.has(unwritten(later.get(id)!))) found.add(id);
+    }
+    return found;
+  }
+}

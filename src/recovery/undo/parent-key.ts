@@ -1,0 +1,202 @@
+/** The columns that a foreign key refers to. Compares the two rows that have a given key in the two states. */
+
+import { fold, quoteName } from '../../base/sql/quote.ts';
+import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
+import type { Comparison } from './comparison.ts';
+import { readCounters } from './counters.ts';
+import { hasRowid, type TableHistory } from './key-history.ts';
+import type { Row } from './reader.ts';
+import type { Reversal } from './reversal.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
+
+/**
+ * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.
+ * - `absent`: the other state has no row with this key.
+ * - `similar`: all values match, or a unique foreign key does.
+ * - `changed`: the values differ, and nothing shows that the row was only edited.
+ * - `replaced`: the values differ, and the history shows that another row has taken over the key.
+ * - `edited`: the key comes from AUTOINCREMENT, and at least half of the values match.
+ * - `rewritten`: the key comes from AUTOINCREMENT, but most values differ or a counter is known to have been lowered.
+ */
+export type Likeness = 'same' | 'absent' | 'similar' | 'changed' | 'replaced' | 'edited' | 'rewritten';
+
+export interface RowComparison {
+  readonly id: RowId | undefined;
+  readonly likeness: Likeness;
+  readonly isMoved: boolean;
+  /** The row's foreign keys that have different values in the two states. */
+  readonly changedKeys: readonly ForeignKey[];
+}
+
+interface Parent {
+  readonly side: Side;
+  readonly table: Table;
+  readonly key: readonly KeyColumn[];
+}
+
+/** `suspect`: the table's AUTOINCREMENT counter looks intact, but that of another table was lowered. */
+type Counter = 'none' | 'intact' | 'suspect';
+
+/** The number of rows that are searched for one that has existed all along. Finding none errs on the safe side. */
+const NEWEST_ROWS = 1000;
+
+export class ParentKey {
+  /** The case-folded name of the parent table. */
+  readonly #table: string;
+  /** Valid after `readHistory`. */
+  counter: Counter = 'none';
+  readonly #comparison: Comparison;
+  readonly #own: Parent | undefined;
+  readonly #other: Parent | undefined;
+  readonly #reversal: Reversal | undefined;
+  /** The columns that exist in both states, with their names in the own and the other state. */
+  readonly #columns: readonly (readonly [string, string])[];
+  #history: Promise<TableHistory | undefined> | undefined = undefined;
+  #newest: Row[] | undefined = undefined;
+
+  /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
+  constructor(comparison: Comparison, state: 'past' | 'present', foreignKey: ForeignKey, reversal?: Reversal) {
+    const own = parentIn(comparison[state], foreignKey);
+    const other = parentIn(comparison[state === 'past' ? 'present' : 'past'], foreignKey);
+    this.#table = foreignKey.parent;
+    this.#comparison = comparison;
+    this.#own = own;
+    this.#other = other;
+    this.#reversal = reversal;
+    this.#columns = own === undefined || other === undefined ? [] : commonColumns(own.table, other.table);
+  }
+
+  get foreignKeys(): readonly ForeignKey[] {
+    return this.#own?.table.foreignKeys ?? [];
+  }
+
+  /** Resolves with undefined if the table has no rowids or its history is unavailable. Any key may then be reused. */
+  readHistory(): Promise<TableHistory | undefined> {
+    return (this.#history ??= this.#readHistory());
+  }
+
+  async #readHistory(): Promise<TableHistory | undefined> {
+    const own = this.#own;
+    const evidence = own && hasRowid(own.table) ? await this.#comparison.keyEvidence() : undefined;
+    if (own === undefined || evidence === undefined) return undefined;
+    const { sequences } = await readCounters(this.#comparison.past.reader);
+    const isRowid = !own.table.hasHiddenKey && own.key.every(({ name }) => isIn(own.table.primaryKey, name));
+    if (isRowid && sequences.has(this.#table) && !evidence.lowered.has(this.#table))
+      this.counter = evidence.lowered.size > 0 ? 'suspect' : 'intact';
+    return evidence.tables.get(this.#table);
+  }
+
+  /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
+  async references({ columns }: ForeignKey, tuples: readonly Row[]): Promise<(Row | undefined)[]> {
+    const rows = await rowsIn(this.#own, tuples, columns);
+    return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
+  }
+
+  /** Takes one batch of keys. */
+  async compare(tuples: readonly Row[]): Promise<RowComparison[]> {
+    const columns = this.#columns.map(([name]) => name);
+    const otherColumns = this.#columns.map(([, name]) => name);
+    const [owns, others] = [await rowsIn(this.#own, tuples, columns), await rowsIn(this.#other, tuples, otherColumns)];
+    const reverted = await this.#revertedIds(tuples);
+    const found: RowComparison[] = [];
+    for (const [position, tuple] of tuples.entries()) {
+      const [own, other] = [owns[position], others[position]];
+      if (own === undefined || other === undefined) {
+        // A reference that dangles in both states is ignored: the undo does not make it worse.
+        const likeness = own === other ? 'same' : other === undefined ? 'absent' : 'changed';
+        found.push({ id: own?.id, likeness, isMoved: false, changedKeys: [] });
+        continue;
+      }
+      const id = reverted[position];
+      const values = id === undefined ? other.values : this.#reversal!.revertedValues(id, columns, own.values);
+      const changed = columns.filter((_name, i) => !isSameValue(own.values[i]!, values[i]!)).map(fold);
+      const kept = columns.filter((name, i) => own.values[i] !== null && !changed.includes(fold(name))).map(fold);
+      found.push({
+        id: own.id,
+        likeness: await this.#likeness(own.id, tuple, kept, changed),
+        isMoved: own.id !== other.id,
+        changedKeys: this.foreignKeys.filter(key => key.columns.some(name => changed.includes(fold(name)))),
+      });
+    }
+    return found;
+  }
+
+  async #revertedIds(tuples: readonly Row[]): Promise<(RowId | undefined)[]> {
+    const reversal = this.#reversal;
+    if (reversal === undefined || reversal.updated.length === 0 || this.#own === undefined) return [];
+    const holders = await lookUp(this.#own.side.reader, reversal.table, this.#own.key, tuples, []);
+    return holders.map(rows => rows.find(({ id }) => reversal.updated.has(id))?.id);
+  }
+
+  /** Returns the keys of the unchanged rows with the highest rowids that have existed all along, highest first. */
+  async newestKept(): Promise<Row[]> {
+    const history = await this.readHistory();
+    if (history === undefined) return [];
+    const { updated } = await this.#comparison.changes(this.#table);
+    return (this.#newest ??= await this.#newestExcept(RowIds.of(history.vacated, updated)));
+  }
+
+  async #newestExcept(excluded: RowIds): Promise<Row[]> {
+    const { side, table, key } = this.#own!;
+    const rowid = quoteName(table.key[0]!.name);
+    const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + NEWEST_ROWS}`;
+    const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
+    const others = rows.filter(row => !excluded.has(idOf(row.slice(0, 1))) && !row.includes(null));
+    return others.slice(0, NEWEST_ROWS).map(row => row.slice(1));
+  }
+
+  /** `kept` and `changed` are case-folded column names. A column that is NULL in both states is in neither. */
+  async #likeness(id: RowId, tuple: Row, kept: readonly string[], changed: readonly string[]): Promise<Likeness> {
+    const { table, key } = this.#own!;
+    const isReference = ({ name }: KeyColumn): boolean =>
+      table.foreignKeys.some(({ columns }) => columns.some(column => fold(column) === fold(name)));
+    // In a key such as (tenant, number), the UUID of the tenant does not prevent the reuse of the number.
+    if (tuple.every(isUuid) || tuple.some((value, i) => isUuid(value) && !isReference(key[i]!))) return 'same';
+    const values = kept.filter(name => !isIn(key, name));
+    const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(fold(name))));
+    if (uniques.some(unique => !unique.some(isReference))) return 'same';
+    if (uniques.length > 0 || changed.length === 0) return 'similar';
+    const history = await this.readHistory();
+    if (history?.reused.has(id) === true) return 'replaced';
+    if (history === undefined || this.counter === 'none') return 'changed';
+    // One commit can empty a table, reset its counter and raise it again.
+    if ((await this.newestKept()).length === 0) return 'changed';
+    return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
+  }
+}
+
+/** A column whose position is taken by a new one counts as renamed. It may be the only one that tells two rows apart. */
+function commonColumns(own: Table, other: Table): [string, string][] {
+  return own.columns.flatMap((name, position): [string, string][] => {
+    if (hasColumn(other, name)) return [[name, name]];
+    const renamed = other.columns[position];
+    return renamed === undefined || hasColumn(own, renamed) ? [] : [[name, renamed]];
+  });
+}
+
+/** Returns undefined if the parent table or one of the referenced columns is missing. */
+function parentIn(side: Side, { parent, parentColumns, columns }: ForeignKey): Parent | undefined {
+  const table = side.schema.table(parent);
+  if (table === undefined) return undefined;
+  const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : table.primaryKey;
+  const isValid = key.length === columns.length && key.every(({ name }) => hasColumn(table, name));
+  return isValid ? { side, table, key } : undefined;
+}
+
+async function rowsIn(
+  parent: Parent | undefined,
+  tuples: readonly Row[],
+  columns: readonly string[],
+): Promise<(StoredRow | undefined)[]> {
+  if (parent === undefined) return [];
+  return (await lookUp(parent.side.reader, parent.table, parent.key, tuples, columns)).map(([row]) => row);
+}
+
+const isIn = (key: readonly KeyColumn[], name: string): boolean => key.some(part => fold(part.name) === fold(name));
+
+const UUID = /^[\da-f]{8}(?:-?[\da-f]{4}){3}-?[\da-f]{12}$/i;
+
+const isUuid = (value: SourceValue): boolean =>
+  value instanceof SourceText ? UUID.test(textOf(value)) : value instanceof Uint8Array && value.length === 16;

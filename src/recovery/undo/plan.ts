@@ -1,0 +1,144 @@
+/** Plans an undo without writing anything: schema changes, rows, indexes, counters and warnings. */
+
+import { quoteName } from '../../base/sql/quote.ts';
+import { isUnchanged, type Comparison } from './comparison.ts';
+import { PRAGMAS, readCounters } from './counters.ts';
+import { cascadeNotes, checkReferences, type Findings } from './foreign-keys.ts';
+import { MissingRows } from './missing-rows.ts';
+import type { Reversal } from './reversal.ts';
+import type { Table } from './schema.ts';
+import { scopeOf, type Scope, type UndoOptions } from './scope.ts';
+import { planIndexes, type IndexStep } from './virtual-tables.ts';
+
+export interface Plan extends Findings {
+  readonly comparison: Comparison;
+  readonly scope: Scope;
+  /** The tables that are restored exactly. */
+  readonly copied: readonly Table[];
+  /** The tables in which only missing rows are restored, and those rows. */
+  readonly completed: readonly Table[];
+  readonly missingRows: MissingRows;
+  /** The tables in which the rows of one log entry are reverted. */
+  readonly reverted: readonly Reversal[];
+  /** Those, and the tables that have only conflicts. */
+  readonly reversals: readonly Reversal[];
+  /** The tables that the plan began with, by case-folded name. Undefined stands for the whole database. */
+  readonly subjects: readonly string[] | undefined;
+  readonly indexes: readonly IndexStep[];
+  /** The AUTOINCREMENT counters to set. An undefined value removes the counter. */
+  readonly sequences: ReadonlyMap<Table, bigint | undefined>;
+  readonly pragmas: ReadonlyMap<string, number>;
+}
+
+/** Rejects with DqliteError CONFIGURATION before reading any rows if the schemas make the undo impossible. */
+export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<Plan> {
+  const { missing = false } = options;
+  const isWhole = options.tables === undefined;
+  const scope = scopeOf(comparison.past.schema, comparison.present.schema, options);
+  const findings: Findings = { notes: [...scope.notes], objections: [] };
+  const tables = [...scope.named].filter(
+    (object): object is Table => object.type === 'table' && object.kind === 'ordinary',
+  );
+  const names = new Set(tables.map(({ owner }) => owner));
+  const missingRows = await MissingRows.find(comparison, missing ? tables : [], options);
+
+  const exact = new Set<string>();
+  const changed = new Set<string>();
+  for (const table of tables) {
+    const isCreated = scope.created.has(table);
+    const hasWrites = missing
+      ? missingRows.restorable(table).length > 0
+      : !isUnchanged(await comparison.changes(table.owner));
+    if (hasWrites || isCreated) changed.add(table.owner);
+    if (!missing || (isCreated && missingRows.leftOutCount(table) === 0)) exact.add(table.owner);
+  }
+  if (!isWhole) {
+    if (!missing) await checkReferences(comparison, names, options, findings);
+    findings.notes.push(
+      ...(await cascadeNotes(comparison, names, missing)),
+      ...triggerNotes(comparison, scope, changed),
+      ...droppedViewNotes(comparison, scope, changed),
+    );
+  }
+
+  const indexes = await planIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
+  const indexesBy = (method: IndexStep['method']): Table[] =>
+    indexes.filter(step => step.method === method).map(({ table }) => comparison.past.schema.table(table.name)!);
+  await missingRows.addTables(indexesBy('complete'));
+  return {
+    ...{ ...findings, comparison, scope, indexes, missingRows, reverted: [], reversals: [] },
+    subjects: isWhole ? undefined : [...scope.named, ...scope.created].map(({ owner }) => owner),
+    copied: [...(missing ? [] : tables), ...indexesBy('copy')],
+    completed: [...(missing ? tables : []), ...indexesBy('complete')],
+    ...(await planCounters(comparison, scope, tables, options, findings)),
+  };
+}
+
+/** Triggers do not fire, so data that they maintain in other tables, such as totals or audit logs, is not updated. */
+export function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
+  const views = result.objects.filter(({ type }) => type === 'view').map(({ owner }) => owner);
+  return [...changed].flatMap(owner => {
+    const isLeft = (table: Table | undefined): table is Table =>
+      table !== undefined &&
+      !named.has(past.schema.named(table.name)!) &&
+      (table.kind === 'ordinary' || !result.sources(table).includes(owner));
+    // The application may write the table and its index together, through a view.
+    const writers = [owner, ...views.filter(view => result.triggerTargets(view).includes(owner))];
+    return writers.flatMap(writer =>
+      result
+        .triggerTargets(writer)
+        .map(name => result.table(name))
+        .filter(isLeft)
+        .filter(({ kind }) => writer === owner || kind !== 'ordinary')
+        .map(
+          table => `the triggers on ${writer} will not fire, so ${table.owner} will not be updated${adviceFor(table)}`,
+        ),
+    );
+  });
+}
+
+/** Without the view, the undo cannot follow the triggers to an index. */
+function droppedViewNotes({ past }: Comparison, { result }: Scope, changed: ReadonlySet<string>): string[] {
+  return [...changed].flatMap(owner =>
+    result
+      .triggerTargets(owner)
+      .filter(name => result.named(name) === undefined && past.schema.named(name)?.type === 'view')
+      .map(
+        view =>
+          `the triggers on ${owner} write to the view ${view}, which is missing: restore ${owner} and ${view} together`,
+      ),
+  );
+}
+
+function adviceFor({ name, kind }: Table): string {
+  if (kind === 'ordinary' || kind === 'opaque') return '';
+  if (kind === 'external') return ` (run INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild'))`;
+  return kind === 'stored' ? ` (restore ${name} too)` : ' (reindex the restored rows, or restore the whole database)';
+}
+
+async function planCounters(
+  { past, present }: Comparison,
+  { created }: Scope,
+  tables: readonly Table[],
+  options: UndoOptions,
+  { notes }: Findings,
+): Promise<Pick<Plan, 'sequences' | 'pragmas'>> {
+  const isWhole = options.tables === undefined;
+  const [then, now] = [await readCounters(past.reader), await readCounters(present.reader)];
+  const sequences = new Map<Table, bigint | undefined>();
+  for (const table of tables) {
+    const [before, after] = [then.sequences.get(table.owner), now.sequences.get(table.owner)];
+    // Other tables or systems may still hold keys assigned after the restore point, so never lower a counter.
+    const keepsCounter = !isWhole && after !== undefined && after > (before ?? 0n);
+    const wanted = keepsCounter ? after : before;
+    if (wanted !== after || (created.has(table) && wanted !== undefined)) sequences.set(table, wanted);
+    if (keepsCounter && options.missing !== true) {
+      notes.push(`the AUTOINCREMENT counter of ${table.name} stays at ${after}, so that no key is reused`);
+    }
+  }
+  const differing = PRAGMAS.filter(name => then.pragmas[name] !== now.pragmas[name]);
+  if (isWhole) return { sequences, pragmas: new Map(differing.map(name => [name, then.pragmas[name]!])) };
+  for (const name of differing)
+    notes.push(`${name} stays at ${now.pragmas[name]}; it was ${then.pragmas[name]} at the restore point`);
+  return { sequences, pragmas: new Map() };
+}

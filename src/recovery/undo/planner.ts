@@ -1,0 +1,104 @@
+/** Keeps a plan up to date while others write, so that little is left to do under the write lock. */
+
+import type { VersionPair } from '../archive/index.ts';
+import type { Server } from '../transfer/server.ts';
+import type { SourceDatabase } from '../transfer/source-database.ts';
+import { Comparison } from './comparison.ts';
+import { KeyHistory } from './key-history.ts';
+import { LivePages, type UndoTarget } from './live-pages.ts';
+import type { Plan } from './plan.ts';
+import { serverReader, sourceReader } from './reader.ts';
+
+export type MakePlan = (comparison: Comparison) => Promise<Plan>;
+
+/** Each round covers the commits made during the previous one, so the rounds get shorter. */
+const CATCH_UP_ROUNDS = 3;
+
+/** Methods reject with DqliteError. The caller must call `close`. */
+export class Planner {
+  readonly #source: SourceDatabase;
+  readonly #server: Server;
+  readonly #live: LivePages;
+  readonly #history: KeyHistory;
+  readonly #make: MakePlan;
+  #isStarted = false;
+  /** Whether the plan's comparison has taken in commits that the plan does not reflect. */
+  #isStale = false;
+  #plan: Plan | undefined = undefined;
+
+  /** `entry` is the commit to revert, if any. */
+  constructor(source: SourceDatabase, server: Server, target: UndoTarget, make: MakePlan, entry?: VersionPair) {
+    this.#source = source;
+    this.#server = server;
+    this.#live = new LivePages(source, server, target);
+    this.#history = new KeyHistory(new LivePages(source, server, target), entry);
+    this.#make = make;
+  }
+
+  /** Plans, and takes in the commits that arrive meanwhile. */
+  async prepare(): Promise<void> {
+    const plan = await this.plan();
+    for (let round = 0; round < CATCH_UP_ROUNDS && this.#live.followsLog; round++) {
+      const change = await plan.comparison.catchUp(relatedTables(plan));
+      if (change === 'obsolete') {
+        this.forget();
+        return void (await this.plan());
+      }
+      this.#isStale ||= change === 'rows';
+    }
+  }
+
+  /** Returns a plan that reflects all earlier commits. It is exact only if no one else can write meanwhile. */
+  async plan(): Promise<Plan> {
+    const last = this.#plan;
+    const change = await last?.comparison.catchUp(relatedTables(last));
+    if (change === 'nothing' && !this.#isStale) return last!;
+    if (last === undefined) await (this.#isStarted ? this.#live.update(async () => {}) : this.#live.start());
+    [this.#isStarted, this.#isStale] = [true, false];
+    const comparison =
+      last !== undefined && change !== 'obsolete'
+        ? last.comparison
+        : await Comparison.of(sourceReader(this.#source), serverReader(this.#server), this.#live, this.#history);
+    return (this.#plan = await this.#make(comparison));
+  }
+
+  /**
+   * Runs `work`, and runs it again with a dump if it failed on damage that a dump avoids. A plan also reads pages while
+   * it is previewed or applied. `work` must change nothing if it fails.
+   */
+  async recovering<Result>(work: () => Promise<Result>): Promise<Result> {
+    try {
+      return await work();
+    } catch (error) {
+      if (!this.#live.recoversFrom(error)) throw error;
+      this.forget();
+      return work();
+    }
+  }
+
+  /** Call it after a plan was applied, which changes it. */
+  forget(): void {
+    this.#plan = undefined;
+  }
+
+  close(): void {
+    this.#live.close();
+    this.#history.close();
+  }
+}
+
+/** Returns the tables that a plan may have read: all that foreign keys and search indexes connect with its subjects. */
+function relatedTables({ subjects, comparison: { past, present } }: Plan): Set<string> | undefined {
+  if (subjects === undefined) return undefined;
+  const groups = [past.schema, present.schema].flatMap(schema =>
+    schema.tables.map(table => [
+      ...[table.owner, ...table.foreignKeys.map(({ parent }) => parent)],
+      ...(table.kind === 'ordinary' ? [] : schema.sources(table)),
+    ]),
+  );
+  const related = new Set(subjects);
+  for (const name of related) {
+    for (const group of groups) if (group.includes(name)) for (const other of group) related.add(other);
+  }
+  return related;
+}

@@ -1,0 +1,284 @@
+/** The rows that one log entry changed in one table, and which of them can be reverted. */
+
+import { fold, quoteName } from '../../base/sql/quote.ts';
+import type { Comparison } from './comparison.ts';
+import type { Reader, Row } from './reader.ts';
+import { addTo, RowIds, type RowId } from './row-ids.ts';
+import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
+import { columnsOf, type Table } from './schema.ts';
+
+/** A reverted row whose values change in some columns. Undefined stands for no row, or for a NULL among the values. */
+export interface Move {
+  readonly id: RowId;
+  readonly from: Row | undefined;
+  readonly to: Row | undefined;
+}
+
+export const TAKEN = 'their keys or UNIQUE values are already in use';
+const CHANGED = 'later writes changed them';
+const CHANGED_ELSEWHERE = 'later writes changed other columns of them (to revert them too, use the "merge" option)';
+const DELETED = 'later writes deleted them';
+const DUPLICATE = 'identical rows may have been added later';
+const RENUMBERED =
+  'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
+
+/** What an entry did to a table, whatever has happened since. */
+interface OriginalChanges {
+  readonly inserted: RowIds;
+  readonly deleted: RowIds;
+  readonly updated: RowIds;
+  /** The case-folded names of the columns that differ in an updated row. */
+  readonly columns: Set<string>;
+}
+
+export interface ReversalOptions {
+  readonly comparison: Comparison;
+  /** The state after the entry. */
+  readonly after: Reader;
+  readonly merge: boolean;
+  /** Whether a VACUUM may have run since the entry. */
+  readonly mayBeVacuumed: boolean;
+}
+
+export class Reversal {
+  /** Its `key` is the declared primary key if there is one, because REPLACE and VACUUM change hidden rowids. */
+  readonly table: Table;
+  /** The columns of `rows`. */
+  readonly columns: readonly string[];
+  /** The rows that the entry inserted, deleted and updated, without the conflicts. */
+  readonly inserted: RowIds = new RowIds();
+  readonly deleted: RowIds = new RowIds();
+  readonly updated: RowIds = new RowIds();
+  /** The updated rows that differ so much that the entry may have deleted them and reused their keys. */
+  readonly rewritten: RowIds = new RowIds();
+  /** Grouped by reason. */
+  readonly conflicts: Map<string, RowIds> = new Map();
+  readonly original: OriginalChanges = {
+    inserted: new RowIds(),
+    deleted: new RowIds(),
+    updated: new RowIds(),
+    columns: new Set(),
+  };
+  readonly #stored: Table;
+  /** Its `past` is the state before the entry. */
+  readonly #comparison: Comparison;
+  readonly #after: Reader;
+  /** The rows that differ from their state before the entry: they keep later values, or need another hidden rowid. */
+  readonly #overrides = new Map<RowId, Row>();
+  readonly #updatedColumns = new Set<string>();
+  /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
+  #unrestored = new RowIds();
+
+  private constructor(table: Table, isKeyed: boolean, comparison: Comparison, after: Reader) {
+    this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
+    this.columns = columnsOf(table);
+    this.#stored = table;
+    this.#comparison = comparison;
+    this.#after = after;
+  }
+
+  /** `ids` must include the rows that the entry changed. They are primary keys if `isKeyed`. */
+  static async of(
+    { table, ids, isKeyed }: { readonly table: Table; readonly ids: RowIds; readonly isKeyed: boolean },
+    options: ReversalOptions,
+  ): Promise<Reversal> {
+    const { comparison, after } = options;
+    const reversal = new Reversal(table, isKeyed, comparison, after);
+    for (const batch of batches(ids)) {
+      const read = (reader: Reader): Promise<Map<RowId, Row>> =>
+        rowsById(reader, reversal.table, reversal.columns, batch);
+      const states = [await read(comparison.past.reader), await read(after), await read(comparison.present.reader)];
+      for (const id of batch) reversal.#classify(id, options, ...states.map(rows => rows.get(id)));
+    }
+    if (table.hasHiddenKey && !isKeyed) await reversal.#skipDuplicates();
+    if (table.hasHiddenKey) await reversal.#assignRowids();
+    return reversal;
+  }
+
+  /** The live rows to delete. An updated row is deleted and inserted again, so that rows can swap unique values. */
+  get removed(): RowIds {
+    return RowIds.of(this.inserted, this.updated);
+  }
+
+  /** The keys of `rows` once they are inserted. */
+  get written(): RowIds {
+    const ids = RowIds.of(this.updated);
+    const isMovable = this.table === this.#stored && this.table.hasHiddenKey;
+    for (const id of this.deleted) {
+      ids.add(isMovable && this.#overrides.has(id) ? idOf(this.#overrides.get(id)!.slice(0, 1)) : id);
+    }
+    return ids;
+  }
+
+  /** Yields the rows to insert. */
+  async *rows(): AsyncGenerator<Row[]> {
+    const ids = RowIds.of(this.deleted, this.updated);
+    for await (const rows of readRows(this.#comparison.past.reader, this.table, this.columns, ids)) {
+      yield rows.filter(({ id }) => ids.has(id)).map(({ id, values }) => this.#overrides.get(id) ?? values);
+    }
+  }
+
+  writes(id: RowId): boolean {
+    return this.deleted.has(id) || this.updated.has(id);
+  }
+
+  /** Returns the values that a row gets, given those that it had in these columns before the entry. */
+  revertedValues(id: RowId, columns: readonly string[], before: Row): Row {
+    const override = this.#overrides.get(id);
+    if (override === undefined) return before;
+    return columns.map((name, i) => {
+      const position = this.columns.findIndex(other => fold(other) === fold(name));
+      return position === -1 ? before[i]! : override[position]!;
+    });
+  }
+
+  /** Yields batches of the reverted rows whose values in these columns change. */
+  async *moves(columns: readonly string[]): AsyncGenerator<Move[]> {
+    const { past, present } = this.#comparison;
+    const isGenerated = (name: string): boolean => !this.columns.some(other => fold(other) === fold(name));
+    const mayDiffer = columns.some(name => isGenerated(name) || this.#updatedColumns.has(fold(name)));
+    for (const batch of batches(RowIds.of(this.inserted, this.deleted, mayDiffer ? this.updated : []))) {
+      const then = await rowsById(past.reader, this.table, columns, batch);
+      const now = await rowsById(present.reader, this.table, columns, batch);
+      const moves = batch.map((id): Move => {
+        const to = then.has(id) ? this.revertedValues(id, columns, then.get(id)!) : undefined;
+        const from = this.deleted.has(id) ? undefined : now.get(id);
+        return { id, from: from?.includes(null) ? undefined : from, to: to?.includes(null) ? undefined : to };
+      });
+      yield moves.filter(({ from, to }) => !isSame(from, to));
+    }
+  }
+
+  /** Leaves a row as it is. Returns false if it was not going to be reverted. */
+  skip(id: RowId, reason: string): boolean {
+    const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
+    if (isReverted) this.#conflict(id, reason);
+    return isReverted;
+  }
+
+  /** Returns the rows that became conflicts since the last call, and whose earlier values therefore do not return. */
+  takeUnrestored(): RowIds {
+    const ids = this.#unrestored;
+    this.#unrestored = new RowIds();
+    return ids;
+  }
+
+  #conflict(id: RowId, reason: string): void {
+    addTo(this.conflicts, reason, id);
+    if (reason !== DUPLICATE && !this.original.inserted.has(id)) this.#unrestored.add(id);
+  }
+
+  async notes(): Promise<string[]> {
+    const notes: string[] = [];
+    for (const [reason, ids] of this.conflicts) {
+      // A row that the entry inserted exists only after it.
+      const names = await nameRows(this.#comparison.past.reader, this.table, ids, this.#after);
+      notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
+    }
+    return notes;
+  }
+
+  #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (Row | undefined)[]): void {
+    // A hidden rowid is not a value of the row.
+    const hidden = Number(this.table.hasHiddenKey);
+    const [before, after, live] = rows.map(row => row?.slice(hidden));
+    const isKeyless = hidden === 1 && this.table === this.#stored;
+    if (isSame(before, after)) return;
+    this.#noteOriginal(id, before, after);
+    // After a VACUUM, the rowid may belong to another row, so only equal values identify a row.
+    if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSame(after, live)) {
+      if (after !== undefined) return this.#conflict(id, RENUMBERED);
+      if (isSame(before, live)) return this.#conflict(id, DUPLICATE);
+    }
+    if (isSame(before, live)) return;
+    if (after === undefined) {
+      this.deleted.add(id);
+      if (live !== undefined && !isKeyless) this.skip(id, TAKEN);
+    } else if (live === undefined) this.#conflict(id, DELETED);
+    else if (before === undefined) {
+      if (isSameRow(after, live)) this.inserted.add(id);
+      else this.#conflict(id, CHANGED);
+    } else {
+      const wrote = before.map((value, i) => !isSameValue(value, after[i]!));
+      const result = live.map((value, i) => (wrote[i] ? before[i]! : value));
+      if (isSameRow(result, live)) return;
+      if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!))) return this.#conflict(id, CHANGED);
+      if (!merge && !isSameRow(after, live)) return this.#conflict(id, CHANGED_ELSEWHERE);
+      this.updated.add(id);
+      const count = wrote.filter(Boolean).length;
+      if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.rewritten.add(id);
+      for (const [i, isWritten] of wrote.entries())
+        if (isWritten) this.#updatedColumns.add(fold(this.columns[i + hidden]!));
+      const row = [...rows[2]!.slice(0, hidden), ...result];
+      if (!isSameRow(row, rows[0]!)) this.#overrides.set(id, row);
+    }
+  }
+
+  #noteOriginal(id: RowId, before: Row | undefined, after: Row | undefined): void {
+    const { inserted, deleted, updated, columns } = this.original;
+    if (before === undefined) inserted.add(id);
+    else if (after === undefined) deleted.add(id);
+    else {
+      updated.add(id);
+      const names = this.columns.slice(Number(this.table.hasHiddenKey));
+      for (const [i, value] of before.entries()) if (!isSameValue(value, after[i]!)) columns.add(fold(names[i]!));
+    }
+  }
+
+  /** Without a key, only the values show that a deleted row is back already, possibly with another rowid. */
+  async #skipDuplicates(): Promise<void> {
+    if (this.deleted.length === 0) return;
+    const { past, present } = this.#comparison;
+    const { table } = this;
+    const { inserted, updated } = await this.#comparison.changes(table.owner);
+    const newer = new Map<string, number>();
+    for await (const rows of readRows(present.reader, table, table.columns, RowIds.of(inserted, updated))) {
+      for (const { id, values } of rows) {
+        if (!this.inserted.has(id) && !this.updated.has(id))
+          newer.set(idOf(values), (newer.get(idOf(values)) ?? 0) + 1);
+      }
+    }
+    for await (const rows of readRows(
+      past.reader,
+      table,
+      table.columns,
+      newer.size > 0 ? RowIds.of(this.deleted) : [],
+    )) {
+      for (const { id, values } of rows) {
+        const count = newer.get(idOf(values)) ?? 0;
+        if (count > 0 && this.skip(id, DUPLICATE)) newer.set(idOf(values), count - 1);
+      }
+    }
+  }
+
+  /** A deleted row gets its hidden rowid back if that is free, and otherwise a new one. */
+  async #assignRowids(): Promise<void> {
+    const { past, present } = this.#comparison;
+    let last: bigint | undefined;
+    for await (const rows of readRows(past.reader, this.table, this.columns, this.deleted)) {
+      const rowids = rows.map(({ values }) => idOf(values.slice(0, 1)));
+      const taken = await rowsById(present.reader, this.#stored, [], rowids);
+      for (const [position, { id, values }] of rows.entries()) {
+        if (!taken.has(rowids[position]!)) continue;
+        last = (last ?? (await this.#highestRowid())) + 1n;
+        this.#overrides.set(id, values.with(0, last));
+      }
+    }
+  }
+
+  async #highestRowid(): Promise<bigint> {
+    const { name, key } = this.#stored;
+    let highest = 0n;
+    for (const { reader } of [this.#comparison.past, this.#comparison.present]) {
+      const [row] = await reader.select(
+        [key[0]!.name],
+        `FROM ${quoteName(name)} ORDER BY ${key[0]!.name} DESC LIMIT 1`,
+      );
+      if (row !== undefined && (row[0] as bigint) > highest) highest = row[0] as bigint;
+    }
+    return highest;
+  }
+}
+
+const isSame = (a: Row | undefined, b: Row | undefined): boolean =>
+  a === undefined || b === undefined ? a === b : isSameRow(a, b);

@@ -1,0 +1,287 @@
+/**
+ * Skips the rows of a log entry whose reversal would violate a unique key or a foreign key. One reversal can depend on
+ * another, as when a row needs its parent back. A skipped row therefore takes the rows that depend on it along.
+ */
+
+import { quoteName } from '../../base/sql/quote.ts';
+import type { Comparison } from './comparison.ts';
+import { LostValues } from './lost-values.ts';
+import { withOtherParent, withoutParent } from './missing-rows.ts';
+import { MovedRows } from './moved-rows.ts';
+import { ParentRows } from './parent-rows.ts';
+import type { Reader, Row } from './reader.ts';
+import { unprovenParents } from './references.ts';
+import { TAKEN, type Move, type Reversal } from './reversal.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import { idOf, isSameRow, lookUp, nameRows, readRows, rowsById, rowsWith } from './rows.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
+
+type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
+
+const REKEYED =
+  'the entry may have changed their keys, and not all earlier keys can be restored, so some rows may exist twice ' +
+  '(free the keys that are in use, resolve the other conflicts, and run undo again';
+const rekeyed = (trustKeys: boolean): string =>
+  `${REKEYED}${trustKeys ? '' : '; if the entry changed no key, use the "trustKeys" option'})`;
+const movedFrom = (table: string): string =>
+  `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
+
+/** What is not restored in the tables that are not reverted. */
+export interface LeftOut {
+  /** A table that is missing rows which the entry deleted. */
+  readonly missing?: string | undefined;
+  readonly overwritten: readonly LostValues[];
+}
+
+interface ConstraintOptions {
+  /** The state after the entry. */
+  readonly after: Reader;
+  readonly trustKeys: boolean;
+  readonly leftOut: LeftOut;
+}
+
+export class RevertConstraints {
+  /** For each foreign key, the note about its unproven parents. */
+  readonly #notes = new Map<ForeignKey, string>();
+  readonly #comparison: Comparison;
+  readonly #reversals: ReadonlyMap<string, Reversal>;
+  readonly #skips: Skip[] = [];
+  /** For each row, what must be skipped along with it. */
+  readonly #dependents = new Map<Reversal, Map<RowId, Skip[]>>();
+
+  private constructor(comparison: Comparison, reversals: readonly Reversal[]) {
+    this.#comparison = comparison;
+    this.#reversals = new Map(reversals.map(reversal => [reversal.table.owner, reversal]));
+  }
+
+  /** Resolves with notes. Unique indexes that are partial or on expressions are checked when the rows are written. */
+  static async enforce(
+    comparison: Comparison,
+    reversals: readonly Reversal[],
+    options: ConstraintOptions,
+  ): Promise<string[]> {
+    const { trustKeys } = options;
+    const constraints = new RevertConstraints(comparison, reversals);
+    for (const reversal of reversals) {
+      for (const key of reversal.table.uniqueKeys) await constraints.#checkUnique(reversal, key);
+    }
+    for (const child of comparison.present.schema.tables) {
+      for (const foreignKey of child.foreignKeys) {
+        await constraints.#checkParents(child, foreignKey, trustKeys);
+        await constraints.#checkChildren(child, foreignKey);
+        if (!trustKeys) await constraints.#checkRewritten(child, foreignKey);
+      }
+    }
+    await constraints.#applySkips(options);
+    return [...constraints.#notes.values()];
+  }
+
+  async #applySkips({ after, trustKeys, leftOut }: ConstraintOptions): Promise<void> {
+    const reversals = [...this.#reversals.values()];
+    const moved = reversals.map(reversal => new MovedRows(reversal, this.#comparison, after, trustKeys));
+    const versions = { before: this.#comparison.past.reader, after };
+    const keepHolders = async (lost: LostValues, tables: readonly Reversal[]): Promise<void> => {
+      const reason = movedFrom(lost.source);
+      for (const table of tables) for (const id of await lost.holdersIn(table)) this.#skips.push([table, id, reason]);
+    };
+    for (const lost of leftOut.overwritten) await keepHolders(lost, reversals);
+    const rekeyedReason = rekeyed(trustKeys);
+    let updates = this.#parentUpdates();
+    do {
+      for (const [reversal, id, reason] of this.#skips) {
+        if (!reversal.skip(id, reason)) continue;
+        for (const skip of this.#dependents.get(reversal)?.get(id) ?? []) this.#skips.push(skip);
+      }
+      this.#skips.length = 0;
+      for (const [i, reversal] of reversals.entries()) {
+        for (const id of await moved[i]!.takeHolders()) this.#skips.push([reversal, id, rekeyedReason]);
+        const missing = moved[i]!.takeMissing();
+        const others = reversals.filter(
+          other => other !== reversal && other.inserted.length + other.updated.length > 0,
+        );
+        if (!trustKeys && others.length > 0)
+          await keepHolders(await LostValues.of(reversal, missing, versions), others);
+      }
+      for (const reversal of trustKeys ? [] : reversals) {
+        const source =
+          leftOut.missing ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
+        if (source === undefined) continue;
+        const reason = movedFrom(source);
+        for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);
+      }
+      if (trustKeys || this.#skips.length > 0 || updates === this.#parentUpdates()) continue;
+      // An ancestor that counted as reverted stays as it is.
+      updates = this.#parentUpdates();
+      for (const child of this.#comparison.present.schema.tables) {
+        for (const foreignKey of child.foreignKeys) await this.#checkParents(child, foreignKey, trustKeys);
+      }
+    } while (this.#skips.length > 0);
+  }
+
+  /** Returns the number of updates that are reverted in tables that a foreign key refers to. */
+  #parentUpdates(): number {
+    const keys = this.#comparison.present.schema.tables.flatMap(({ foreignKeys }) => foreignKeys);
+    return keys.reduce((sum, { parent }) => sum + (this.#reversals.get(parent)?.updated.length ?? 0), 0);
+  }
+
+  #require(skip: Skip, reversal: Reversal, id: RowId): void {
+    const rows = this.#dependents.get(reversal) ?? new Map<RowId, Skip[]>();
+    this.#dependents.set(reversal, rows);
+    if (rows.get(id)?.push(skip) === undefined) rows.set(id, [skip]);
+  }
+
+  async #checkUnique(reversal: Reversal, key: readonly KeyColumn[]): Promise<void> {
+    const { reader } = this.#comparison.present;
+    // A merged row can keep a value that it got after the entry.
+    const moving = new RowIds();
+    const claims: [Skip, RowId][] = [];
+    for await (const batch of reversal.moves(namesOf(key))) {
+      for (const { id, from } of batch) if (from !== undefined) moving.add(id);
+      const moves = batch.filter(({ to }) => to !== undefined);
+      for (const [position, holders] of (await lookUp(reader, reversal.table, key, targetsOf(moves), [])).entries()) {
+        const skip: Skip = [reversal, moves[position]!.id, TAKEN];
+        for (const { id } of holders) claims.push([skip, id]);
+      }
+    }
+    for (const [skip, holder] of claims) {
+      if (moving.has(holder)) this.#require(skip, reversal, holder);
+      else this.#skips.push(skip);
+    }
+  }
+
+  /** A row that gets another value of a foreign key needs the parent that it had before the entry. */
+  async #checkParents(child: Table, foreignKey: ForeignKey, trustKeys: boolean): Promise<void> {
+    const reversal = this.#reversals.get(child.owner);
+    if (reversal === undefined) return;
+    const parents = this.#reversals.get(foreignKey.parent);
+    const unproven = new RowIds();
+    for await (const batch of reversal.moves(foreignKey.columns)) {
+      const moves = batch.filter(({ to }) => to !== undefined);
+      if (moves.length === 0) continue;
+      const earlier = parents && (await this.#earlierHolders(parents, foreignKey, targetsOf(moves)));
+      const ancestors = new ParentRows(this.#comparison, 'past', this.#reversals);
+      const verdicts = await ancestors.judge(foreignKey, targetsOf(moves));
+      for (const [position, { id }] of moves.entries()) {
+        const [parent, parentIs] = [earlier?.[position], verdicts[position]?.parentIs];
+        const orphan: Skip = [reversal, id, withoutParent(foreignKey.parent)];
+        if (parent !== undefined) this.#require(orphan, parents!, parent);
+        else if (parentIs === 'absent') this.#skips.push(orphan);
+        else if (parentIs === undefined || trustKeys) continue;
+        else if (parentIs === 'different') this.#skips.push([reversal, id, withOtherParent(foreignKey.parent)]);
+        else unproven.add(id);
+      }
+    }
+    this.#notes.delete(foreignKey);
+    if (unproven.length === 0) return;
+    const names = await nameRows(this.#comparison.past.reader, reversal.table, unproven);
+    this.#notes.set(
+      foreignKey,
+      `${child.name}: some reverted rows refer to ${unprovenParents(foreignKey.parent)}: ${names}`,
+    );
+  }
+
+  /** A row can give up a referenced key only if its children do too, or if the earlier row with that key returns. */
+  async #checkChildren(child: Table, foreignKey: ForeignKey): Promise<void> {
+    const reversal = this.#reversals.get(foreignKey.parent);
+    const key = reversal && referencedKey(reversal.table, foreignKey);
+    if (reversal === undefined || key === undefined) return;
+    const children = this.#reversals.get(child.owner);
+    const moving = new RowIds();
+    for await (const moves of children?.moves(foreignKey.columns) ?? []) for (const { id } of moves) moving.add(id);
+    const reason = `rows of ${child.name} refer to them`;
+    for await (const batch of reversal.moves(namesOf(key))) {
+      const moves = batch.filter(({ from }) => from !== undefined);
+      if (moves.length === 0) continue;
+      const tuples = moves.map(({ from }) => from!);
+      const earlier = await this.#earlierHolders(reversal, foreignKey, tuples);
+      const successors = new Map(moves.map(({ id }, position) => [id, earlier[position]]));
+      const pairs = await this.#referrers(
+        reversal.table,
+        key,
+        [...successors.keys()],
+        children?.table ?? child,
+        foreignKey,
+      );
+      for (const [parent, referrer] of pairs.filter(([id]) => successors.has(id))) {
+        const [skip, successor] = [[reversal, parent, reason] as const, successors.get(parent)];
+        if (moving.has(referrer)) this.#require(skip, children!, referrer);
+        else if (successor !== undefined) this.#require(skip, reversal, successor);
+        else this.#skips.push(skip);
+      }
+    }
+  }
+
+  /** A deleted row and a new one with its key look like an update. The new row's children must not get the old one. */
+  async #checkRewritten(child: Table, foreignKey: ForeignKey): Promise<void> {
+    const reversal = this.#reversals.get(foreignKey.parent);
+    const key = reversal && referencedKey(reversal.table, foreignKey);
+    if (reversal === undefined || key === undefined) return;
+    const { past, present } = this.#comparison;
+    const children = this.#reversals.get(child.owner);
+    const table = children?.table ?? child;
+    const reason = `they may be new rows with reused keys, and newer rows of ${child.name} refer to them (if not, use the "trustKeys" option)`;
+    for await (const rows of readRows(past.reader, reversal.table, namesOf(key), reversal.rewritten)) {
+      const tuples = rows.map(({ values }) => values);
+      const verdicts = await new ParentRows(this.#comparison, 'past').judge(foreignKey, tuples);
+      const suspects = rows.filter((_row, i) => verdicts[i]?.parentIs === 'different').map(({ id }) => id);
+      const pairs =
+        suspects.length === 0 ? [] : await this.#referrers(reversal.table, key, suspects, table, foreignKey);
+      // A child that has not changed shows that its parent was never deleted.
+      const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
+      const isComparable = past.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
+      const read = ({ reader }: Side): Promise<Map<RowId, Row>> =>
+        rowsById(reader, table, child.columns, isComparable ? ids : []);
+      const [then, now] = [await read(past), await read(present)];
+      const kept = new Set(
+        pairs.filter(([, id]) => then.has(id) && isSameRow(then.get(id)!, now.get(id) ?? [])).map(([id]) => id),
+      );
+      for (const [parent, referrer] of pairs.filter(([id]) => !kept.has(id))) {
+        const skip: Skip = [reversal, parent, reason];
+        if (children?.inserted.has(referrer) || children?.updated.has(referrer))
+          this.#require(skip, children, referrer);
+        else this.#skips.push(skip);
+      }
+    }
+  }
+
+  /** For each value of a referenced key, returns the row that had it before the entry, if that row is written back. */
+  async #earlierHolders(
+    parents: Reversal,
+    foreignKey: ForeignKey,
+    tuples: readonly Row[],
+  ): Promise<(RowId | undefined)[]> {
+    const key = referencedKey(parents.table, foreignKey);
+    const holders = key === undefined ? [] : await lookUp(this.#comparison.past.reader, parents.table, key, tuples, []);
+    return holders.map(rows => rows.find(({ id }) => parents.writes(id))?.id);
+  }
+
+  /** Returns pairs of a live parent row and a row that refers to it. A join compares them as SQLite's own check does. */
+  async #referrers(
+    parent: Table,
+    key: readonly KeyColumn[],
+    ids: readonly RowId[],
+    child: Table,
+    { columns }: ForeignKey,
+  ): Promise<[RowId, RowId][]> {
+    const selected = [...parent.key, ...key].map(({ name }, position) => `t.${quoteName(name)} AS c${position}`);
+    const { length } = parent.key;
+    const match = columns.map((name, position) => `p.c${length + position} = c.${quoteName(name)}`).join(' AND ');
+    const rows = await this.#comparison.present.reader.select(
+      [
+        ...parent.key.map((_part, position) => `p.c${position}`),
+        ...child.key.map(({ name }) => `c.${quoteName(name)}`),
+      ],
+      `FROM (SELECT ${selected.join(', ')} FROM ${rowsWith(parent, ids)}) AS p JOIN ${quoteName(child.name)} AS c ON ${match}`,
+    );
+    return rows.map(row => [idOf(row.slice(0, length)), idOf(row.slice(length))]);
+  }
+}
+
+const namesOf = (key: readonly KeyColumn[]): string[] => key.map(({ name }) => name);
+const targetsOf = (moves: readonly Move[]): Row[] => moves.map(({ to }) => to!);
+
+/** Returns undefined if the foreign key does not match its parent table. */
+function referencedKey(parent: Table, { columns, parentColumns }: ForeignKey): readonly KeyColumn[] | undefined {
+  const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : parent.primaryKey;
+  return key.length === columns.length && key.every(({ name }) => hasColumn(parent, name)) ? key : undefined;
+}

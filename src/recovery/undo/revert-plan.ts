@@ -1,0 +1,224 @@
+/** Plans the reversal of one log entry (design rules, "Undo"). */
+
+import type { VersionPair } from '../archive/index.ts';
+import { crc32 } from '../../base/lib/crc32.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { HELPER_TABLES, LOCK_TABLE, MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
+import { fold } from '../../base/sql/quote.ts';
+import { tableFilter } from '../history/history.ts';
+import { StepDiffer, tableOf } from '../history/step-differ.ts';
+import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
+import type { Comparison } from './comparison.ts';
+import type { Findings } from './foreign-keys.ts';
+import { LostValues } from './lost-values.ts';
+import { MissingRows } from './missing-rows.ts';
+import { triggerNotes, type Plan } from './plan.ts';
+import { selectTexts } from './reader.ts';
+import { Reversal, type ReversalOptions } from './reversal.ts';
+import { RevertConstraints, type LeftOut } from './revert-constraints.ts';
+import { RowIds } from './row-ids.ts';
+import { idOf } from './rows.ts';
+import { hasRows, isSameDefinition, type Schema, type SchemaObject, type Side } from './schema.ts';
+import { isSameSql } from './sql-text.ts';
+import { planIndexes } from './virtual-tables.ts';
+
+export interface RevertOptions {
+  /** Revert only the rows of these tables. Default: all tables that the entry changed, except `dqlite_message` and `dqlite_lock`. */
+  readonly tables?: readonly string[] | undefined;
+  /** Also revert an updated row if later writes changed only other columns of it. Those columns keep their values. */
+  readonly merge?: boolean | undefined;
+  /** Assume that a row with the same key or rowid is the same row, even if its other values have changed. */
+  readonly trustKeys?: boolean | undefined;
+  /** Leave out the tables and search indexes that cannot be reverted. */
+  readonly force?: boolean | undefined;
+}
+
+/** The keys of the rows that an entry may have changed in one table. */
+interface EntryKeys {
+  readonly rowids: RowIds;
+  /** Set if the table has a primary key next to a hidden rowid, and none of these keys has a NULL. */
+  primary: RowIds | undefined;
+  /** The checksums of the new records minus those of the old ones. */
+  balance: number;
+}
+
+export interface Entry {
+  readonly index: number;
+  readonly after: Side;
+  /** By case-folded name of the table or virtual table. */
+  readonly tables: ReadonlyMap<string, EntryKeys>;
+}
+
+/** A message that was delivered cannot be taken back, and the holder of a lock would not know that it has lost it. */
+const KEPT_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
+
+export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<Entry> {
+  const diff = await new StepDiffer().of(versions);
+  const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
+  const tables = new Map<string, EntryKeys>();
+  // Rebuilding a table can change its SQL in ways that are no new definition, such as the quotes around its name.
+  const hasOneDefinition = (name: string): boolean => {
+    const [a, b] = [diff.before, diff.after].map(({ schema }) => schema.tables.get(name)?.sql);
+    return a !== undefined && b !== undefined && isSameSql(a, b);
+  };
+  for await (const batch of diff.rows(({ kind, name }) => kind !== 'internal' && hasOneDefinition(name))) {
+    const table = after.schema.table(ownerOf(tableOf(batch[0]!)));
+    if (table === undefined) continue;
+    const primary = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
+    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primary, balance: 0 };
+    tables.set(table.owner, keys);
+    for (const change of hasRows(table) && table.key.length > 0 ? batch : []) {
+      for (const id of affectedIds(change, table)) keys.rowids.add(id);
+      for (const [row, sign] of [
+        [change.before, -1],
+        [change.after, 1],
+      ] as const) {
+        if (row === undefined) continue;
+        if (mayBeVacuum) keys.balance += sign * crc32(row.record);
+        const key = keys.primary && keyValues(row, table.primaryKey);
+        if (key?.includes(null) === false) keys.primary!.add(idOf(key));
+        else keys.primary = undefined;
+      }
+    }
+  }
+  // VACUUM gives the same records other hidden rowids.
+  for (const [name, { balance, primary }] of tables) {
+    if (mayBeVacuum && balance === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
+      tables.delete(name);
+  }
+  return { index, after, tables };
+}
+
+/** `comparison.past` is the state before the entry. Rejects with DqliteError CONFIGURATION. */
+export async function planRevert(comparison: Comparison, entry: Entry, options: RevertOptions): Promise<Plan> {
+  const { past, present } = comparison;
+  const findings: Findings = { notes: [], objections: [] };
+  const subjects = selectTables(comparison, entry, options, findings);
+  const all: Reversal[] = [];
+  // VACUUM changes the schema version.
+  const mayBeVacuumed =
+    options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(present));
+  const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
+  for (const name of subjects) all.push(await reversalOf(name, entry, shared));
+  const trustKeys = options.trustKeys === true;
+  const mayRemoveMoved = !trustKeys && all.some(({ inserted, updated }) => inserted.length + updated.length > 0);
+  const leftOut = mayRemoveMoved ? await findLeftOut(entry, subjects, shared) : { overwritten: [] };
+  findings.notes.push(
+    ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, leftOut })),
+  );
+  for (const reversal of all.toReversed()) findings.notes.unshift(...(await reversal.notes()));
+
+  const reverted = all.filter(
+    ({ inserted, deleted, updated }) => inserted.length + deleted.length + updated.length > 0,
+  );
+  const changed = new Set(
+    reverted.map(({ table }) => table.owner).filter(name => present.schema.table(name)!.kind === 'ordinary'),
+  );
+  const scopeOf = (names: Iterable<string>): Plan['scope'] => ({
+    named: new Set([...names].map(name => past.schema.named(name)!)),
+    ...{ dropped: new Set(), created: new Set(), result: present.schema, notes: [] },
+  });
+  const scope = scopeOf(changed);
+  // What triggers wrote to ordinary tables is part of the entry.
+  const ordinary = past.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
+  findings.notes.push(...triggerNotes(comparison, scopeOf([...subjects, ...ordinary]), changed));
+  const effects = { missing: false, isWhole: false, isRevert: true, exact: new Set<string>(), changed };
+  const indexes = await planIndexes(comparison, scope, effects, findings);
+  return {
+    ...{ ...findings, comparison, scope, indexes, reverted, subjects, copied: [], completed: [] },
+    ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
+    reversals: all,
+  };
+}
+
+function reversalOf(name: string, entry: Entry, options: ReversalOptions): Promise<Reversal> {
+  const { rowids, primary } = entry.tables.get(name)!;
+  const table = options.comparison.present.schema.table(name)!;
+  return Reversal.of({ table, ids: primary ?? rowids, isKeyed: primary !== undefined }, options);
+}
+
+/** Examines the tables that are not reverted for rows which the entry deleted or overwrote, and which are still missing. */
+async function findLeftOut(entry: Entry, subjects: readonly string[], options: ReversalOptions): Promise<LeftOut> {
+  const { past, present } = options.comparison;
+  const overwritten: LostValues[] = [];
+  let missing: string | undefined;
+  for (const table of past.schema.tables.filter(hasRows)) {
+    const { name, owner } = table;
+    const isDerived = table.kind !== 'ordinary' && past.schema.sources(table).some(source => entry.tables.has(source));
+    if (subjects.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
+    const isIn = ({ schema }: Side): boolean => {
+      const other = schema.table(owner);
+      return other !== undefined && isSameDefinition(table, other);
+    };
+    if (isIn(entry.after) && !entry.tables.has(owner)) continue;
+    if (!isIn(entry.after) || !isIn(present) || table.key.length === 0) {
+      missing ??= name;
+      continue;
+    }
+    const reversal = await reversalOf(owner, entry, options);
+    const ids = RowIds.of(reversal.deleted, reversal.updated, reversal.takeUnrestored());
+    for (const id of ids) if (reversal.original.deleted.has(id)) missing ??= name;
+    overwritten.push(await LostValues.of(reversal, ids, { before: past.reader, after: options.after }));
+  }
+  return { missing, overwritten };
+}
+
+async function schemaVersion({ reader }: Side): Promise<string> {
+  return (await selectTexts(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
+}
+
+/** Returns the tables whose rows are reverted, and reports what else the entry changed. */
+function selectTables(
+  { past, present }: Comparison,
+  entry: Entry,
+  { tables }: RevertOptions,
+  findings: Findings,
+): string[] {
+  const { schema: after } = entry.after;
+  const isWanted = tables === undefined ? (name: string): boolean => !KEPT_TABLES.has(name) : tableFilter(tables);
+  const redefined = redefinedObjects(past.schema, after);
+  const unknown = tables?.find(
+    name => !entry.tables.has(fold(name)) && !redefined.some(({ owner }) => owner === fold(name)),
+  );
+  if (unknown !== undefined) {
+    const hint = `the tables that it changed: ${[...entry.tables.keys()].join(', ') || 'none'}`;
+    throw new DqliteError('CONFIGURATION', `entry ${entry.index} did not change the table "${unknown}"`, { hint });
+  }
+  const object = (message: string, way: string): void => {
+    const hint = `${way}. The "force" option reverts the rest of the entry`;
+    findings.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+  };
+  const restoreWay = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
+  for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
+    const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
+    if (type === 'table') object(message, restoreWay);
+    else findings.notes.push(message);
+  }
+  const subjects: string[] = [];
+  for (const name of entry.tables.keys()) {
+    const [table, now] = [after.table(name)!, present.schema.table(name)];
+    // An index follows the tables that it indexes.
+    const isDerived = table.kind !== 'ordinary' && after.sources(table).some(source => entry.tables.has(source));
+    if (isDerived || redefined.some(other => other.type === 'table' && other.owner === name)) continue;
+    if (!isWanted(name)) {
+      if (!KEPT_TABLES.has(name)) findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
+    } else if (!hasRows(table) || table.key.length === 0)
+      object(`the rows of ${table.name} cannot be read by key`, restoreWay);
+    else if (now === undefined || !isSameDefinition(table, now)) {
+      const way = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;
+      object(`${table.name} was altered or dropped after entry ${entry.index}`, way);
+    } else subjects.push(name);
+  }
+  return subjects;
+}
+
+function redefinedObjects(before: Schema, after: Schema): SchemaObject[] {
+  const isKept = (object: SchemaObject): boolean => {
+    const other = after.counterpart(object);
+    return other !== undefined && isSameDefinition(object, other);
+  };
+  return [
+    ...before.objects.filter(object => !isKept(object)),
+    ...after.objects.filter(object => !before.counterpart(object)),
+  ];
+}

@@ -1,0 +1,175 @@
+/** Reads rows in bounded batches, so that statements finish quickly and tables do not have to fit in memory. */
+
+import { moduleOf } from '../../base/sql/virtual-table.ts';
+import { quoteName, quoteText } from '../../base/sql/quote.ts';
+import { literal, sizeOf } from '../transfer/insert.ts';
+import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
+import type { Reader, Row } from './reader.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import type { KeyColumn, Table } from './schema.ts';
+
+export interface StoredRow {
+  readonly id: RowId;
+  readonly values: Row;
+}
+
+/** Never occurs inside a literal. */
+const SEPARATOR = ', ';
+export const idOf = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
+
+const BATCH_ROWS = 250;
+const FIRST_PAGE_ROWS = 16;
+const MAX_PAGE_ROWS = 4096;
+const PAGE_BYTES = 4 * 1024 * 1024;
+
+export function* batches<T>(items: Iterable<T>, size: number = BATCH_ROWS): Generator<T[]> {
+  let batch: T[] = [];
+  for (const item of items) {
+    if (batch.push(item) < size) continue;
+    yield batch;
+    batch = [];
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** All statements alias their table as `t`. Without the prefix, SQLite would treat an unknown column as a string. */
+const column = (name: string): string => `t.${quoteName(name)}`;
+const collated = (sql: string, { collation }: KeyColumn): string =>
+  collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
+
+function isAfter({ key }: Table, id: RowId): string {
+  const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
+  return `(${key.map(({ name }) => column(name)).join(', ')}) > (${values.join(', ')})`;
+}
+
+/** Returns `table AS t WHERE ...` for one batch of rows. */
+export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
+  const from = `${quoteName(name)} AS t WHERE`;
+  if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
+  // This form uses the primary key index, whereas a chain of ORs would cause a full table scan.
+  const values = key.map((part, position) => collated(`+column${position + 1}`, part)).join(', ');
+  const wanted = `SELECT ${values} FROM (VALUES ${ids.map(id => `(${id})`).join(', ')})`;
+  return `${from} (${key.map(part => column(part.name)).join(', ')}) IN (${wanted})`;
+}
+
+const orderOf = ({ key }: Table): string => `ORDER BY ${key.map(part => collated(column(part.name), part)).join(', ')}`;
+
+async function select(reader: Reader, table: Table, columns: readonly string[], rest: string): Promise<StoredRow[]> {
+  const { length } = table.key;
+  const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(column), rest);
+  return rows.map(row => ({ id: idOf(row.slice(0, length)), values: row.slice(length) }));
+}
+
+/** Yields the requested rows, skipping any that do not exist. */
+export async function* readRows(
+  reader: Reader,
+  table: Table,
+  columns: readonly string[],
+  ids: Iterable<RowId>,
+): AsyncGenerator<StoredRow[]> {
+  for (const batch of batches(ids)) {
+    yield await select(reader, table, columns, `FROM ${rowsWith(table, batch)} ${orderOf(table)}`);
+  }
+}
+
+export async function rowsById(...query: Parameters<typeof readRows>): Promise<Map<RowId, Row>> {
+  const found = new Map<RowId, Row>();
+  for await (const rows of readRows(...query)) for (const { id, values } of rows) found.set(id, values);
+  return found;
+}
+
+/** Yields rows in the order of their keys. */
+export async function* scanRows(reader: Reader, table: Table, columns: readonly string[]): AsyncGenerator<StoredRow[]> {
+  let after: RowId | undefined;
+  for (let pageRows = FIRST_PAGE_ROWS; ;) {
+    const bound = after === undefined ? 1 : isAfter(table, after);
+    const rest = `FROM ${orderedSource(table)} AS t WHERE ${bound} ${orderOf(table)} LIMIT ${pageRows}`;
+    const page = await select(reader, table, columns, rest);
+    if (page.length > 0) yield page;
+    if (page.length < pageRows) return;
+    after = page.at(-1)!.id;
+    const bytes = page.flatMap(({ values }) => values).reduce((sum: number, value) => sum + sizeOf(value), 1);
+    pageRows = Math.min(MAX_PAGE_ROWS, pageRows * 4, Math.ceil((pageRows * PAGE_BYTES) / bytes));
+  }
+}
+
+/** Reads an R-Tree through its ordered `_rowid` shadow table, to avoid a full scan and sort for each page. */
+function orderedSource({ name, sql, key }: Table): string {
+  if (moduleOf(sql)?.startsWith('rtree') !== true) return quoteName(name);
+  const tables = `${quoteName(`${name}_rowid`)} AS k CROSS JOIN ${quoteName(name)} AS r ON r.${key[0]!.name} = k.rowid`;
+  return `(SELECT k.rowid AS ${key[0]!.name}, r.* FROM ${tables})`;
+}
+
+export async function allIds(reader: Reader, table: Table): Promise<RowIds> {
+  const ids = new RowIds();
+  if (table.key.length === 0) return ids;
+  for await (const page of scanRows(reader, table, [])) for (const { id } of page) ids.add(id);
+  return ids;
+}
+
+/** For each tuple in a batch, returns the rows whose `key` columns match it under SQL comparison rules. */
+export async function lookUp(
+  reader: Reader,
+  table: Table,
+  key: readonly KeyColumn[],
+  tuples: readonly Row[],
+  columns: readonly string[],
+): Promise<StoredRow[][]> {
+  const found = tuples.map((): StoredRow[] => []);
+  if (tuples.length === 0) return found;
+  const wanted = tuples.map((tuple, position) => `(${position}, ${idOf(tuple)})`).join(', ');
+  // The unary plus removes the value's affinity, so that only the column's affinity applies.
+  const match = key.map((part, position) => `${column(part.name)} = ${collated(`+w.column${position + 2}`, part)}`);
+  const rows = await reader.select(
+    ['w.column1', ...[...table.key.map(({ name }) => name), ...columns].map(column)],
+    `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoteName(table.name)} AS t ON ${match.join(' AND ')}`,
+  );
+  for (const [position, ...row] of rows) {
+    found[Number(position)]!.push({ id: idOf(row.slice(0, table.key.length)), values: row.slice(table.key.length) });
+  }
+  return found;
+}
+
+/** Values of different types are never equal, not even 1 and 1.0. */
+export function isSameValue(a: SourceValue, b: SourceValue): boolean {
+  if (a instanceof SourceText) return b instanceof SourceText && Buffer.compare(a.bytes, b.bytes) === 0;
+  if (a instanceof Uint8Array) return b instanceof Uint8Array && Buffer.compare(a, b) === 0;
+  return Object.is(a, b);
+}
+
+export const isSameRow = (a: Row, b: Row): boolean => a.every((value, position) => isSameValue(value, b[position]!));
+
+const NAMED_ROWS = 20;
+const VALUE_CHARACTERS = 60;
+
+/**
+ * Identifies rows in a message by their primary key, or by all values if the table has none. `fallback` is for the rows
+ * that `reader` does not have.
+ */
+export async function nameRows(
+  reader: Reader,
+  table: Table,
+  ids: readonly RowId[] | RowIds,
+  fallback?: Reader,
+): Promise<string> {
+  const columns = table.primaryKey.length > 0 ? table.primaryKey.map(({ name }) => name) : table.columns;
+  const [first = []] = batches(ids, NAMED_ROWS);
+  const rows = await rowsById(reader, table, columns, first);
+  const others =
+    fallback &&
+    (await rowsById(
+      fallback,
+      table,
+      columns,
+      first.filter(id => !rows.has(id)),
+    ));
+  const names = [...rows.values(), ...(others?.values() ?? [])].map(values =>
+    values.map((value, i) => `${columns[i]} ${shown(value)}`).join(', '),
+  );
+  return names.join('; ') + (ids.length > NAMED_ROWS ? `, and ${ids.length - NAMED_ROWS} more` : '');
+}
+
+function shown(value: SourceValue): string {
+  const sql = value instanceof SourceText ? quoteText(textOf(value)) : literal(value);
+  return sql.length > VALUE_CHARACTERS ? `${sql.slice(0, VALUE_CHARACTERS)}...` : sql;
+}

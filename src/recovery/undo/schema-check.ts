@@ -1,0 +1,82 @@
+/** Finds views, triggers and foreign keys that a schema change breaks. SQLite checks them only when they are used. */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { quoteName } from '../../base/sql/quote.ts';
+import type { Server } from '../transfer/server.ts';
+import type { Findings } from './foreign-keys.ts';
+import type { SchemaObject } from './schema.ts';
+import type { Scope } from './scope.ts';
+
+interface Probe {
+  readonly object: SchemaObject;
+  /** Describes the operation that would fail if `sql` does not compile. */
+  readonly what: string;
+  readonly sql: string;
+}
+
+export class SchemaCheck {
+  readonly #server: Server;
+  readonly #scope: Scope;
+  /** The probes that compiled before the change, or whose object did not exist. */
+  readonly #probes: Probe[] = [];
+
+  private constructor(server: Server, scope: Scope) {
+    this.#server = server;
+    this.#scope = scope;
+  }
+
+  static async before(server: Server, scope: Scope): Promise<SchemaCheck> {
+    const check = new SchemaCheck(server, scope);
+    if (scope.created.size + scope.dropped.size === 0) return check;
+    for (const probe of probesOf(scope)) {
+      if (scope.created.has(probe.object) || (await check.#failure(probe)) === undefined) check.#probes.push(probe);
+    }
+    return check;
+  }
+
+  async after({ notes, objections }: Findings): Promise<void> {
+    const { created, dropped } = this.#scope;
+    const broken = new Set<SchemaObject>();
+    for (const probe of this.#probes) {
+      const { object, what } = probe;
+      const failure = broken.has(object) ? undefined : await this.#failure(probe);
+      if (failure === undefined) continue;
+      broken.add(object);
+      const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
+      const hint = 'also restore or drop the objects named in this error. The "force" option skips this check';
+      // Restoring a dropped object is better than not restoring it, even if one of its dependencies is missing.
+      if (isBack) notes.push(`${what} will fail: ${failure}`);
+      else objections.push(new DqliteError('CONFIGURATION', `${what} would fail: ${failure}`, { hint }));
+    }
+  }
+
+  async #failure({ sql }: Probe): Promise<string | undefined> {
+    try {
+      await this.#server.rows(`EXPLAIN ${sql}`);
+      return undefined;
+    } catch (error) {
+      if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return error.message;
+      throw error;
+    }
+  }
+}
+
+function* probesOf({ result }: Scope): Generator<Probe> {
+  for (const object of result.objects) {
+    const name = quoteName(object.name);
+    if (object.type === 'view') yield { object, what: `reading the view ${object.name}`, sql: `SELECT * FROM ${name}` };
+    if (object.type !== 'table') continue;
+    const what = `writing to ${object.name}`;
+    if (object.foreignKeys.length > 0) yield { object, what, sql: `PRAGMA foreign_key_check(${name})` };
+    if (!result.triggers.some(({ owner }) => owner === object.owner)) continue;
+    const assignments = object.columns.map(column => `${quoteName(column)} = NULL`).join(', ');
+    for (const sql of [
+      `INSERT INTO ${name} DEFAULT VALUES`,
+      `UPDATE ${name} SET ${assignments}`,
+      `DELETE FROM ${name}`,
+    ]) {
+      yield { object, what, sql };
+    }
+  }
+}

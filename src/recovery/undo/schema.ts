@@ -1,0 +1,295 @@
+/** The schema information that undo needs: objects, keys, and the source tables of each virtual table. */
+
+import { COPYABLE_MODULES, moduleOf, optionOf, shadowTables } from '../../base/sql/virtual-table.ts';
+import { wordsOf, type Word } from '../../base/sql/words.ts';
+import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
+import { literal } from '../transfer/insert.ts';
+import { textOf } from '../transfer/source-database.ts';
+import { countOf, selectTexts, type Reader } from './reader.ts';
+import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
+
+interface Definition {
+  readonly name: string;
+  /** The case-folded name of the table or view: the object itself, or the one that an index or trigger belongs to. */
+  readonly owner: string;
+  readonly sql: string;
+}
+
+export interface KeyColumn {
+  readonly name: string;
+  /** Set if an index specifies a collation. */
+  readonly collation?: string;
+}
+
+export interface ForeignKey {
+  readonly columns: readonly string[];
+  /** The case-folded name of the parent table. */
+  readonly parent: string;
+  /** Empty if the foreign key implicitly references the parent's primary key. */
+  readonly parentColumns: readonly string[];
+}
+
+export interface Table extends Definition {
+  readonly type: 'table';
+  /**
+   * Virtual tables: `stored` ones hold their rows (R-Tree, plain FTS5), `external` and `contentless` ones are FTS5 indexes
+   * without rows of their own, and `opaque` ones belong to another module.
+   */
+  readonly kind: 'ordinary' | 'stored' | 'external' | 'contentless' | 'opaque';
+  /** The columns that an INSERT can set. */
+  readonly columns: readonly string[];
+  readonly generatedColumns: readonly string[];
+  /** The number of columns of an R-Tree that are neither its id nor coordinates. */
+  readonly auxiliaryColumns: number;
+  /** The rowid, or the primary key of a WITHOUT ROWID table. Empty if columns shadow all names of the rowid. */
+  readonly key: readonly KeyColumn[];
+  /** Whether `key` is a rowid without an alias column. Such a rowid is not a stable identity. */
+  readonly hasHiddenKey: boolean;
+  readonly primaryKey: readonly KeyColumn[];
+  /** Unique indexes on plain columns, excluding partial indexes. An INTEGER PRIMARY KEY has none. */
+  readonly uniqueKeys: readonly (readonly KeyColumn[])[];
+  readonly foreignKeys: readonly ForeignKey[];
+  /** The statements that set the options of an FTS5 table, such as `rank`. */
+  readonly settings: readonly string[];
+}
+
+export interface Trigger extends Definition {
+  readonly type: 'trigger';
+  readonly body: TriggerBody;
+}
+
+export type SchemaObject = Table | Trigger | (Definition & { readonly type: 'index' | 'view' });
+
+/** Triggers have their own namespace. */
+const keyOf = ({ type, name }: Pick<SchemaObject, 'type' | 'name'>): string =>
+  `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
+
+export function isSameDefinition(a: SchemaObject, b: SchemaObject): boolean {
+  if (a.type === 'table' && b.type === 'table' && a.settings.join() !== b.settings.join()) return false;
+  return a.type === b.type && isSameSql(a.sql, b.sql);
+}
+
+export const hasRows = ({ kind }: Table): boolean => kind === 'ordinary' || kind === 'stored';
+
+const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
+
+/** Returns whether a SELECT can read a column with this name. */
+export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: Table, name: string): boolean {
+  const isRowid = ROWID_NAMES.includes(fold(name)) && (hasHiddenKey || ROWID_NAMES.includes(key[0]?.name ?? ''));
+  return isRowid || [...columns, ...generatedColumns].some(column => fold(column) === fold(name));
+}
+
+/** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
+export function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] {
+  const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
+  return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
+}
+
+export class Schema {
+  /** In the order of creation, without SQLite's internal tables and the shadow tables of known modules. */
+  readonly objects: readonly SchemaObject[];
+  readonly tables: readonly Table[];
+  readonly triggers: readonly Trigger[];
+  readonly #byKey: ReadonlyMap<string, SchemaObject>;
+
+  constructor(objects: readonly SchemaObject[]) {
+    this.objects = objects;
+    this.tables = objects.filter(object => object.type === 'table');
+    this.triggers = objects.filter(object => object.type === 'trigger');
+    this.#byKey = new Map(objects.map(object => [keyOf(object), object]));
+  }
+
+  /** Returns the object with the same name as `other`. Its type may differ. */
+  counterpart(other: Pick<SchemaObject, 'type' | 'name'>): SchemaObject | undefined {
+    return this.#byKey.get(keyOf(other));
+  }
+
+  /** Returns the table, view or index with this name. */
+  named(name: string): SchemaObject | undefined {
+    return this.counterpart({ type: 'table', name });
+  }
+
+  table(name: string): Table | undefined {
+    const object = this.named(name);
+    return object?.type === 'table' ? object : undefined;
+  }
+
+  /** Returns the indexes and triggers of a table or view. */
+  dependents(parent: SchemaObject): SchemaObject[] {
+    return this.objects.filter(object => object.owner === fold(parent.name) && object !== parent);
+  }
+
+  /** Returns the triggers that write to a virtual table, excluding triggers on views. */
+  feeders(index: Table): Trigger[] {
+    return this.triggers.filter(
+      trigger => this.table(trigger.owner) !== undefined && this.statementsFor(index, trigger).length > 0,
+    );
+  }
+
+  /** Returns the statements of a trigger that write to a virtual table, directly or through a view that does nothing else. */
+  statementsFor(index: Table, { body }: Trigger): TriggerBody['statements'] {
+    return body.statements.filter(({ target }) => this.#leadsTo(index, target, []));
+  }
+
+  /** A view qualifies if writing to it reads and writes only the index, so that the write can be repeated at any time. */
+  #leadsTo(index: Table, name: string | undefined, views: readonly string[]): boolean {
+    if (name === index.owner) return true;
+    if (name === undefined || views.includes(name) || this.named(name)?.type !== 'view') return false;
+    const bodies = this.triggers.filter(({ owner }) => owner === name).map(({ body }) => body);
+    const statements = bodies.flatMap(body => body.statements);
+    const texts = [...bodies.map(({ condition }) => condition), ...statements.map(({ words }) => words)];
+    const isSelfContained = (words: readonly Word[]): boolean =>
+      !words.some(({ keyword }) => keyword === 'last_insert_rowid') &&
+      namesRead(words).every(read => read === index.owner || this.named(read)?.owner !== read);
+    return (
+      statements.length > 0 &&
+      statements.every(({ target }) => this.#leadsTo(index, target, [...views, name])) &&
+      texts.every(isSelfContained) &&
+      // An UPDATE or DELETE also reads the view.
+      (bodies.every(({ event }) => event === 'insert') || isSelfContained(wordsOf(this.named(name)!.sql)))
+    );
+  }
+
+  /** Returns the case-folded names of all objects that a table's triggers write to, including through views. */
+  triggerTargets(table: string): string[] {
+    const targetsOf = (name: string): string[] =>
+      this.triggers.flatMap(({ owner, body }) =>
+        owner === name ? body.statements.flatMap(({ target }) => target ?? []) : [],
+      );
+    const targets = new Set(targetsOf(table));
+    for (const name of targets)
+      if (this.named(name)?.type === 'view') for (const next of targetsOf(name)) targets.add(next);
+    return [...targets];
+  }
+
+  /** Returns the case-folded names of the tables whose rows a virtual table indexes. */
+  sources(table: Table): string[] {
+    const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);
+    for (const name of names) for (const read of this.reads(this.named(name))) names.add(read);
+    for (const { owner } of this.feeders(table)) names.add(owner);
+    return [...names].filter(name => this.named(name)?.type !== 'view');
+  }
+
+  /** Returns the case-folded names of the tables and views that a view reads. */
+  reads(view: SchemaObject | undefined): string[] {
+    if (view?.type !== 'view') return [];
+    return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.named(name)?.owner === name);
+  }
+}
+
+/** One version of the database. */
+export interface Side {
+  readonly reader: Reader;
+  readonly schema: Schema;
+}
+
+/** Rejects with DqliteError. */
+export async function readSchema(reader: Reader): Promise<Schema> {
+  const rows = await selectTexts(
+    reader,
+    ['type', 'name', 'tbl_name', 'sql'],
+    "FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid",
+  );
+  const shadows = new Set(rows.flatMap(([, name, , sql]) => shadowTables(name!, sql!)));
+  const objects: SchemaObject[] = [];
+  for (const [type, name, owner, sql] of rows as [SchemaObject['type'], string, string, string][]) {
+    const definition = { name, owner: fold(owner), sql };
+    if (type === 'trigger') objects.push({ ...definition, type, body: parseTrigger(sql) });
+    else if (type !== 'table') objects.push({ ...definition, type });
+    else if (!shadows.has(fold(name))) objects.push(await readTable(reader, definition));
+  }
+  return new Schema(objects);
+}
+
+function kindOf(sql: string): Table['kind'] {
+  const module = moduleOf(sql);
+  if (module === undefined) return 'ordinary';
+  if (!Object.hasOwn(COPYABLE_MODULES, module)) return 'opaque';
+  const content = optionOf(sql, 'content');
+  if (content === undefined) return 'stored';
+  return content === '' ? 'contentless' : 'external';
+}
+
+async function readTable(reader: Reader, definition: Definition): Promise<Table> {
+  const { name, sql } = definition;
+  const kind = kindOf(sql);
+  // The module of an opaque table may be unavailable, in which case any access to the table fails.
+  const all =
+    kind === 'opaque'
+      ? []
+      : await selectTexts(reader, ['name', 'hidden', 'pk'], `FROM pragma_table_xinfo(${quoteText(name)}) ORDER BY cid`);
+  const named = (test: (column: string[]) => boolean): string[] => all.filter(test).map(([column]) => column!);
+  const rowid = ROWID_NAMES.find(candidate => !all.some(([column]) => fold(column!) === candidate));
+  const columns = named(([, hidden]) => hidden === '0');
+  const table = {
+    ...definition,
+    ...{ type: 'table' as const, kind, columns, generatedColumns: named(([, hidden]) => Number(hidden) > 1) },
+    ...{ key: rowid === undefined ? [] : [{ name: rowid }], uniqueKeys: [], foreignKeys: [], settings: [] },
+    auxiliaryColumns: 0,
+  };
+  if (kind === 'ordinary') {
+    const { primaryIndex, isWithoutRowid, uniqueKeys } = await readKeys(reader, name);
+    const primaryKey = primaryIndex ?? named(([, , part]) => part !== '0').map(column => ({ name: column }));
+    const isAlias = primaryIndex === undefined && primaryKey.length > 0;
+    const key = isWithoutRowid || (isAlias && rowid === undefined) ? primaryKey : table.key;
+    const foreignKeys = await readForeignKeys(reader, name);
+    return { ...table, key, hasHiddenKey: !isAlias && !isWithoutRowid, primaryKey, uniqueKeys, foreignKeys };
+  }
+  if (moduleOf(sql) !== 'fts5') {
+    // The `_rowid` table has the id, the node and the auxiliary columns.
+    const stored = kind === 'opaque' ? 2 : await countOf(reader, `pragma_table_info(${quoteText(`${name}_rowid`)})`);
+    const primaryKey = columns.slice(0, 1).map(column => ({ name: column }));
+    return { ...table, hasHiddenKey: false, primaryKey, auxiliaryColumns: stored - 2 };
+  }
+  const options = await reader.select(
+    ['k', 'v'],
+    `FROM ${quoteName(`${name}_config`)} WHERE k <> 'version' ORDER BY k`,
+  );
+  const settings = options.map(
+    ([k, v]) =>
+      `INSERT INTO ${quoteName(name)} (${quoteName(name)}, rank) VALUES (${quoteText(textOf(k!))}, ${literal(v!)})`,
+  );
+  // Applications join FTS5 tables by rowid, so it counts as a primary key.
+  return { ...table, hasHiddenKey: false, primaryKey: table.key, settings };
+}
+
+async function readKeys(
+  reader: Reader,
+  table: string,
+): Promise<{ primaryIndex: KeyColumn[] | undefined; isWithoutRowid: boolean; uniqueKeys: KeyColumn[][] }> {
+  const rows = await selectTexts(
+    reader,
+    ['i.name', 'i.origin', 'c.cid', 'c.key', 'c.name', 'c.coll'],
+    `FROM pragma_index_list(${quoteText(table)}) AS i, pragma_index_xinfo(i.name) AS c
+     WHERE i."unique" AND NOT i.partial ORDER BY i.name, c.seqno`,
+  );
+  const columnsOf = (parts: string[][]): KeyColumn[] =>
+    parts.filter(part => part[3] === '1').map(part => ({ name: part[4]!, collation: part[5]! }));
+  const indexes = groups(rows).filter(parts => parts.every(([, , cid]) => cid !== '-2'));
+  const primary = indexes.find(parts => parts[0]![1] === 'pk');
+  return {
+    primaryIndex: primary && columnsOf(primary),
+    // In a rowid table, every index ends with the rowid, whose column number is -1.
+    isWithoutRowid: primary?.every(([, , cid]) => cid !== '-1') ?? false,
+    uniqueKeys: indexes.map(columnsOf),
+  };
+}
+
+async function readForeignKeys(reader: Reader, table: string): Promise<ForeignKey[]> {
+  const from = `FROM pragma_foreign_key_list(${quoteText(table)}) AS k ORDER BY id, seq`;
+  return groups(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
+    parent: fold(parts[0]![1]!),
+    columns: parts.map(part => part[2]!),
+    parentColumns: parts.map(part => part[3]!).filter(column => column !== ''),
+  }));
+}
+
+/** Groups sorted rows by their first value. */
+function groups(rows: readonly string[][]): string[][][] {
+  const all: string[][][] = [];
+  for (const row of rows) {
+    if (all.at(-1)?.[0]![0] === row[0]) all.at(-1)!.push(row);
+    else all.push([row]);
+  }
+  return all;
+}

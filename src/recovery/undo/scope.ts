@@ -1,0 +1,192 @@
+/** Decides, from the two schemas alone, which objects an undo covers and which of them it drops and creates. */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { quoteName } from '../../base/sql/quote.ts';
+import { isSameDefinition, Schema, type SchemaObject, type Table } from './schema.ts';
+
+export interface UndoOptions {
+  /**
+   * Tables to restore, each with its indexes, its triggers and the FTS5 and R-Tree tables that index it. The name of a view,
+   * an index or a trigger works too. Default: the whole database.
+   */
+  readonly tables?: readonly string[] | undefined;
+  /** Restore only what is missing, leaving existing rows and definitions unchanged. Requires `tables`. */
+  readonly missing?: boolean | undefined;
+  /**
+   * Assume that a parent row with the same key is the same row, even if its other values have changed. By default, undo
+   * does not attach rows to a parent whose key may have been reused.
+   */
+  readonly trustKeys?: boolean | undefined;
+  /** Commit even if this breaks foreign keys, views or triggers of other tables. The notes list what broke. */
+  readonly force?: boolean | undefined;
+}
+
+export interface Scope {
+  /** The requested objects as of the restore point, or all objects if the whole database is restored. */
+  readonly named: ReadonlySet<SchemaObject>;
+  /** The live objects to drop, including those that are dropped along with their table. */
+  readonly dropped: ReadonlySet<SchemaObject>;
+  /** The objects to recreate from the restore point, in creation order. */
+  readonly created: ReadonlySet<SchemaObject>;
+  /** The schema after the undo. */
+  readonly result: Schema;
+  readonly notes: readonly string[];
+}
+
+/** Throws DqliteError CONFIGURATION. */
+export function scopeOf(past: Schema, present: Schema, { tables, missing = false }: UndoOptions): Scope {
+  const named = new Set(tables === undefined ? past.objects : tables.map(name => objectNamed(past, name)));
+  const covered = coveredBy(named, past, present);
+  const dropped = new Set(tables === undefined ? present.objects.filter(o => past.counterpart(o) === undefined) : []);
+  const created = new Set<SchemaObject>();
+  const isReplaceable = (object: SchemaObject): boolean =>
+    named.has(object) ||
+    (object.type === 'table'
+      ? past.sources(object).every(name => named.has(past.named(name)!))
+      : object.type !== 'view');
+  // Tables and views come first, because their indexes and triggers are dropped with them.
+  for (const object of [...covered].sort((a, b) => Number(isDependent(a)) - Number(isDependent(b)))) {
+    const now = present.counterpart(object);
+    if (now !== undefined && !dropped.has(now)) {
+      if (tables !== undefined) checkName(object, now, present);
+      // Rows without any key cannot be compared, so their table is always rewritten.
+      if (isSameDefinition(object, now) && (object.type !== 'table' || object.key.length > 0)) continue;
+      if (missing && object.type === 'table' && named.has(object)) throw changedDefinition(object);
+      if (missing || !isReplaceable(object)) continue;
+      for (const gone of [now, ...present.dependents(now)]) dropped.add(gone);
+    }
+    created.add(object);
+  }
+  const kept = present.objects.filter(object => !dropped.has(object));
+  const result = new Schema([
+    ...past.objects.flatMap(object => {
+      const now = present.counterpart(object);
+      if (created.has(object)) return [object];
+      return now === undefined || dropped.has(now) ? [] : [now];
+    }),
+    ...kept.filter(object => past.counterpart(object) === undefined),
+  ]);
+  const scope = { named, dropped, created: new Set(past.objects.filter(object => created.has(object))), result };
+  checkDependencies(scope, past, present);
+  return { ...scope, notes: tables === undefined ? [] : remainingDifferences(scope, covered, past) };
+}
+
+const isDependent = ({ type }: SchemaObject): boolean => type === 'index' || type === 'trigger';
+
+const NAMED_TABLES = 30;
+
+function objectNamed(past: Schema, name: string): SchemaObject {
+  const object = past.named(name) ?? past.counterpart({ type: 'trigger', name });
+  if (object !== undefined) return object;
+  const names = past.tables.map(table => table.name);
+  const list = names.slice(0, NAMED_TABLES).join(', ') + (names.length > NAMED_TABLES ? ', ...' : '');
+  throw new DqliteError('CONFIGURATION', `table "${name}" did not exist at the restore point`, {
+    hint:
+      names.length === 0
+        ? 'the database had no tables: choose another restore point'
+        : `the tables at that point were: ${list}`,
+  });
+}
+
+/** Returns the named objects and everything that belongs to them. */
+function coveredBy(named: ReadonlySet<SchemaObject>, past: Schema, present: Schema): Set<SchemaObject> {
+  const covered = new Set(named);
+  const isThere = (name: string): boolean => covered.has(past.named(name)!) || present.named(name) !== undefined;
+  const isCovered = (name: string): boolean => covered.has(past.named(name)!);
+  for (let size = 0; size !== covered.size;) {
+    ({ size } = covered);
+    for (const object of past.objects) {
+      if (isDependent(object)) {
+        const owner = past.named(object.owner)!;
+        if (named.has(owner) || (covered.has(owner) && present.named(object.owner) === undefined)) covered.add(object);
+        continue;
+      }
+      const inputs = object.type === 'table' ? past.sources(object) : past.reads(object);
+      const isVirtual = object.type === 'table' && object.kind !== 'ordinary';
+      if ((isVirtual || object.type === 'view') && inputs.some(isCovered) && inputs.every(isThere)) covered.add(object);
+      if (isVirtual && named.has(object)) {
+        for (const feeder of past.feeders(object)) if (isThere(feeder.owner)) covered.add(feeder);
+      }
+    }
+  }
+  return covered;
+}
+
+function checkName(object: SchemaObject, now: SchemaObject, present: Schema): void {
+  if (now.type === object.type && now.owner === object.owner) return;
+  const { type, name } = object;
+  if (now.type !== type) {
+    throw new DqliteError(
+      'CONFIGURATION',
+      `cannot restore the ${type} ${name}: its name is now used by the ${now.type} ${now.name}`,
+      {
+        hint: `drop or rename the ${now.type} ${now.name} first, or restore the whole database`,
+      },
+    );
+  }
+  const other = present.named(now.owner)!.name;
+  const rename = `if the table was renamed, rename it back: ALTER TABLE ${quoteName(other)} RENAME TO ${quoteName(object.owner)}`;
+  const drop = `DROP ${type.toUpperCase()} ${quoteName(name)}`;
+  throw new DqliteError(
+    'CONFIGURATION',
+    `cannot restore ${object.owner}: its ${type} ${name} now belongs to ${other}`,
+    {
+      hint:
+        present.named(object.owner) === undefined
+          ? `${rename}. Otherwise, drop the ${type}: ${drop}`
+          : `drop the ${type} first: ${drop}`,
+    },
+  );
+}
+
+function changedDefinition({ name, key }: Table): DqliteError {
+  const reason = key.length === 0 ? 'has no accessible rowid' : 'was altered after the restore point';
+  return new DqliteError('CONFIGURATION', `${name} ${reason}, so individual rows cannot be restored`, {
+    hint: 'copy the database at the restore point with "dqlite-node fork", and take the rows from the copy',
+  });
+}
+
+type Changes = Omit<Scope, 'notes'>;
+
+function checkDependencies({ named, dropped, created, result }: Changes, past: Schema, present: Schema): void {
+  for (const { type, name, owner } of created) {
+    if (result.named(owner) !== undefined) continue;
+    throw new DqliteError('CONFIGURATION', `cannot restore the ${type} ${name}: ${owner} is missing`, {
+      hint: `restore ${owner} instead`,
+    });
+  }
+  for (const table of result.tables.filter(({ kind }) => kind !== 'ordinary')) {
+    if (named.has(past.counterpart(table)!) || created.has(table)) continue;
+    const isReplaced = (owner: string): boolean => result.feeders(table).some(feeder => feeder.owner === owner);
+    const lost = present.feeders(table).find(feeder => dropped.has(feeder) && !isReplaced(feeder.owner));
+    if (lost === undefined) continue;
+    const message = `restoring ${lost.owner} would remove the trigger ${lost.name}, which keeps ${table.name} up to date`;
+    throw new DqliteError('CONFIGURATION', message, {
+      hint: `drop ${table.name} and its triggers first, or restore the whole database`,
+    });
+  }
+}
+
+/** Lists the related objects that will still differ from the restore point. */
+function remainingDifferences({ named, result }: Changes, covered: ReadonlySet<SchemaObject>, past: Schema): string[] {
+  const isNamed = (name: string): boolean => named.has(past.named(name)!);
+  const isRelated = (object: SchemaObject): boolean => {
+    if (covered.has(object) || object.type !== 'table') return covered.has(object) || past.reads(object).some(isNamed);
+    return [...object.foreignKeys.map(({ parent }) => parent), ...past.sources(object)].some(isNamed);
+  };
+  const notes = past.objects.filter(isRelated).flatMap(object => {
+    const { type, name } = object;
+    const after = result.counterpart(object);
+    if (after === undefined) return [`the ${type} ${name} is also missing and will not be restored`];
+    return isSameDefinition(object, after)
+      ? []
+      : [`the ${type} ${name} was redefined after the restore point and will not be changed`];
+  });
+  const newer = result.objects.filter(object => isNamed(object.owner) && past.counterpart(object) === undefined);
+  return [
+    ...notes,
+    ...newer.map(
+      ({ type, name, owner }) => `the ${type} ${name} on ${owner} is newer than the restore point and will be kept`,
+    ),
+  ];
+}

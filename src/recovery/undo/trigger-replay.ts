@@ -1,0 +1,182 @@
+/**
+ * Replays a table's triggers for a set of row changes, but only the statements that write to one virtual table. The
+ * triggers are the only description of what such an index contains, and their other statements must not run twice.
+ */
+
+import { fold, quoteName } from '../../base/sql/quote.ts';
+import type { Word } from '../../base/sql/words.ts';
+import { inserts } from '../transfer/insert.ts';
+import type { Server } from '../transfer/server.ts';
+import type { SourceValue } from '../transfer/source-database.ts';
+import type { Reader } from './reader.ts';
+import type { RowId, RowIds } from './row-ids.ts';
+import { batches, isSameValue, readRows, scanRows } from './rows.ts';
+import { hasColumn, type Schema, type Table, type Trigger } from './schema.ts';
+import { namesRead, type TriggerBody } from './sql-text.ts';
+
+/** The values of a row, keyed by case-folded column name. */
+type Values = ReadonlyMap<string, SourceValue>;
+
+interface Change {
+  readonly old?: Values;
+  readonly new?: Values;
+}
+
+/** Each trigger is copied to this view as an INSTEAD OF trigger, which reads OLD and NEW from the inserted row. */
+const VIEW = '"dqlite-node undo"';
+
+const wordsFor = (schema: Schema, index: Table, trigger: Trigger): Word[] => [
+  ...trigger.body.condition,
+  ...schema.statementsFor(index, trigger).flatMap(({ words }) => words),
+];
+
+/** Returns the tables that a trigger reads to compute what it writes to the index. */
+export function tablesRead(schema: Schema, index: Table, trigger: Trigger): string[] {
+  const targets = schema.statementsFor(index, trigger).map(({ target }) => target);
+  return namesRead(wordsFor(schema, index, trigger)).filter(
+    name => name !== index.owner && !targets.includes(name) && schema.named(name)?.owner === name,
+  );
+}
+
+/** Returns whether a trigger's writes to the index depend on its other statements or on the INSERT that fired it. */
+export function needsOtherStatements(schema: Schema, index: Table, trigger: Trigger): boolean {
+  const own = schema.statementsFor(index, trigger);
+  const others = trigger.body.statements.filter(statement => !own.includes(statement)).map(({ target }) => target);
+  const usesRowid = wordsFor(schema, index, trigger).some(({ keyword }) => keyword === 'last_insert_rowid');
+  return usesRowid || tablesRead(schema, index, trigger).some(name => others.includes(name));
+}
+
+/** Replaces each `OLD.column` and `NEW.column`. */
+function rewritten(words: readonly Word[], replace: (row: keyof Change, column: string) => string): string {
+  const parts: string[] = [];
+  for (let position = 0; position < words.length; position++) {
+    const { name, text } = words[position]!;
+    const isReference = (name === 'old' || name === 'new') && words[position + 1]?.keyword === '.';
+    parts.push(isReference ? replace(name, words[(position += 2)]!.name) : text);
+  }
+  return parts.join(' ');
+}
+
+export class TriggerReplay {
+  readonly #server: Server;
+  readonly #reader: Reader;
+  readonly #schema: Schema;
+  readonly index: Table;
+  readonly #source: Table;
+  readonly #triggers: readonly Trigger[];
+  readonly #columns = new Set<string>();
+  readonly #old = new Map<RowId, Values>();
+
+  /** `schema` is the schema after the undo. `reader` must read from `server`. */
+  constructor(server: Server, reader: Reader, schema: Schema, index: Table, source: Table) {
+    this.#server = server;
+    this.#reader = reader;
+    this.#schema = schema;
+    this.index = index;
+    this.#source = source;
+    // SQLite runs the newest trigger first.
+    this.#triggers = schema
+      .feeders(index)
+      .filter(({ owner }) => owner === source.owner)
+      .reverse()
+      .sort((a, b) => Number(b.body.isBefore) - Number(a.body.isBefore));
+    for (const { name } of source.primaryKey) this.#columns.add(fold(name));
+    for (const trigger of this.#triggers) {
+      for (const column of trigger.body.columns) this.#columns.add(column);
+      rewritten(wordsFor(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
+    }
+  }
+
+  /** Saves the currently indexed values of rows that will be deleted or updated. Call it before they change. */
+  async remember(reader: Reader, table: Table | undefined, ids: Iterable<RowId>): Promise<void> {
+    if (table !== undefined) for (const [id, values] of await this.#read(reader, table, ids)) this.#old.set(id, values);
+  }
+
+  /** Updates the index. `written` lists the rows that were inserted or changed. */
+  async run(written: RowIds): Promise<void> {
+    const gone = [...this.#old].filter(([id]) => !written.has(id)).map(([, old]) => ({ old }));
+    for (const changes of batches(gone)) await this.#fire('delete', changes);
+    const hasUpdate = this.#triggers.some(({ body }) => body.event === 'update');
+    for (const ids of batches(written)) {
+      const [deletes, updates, additions]: [Change[], Change[], Change[]] = [[], [], []];
+      for (const [id, values] of await this.#read(this.#reader, this.#source, ids)) {
+        const old = this.#old.get(id);
+        const keys = this.#source.primaryKey.map(({ name }) => fold(name));
+        if (old !== undefined && hasUpdate && keys.length > 0 && !differsIn(keys, { old, new: values })) {
+          updates.push({ old, new: values });
+          continue;
+        }
+        if (old !== undefined) deletes.push({ old });
+        additions.push({ new: values });
+      }
+      await this.#fire('delete', deletes);
+      await this.#fire('update', updates);
+      await this.#fire('insert', additions);
+    }
+  }
+
+  /** Adds all rows of the table to an empty index. */
+  fill(): Promise<void> {
+    return this.#fireForAll('insert');
+  }
+
+  /**
+   * Like `run`, for an index that may have missed changes because its table or a trigger was dropped. The index must
+   * store its rows: deleting a nonexistent row corrupts the other kinds.
+   */
+  async resync(written: RowIds): Promise<void> {
+    const has = (event: string): boolean => this.#triggers.some(({ body }) => body.event === event);
+    if (!has('delete') || !has('insert')) return this.run(written);
+    for (const changes of batches([...this.#old.values()].map(old => ({ old })))) await this.#fire('delete', changes);
+    await this.#fireForAll('delete');
+    await this.#fireForAll('insert');
+  }
+
+  async #fireForAll(event: 'insert' | 'delete'): Promise<void> {
+    const columns = [...this.#columns];
+    for await (const page of scanRows(this.#reader, this.#source, columns)) {
+      const rows = page.map(({ values }) => new Map(columns.map((name, i) => [name, values[i]!])));
+      await this.#fire(
+        event,
+        rows.map(row => (event === 'insert' ? { new: row } : { old: row })),
+      );
+    }
+  }
+
+  async #read(reader: Reader, table: Table, ids: Iterable<RowId>): Promise<Map<RowId, Values>> {
+    const columns = [...this.#columns].filter(name => hasColumn(table, name));
+    const found = new Map<RowId, Values>();
+    for await (const rows of readRows(reader, table, columns, ids)) {
+      for (const { id, values } of rows) found.set(id, new Map(columns.map((name, i) => [name, values[i]!])));
+    }
+    return found;
+  }
+
+  async #fire(event: TriggerBody['event'], all: readonly Change[]): Promise<void> {
+    for (const trigger of this.#triggers.filter(({ body }) => body.event === event)) {
+      const { body } = trigger;
+      const changes = body.columns.length === 0 ? all : all.filter(change => differsIn(body.columns, change));
+      if (changes.length === 0) continue;
+      const references: [keyof Change, string][] = [];
+      const sqlOf = (words: readonly Word[]): string =>
+        rewritten(words, (row, column) => `new.c${references.push([row, column])}`);
+      const statements = this.#schema.statementsFor(this.index, trigger);
+      const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
+      // Selecting from the table makes the view's columns inherit its collations.
+      const columns = ['0', ...references.map(([, column]) => `t.${quoteName(column)}`)];
+      const names = columns.map((_column, position) => `c${position}`).join(', ');
+      const select = `SELECT ${columns.join(', ')} FROM ${quoteName(this.#source.name)} AS t`;
+      await this.#server.exec(`CREATE VIEW ${VIEW} (${names}) AS ${select}`);
+      await this.#server.exec(`CREATE TRIGGER ${VIEW} INSTEAD OF INSERT ON ${VIEW} ${program}`);
+      const insert = `INSERT ${this.index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${VIEW}`;
+      const rows = changes.map(change => [0n, ...references.map(([row, column]) => change[row]?.get(column) ?? null)]);
+      for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
+        await this.#server.exec(sql, parameters);
+      }
+      await this.#server.exec(`DROP VIEW ${VIEW}`);
+    }
+  }
+}
+
+const differsIn = (columns: readonly string[], change: Change): boolean =>
+  columns.some(name => !isSameValue(change.old?.get(name) ?? null, change.new?.get(name) ?? null));

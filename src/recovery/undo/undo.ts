@@ -1,0 +1,234 @@
+/** Rolls back tables or a whole database in a running cluster, or reverts one log entry (design rules, "Undo"). */
+
+import type { VersionStep } from '../archive/index.ts';
+import { DqliteError, messageOf, TOO_SLOW } from '../../base/lib/errors.ts';
+import { tableFilter } from '../history/history.ts';
+import { openVersion } from '../restore/restored-source.ts';
+import { connectServer, type DatabaseAddress, type Server } from '../transfer/server.ts';
+import type { SourceDatabase } from '../transfer/source-database.ts';
+import { isSendable, upload } from '../transfer/upload.ts';
+import { applyPlan } from './apply.ts';
+import { differencesOf, type TableDifference } from './differences.ts';
+import type { UndoTarget } from './live-pages.ts';
+import { planUndo, type Plan } from './plan.ts';
+import { Planner, type MakePlan } from './planner.ts';
+import { sourceReader } from './reader.ts';
+import { planRevert, readEntry, type RevertOptions } from './revert-plan.ts';
+import { readSchema, type SchemaObject } from './schema.ts';
+import type { UndoOptions } from './scope.ts';
+
+export interface UndoPreview {
+  /** What `undo` would change. */
+  readonly differences: readonly TableDifference[];
+  /** What would still differ from the restore point afterwards, and other warnings. */
+  readonly notes: readonly string[];
+  /** Set if `undo` would be rejected. */
+  readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
+}
+
+type Work<Result> = (server: Server, planner: Planner, options: UndoOptions) => Promise<Result>;
+
+/** Takes no write lock. Rejects with DqliteError. */
+export async function previewUndo(
+  source: SourceDatabase,
+  target: UndoTarget,
+  options: UndoOptions,
+): Promise<UndoPreview> {
+  checkUndoOptions(options);
+  const found = await withPlanner(source, target, options, comparison => planUndo(comparison, options), preview);
+  // A whole database is replaced page by page, which restores even the indexes that SQL cannot.
+  return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
+}
+
+/** Resolves with notes once the undo is committed. Rejects with DqliteError, whose `committed` is false or `'unknown'`. */
+export async function undo(source: SourceDatabase, target: UndoTarget, options: UndoOptions): Promise<string[]> {
+  checkUndoOptions(options);
+  if (options.tables === undefined && (await replaceFile(source, target))) return [];
+  return withPlanner(source, target, options, comparison => planUndo(comparison, options), commit);
+}
+
+/** Like `previewUndo`, for one entry. `target.laterLog` must begin with that entry. */
+export function previewRevert(step: VersionStep, target: UndoTarget, options: RevertOptions): Promise<UndoPreview> {
+  return withEntry(step, target, options, preview);
+}
+
+/** Like `undo`, for one entry. */
+export function revert(step: VersionStep, target: UndoTarget, options: RevertOptions): Promise<string[]> {
+  return withEntry(step, target, options, commit);
+}
+
+/** Throws DqliteError USAGE. */
+function checkUndoOptions({ tables, missing }: UndoOptions): void {
+  tableFilter(tables);
+  if (missing === true && tables === undefined) {
+    throw new DqliteError('USAGE', '"missing" requires "tables": list the tables with missing rows');
+  }
+}
+
+async function withEntry<Result>(
+  step: VersionStep,
+  target: UndoTarget,
+  options: RevertOptions,
+  work: Work<Result>,
+): Promise<Result> {
+  const { tables, force } = options;
+  tableFilter(tables);
+  if (step.before.size === 0 || step.after.size === 0) {
+    throw new DqliteError(
+      'CONFIGURATION',
+      `entry ${step.entry} created or deleted the database, and only rows can be reverted`,
+      {
+        hint: step.after.size === 0 ? `restore the whole database to entry ${step.entry - 1}` : 'delete the database',
+      },
+    );
+  }
+  const before = await openVersion(step.before);
+  let after: SourceDatabase | undefined;
+  try {
+    const reader = sourceReader((after = await openVersion(step.after)));
+    const entry = await readEntry(step.entry, step, { reader, schema: await readSchema(reader) });
+    const make: MakePlan = comparison => planRevert(comparison, entry, options);
+    return await withPlanner(before, target, { force }, make, work, step);
+  } finally {
+    before.close();
+    after?.close();
+  }
+}
+
+async function withPlanner<Result>(
+  source: SourceDatabase,
+  target: UndoTarget,
+  options: UndoOptions,
+  make: MakePlan,
+  work: Work<Result>,
+  entry?: VersionStep,
+): Promise<Result> {
+  const server = await connectServer(target);
+  const planner = new Planner(source, server, target, make, entry);
+  try {
+    return await planner.recovering(() => work(server, planner, options));
+  } finally {
+    planner.close();
+    server.close();
+  }
+}
+
+async function preview(_server: Server, planner: Planner, options: UndoOptions): Promise<UndoPreview> {
+  const plan = await planner.plan();
+  const refusal = refusalOf(plan, options);
+  return {
+    differences: await differencesOf(plan),
+    notes: await notesOf(plan, options),
+    refusal: refusal && { message: refusal.message, hint: refusal.hint },
+  };
+}
+
+async function commit(server: Server, planner: Planner, options: UndoOptions): Promise<string[]> {
+  // Otherwise deleting a row would cascade to other tables.
+  await server.exec('PRAGMA foreign_keys = OFF');
+  const deferred = new Map<string, string>();
+  for (; ; planner.forget()) {
+    let building: SchemaObject | undefined;
+    try {
+      const notes = await transaction(server, planner, options, new Set(deferred.keys()), index => (building = index));
+      return [...notes, ...(await createDeferred(server, deferred))];
+    } catch (error) {
+      // The time limit is higher outside a transaction.
+      if (building === undefined || !messageOf(error).includes(TOO_SLOW)) throw error;
+      deferred.set(building.name, building.sql);
+    }
+  }
+}
+
+function refusalOf({ objections }: Plan, { force }: UndoOptions): DqliteError | undefined {
+  const [first] = objections;
+  if (first === undefined || force === true) return undefined;
+  const message = objections.map(objection => objection.message).join('; also, ');
+  return new DqliteError(first.code, message, { hint: first.hint });
+}
+
+async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
+  const forced =
+    force === true ? plan.objections.map(({ message }) => `the undo was forced even though ${message}`) : [];
+  return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
+}
+
+/** All checks run before the commit, so a failed check leaves the database unchanged. */
+async function transaction(
+  server: Server,
+  planner: Planner,
+  options: UndoOptions,
+  deferred: ReadonlySet<string>,
+  onIndex: (index: SchemaObject | undefined) => void,
+): Promise<string[]> {
+  let plan: Plan | undefined;
+  let notes: string[];
+  const check = (): void => {
+    const refusal = refusalOf(plan!, options);
+    if (refusal !== undefined) throw refusal;
+  };
+  try {
+    await planner.prepare();
+    await server.exec('BEGIN IMMEDIATE');
+    // The leader responds to a read only once everything that the transaction sees is committed, and so in its log.
+    await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
+    plan = await planner.plan();
+    check();
+    await applyPlan(server, plan, { missing: options.missing === true, deferred, onIndex });
+    check();
+    notes = await notesOf(plan, options);
+  } catch (error) {
+    await server.exec('ROLLBACK').catch(() => {});
+    throw withOutcome(error, false, plan && constraintHint(error, plan));
+  }
+  await server.exec('COMMIT').catch((error: unknown) => {
+    throw withOutcome(error, error instanceof DqliteError && error.committed === false ? false : 'unknown');
+  });
+  return notes;
+}
+
+/** The restored rows satisfied the unique indexes at the restore point, so a newer index is the likely cause. */
+function constraintHint(error: unknown, { scope, comparison, reverted }: Plan): string | undefined {
+  if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
+  if (reverted.length > 0) return 'change or delete the newer rows that have the same values, and run the undo again';
+  const { schema: past } = comparison.past;
+  const newer = scope.result.objects.filter(
+    object => object.type === 'index' && scope.named.has(past.named(object.owner)!) && !past.counterpart(object),
+  );
+  if (newer.length === 0) return 'remove the duplicate rows, or also restore the table that the index belongs to';
+  return `the restored rows violate an index that was created after the restore point: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
+}
+
+function withOutcome(error: unknown, committed: false | 'unknown', hint?: string): unknown {
+  if (!(error instanceof DqliteError)) return error;
+  const { code, message, sqliteCode } = error;
+  const outcome = committed === false ? 'nothing was changed' : 'the outcome of the undo is unknown';
+  return new DqliteError(code, `${message}; ${outcome}`, {
+    cause: error,
+    committed,
+    sqliteCode,
+    hint: committed === false ? (hint ?? error.hint) : 'run the undo again to see what still differs',
+  });
+}
+
+async function createDeferred(server: Server, indexes: ReadonlyMap<string, string>): Promise<string[]> {
+  const notes: string[] = [];
+  for (const [name, sql] of indexes) {
+    await server.exec(sql).catch((error: unknown) => {
+      notes.push(`the index ${name} was not restored (${messageOf(error)}): create it with ${sql}`);
+    });
+  }
+  return notes;
+}
+
+/** Returns false, with nothing changed, if the leader rejects the upload: it runs C dqlite, or a limit applies. */
+async function replaceFile(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
+  if (!isSendable(source)) return false;
+  try {
+    return await upload(target, { source, replaces: true });
+  } catch (error) {
+    const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
+    if (!isUnknown && error instanceof DqliteError && error.code === 'SQLITE') return false;
+    throw withOutcome(error, isUnknown ? 'unknown' : false);
+  }
+}

@@ -1,0 +1,233 @@
+/** Decides how each FTS5 or R-Tree table stays consistent with the tables that it indexes (design rules, "Undo"). */
+
+import { DqliteError } from '../../base/lib/errors.ts';
+import { quoteName } from '../../base/sql/quote.ts';
+import { optionOf } from '../../base/sql/virtual-table.ts';
+import { isUnchanged, type Comparison } from './comparison.ts';
+import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
+import type { Findings } from './foreign-keys.ts';
+import { isSameDefinition, type Schema, type Table } from './schema.ts';
+import type { Scope } from './scope.ts';
+import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
+
+export interface IndexStep {
+  /** The definition after the undo. */
+  readonly table: Table;
+  /**
+   * - `copy`: copy its rows from the restore point, then replay its triggers for source rows that still differ.
+   * - `complete`: restore its missing rows.
+   * - `replay`: replay its triggers for the rows that the undo changes.
+   * - `rebuild`: clear it, and repopulate it from the tables that it indexes.
+   * - `none`: it needs to change, but cannot be restored through SQL.
+   */
+  readonly method: 'copy' | 'complete' | 'replay' | 'rebuild' | 'none';
+  /** Whether the index must match the restore point afterwards, because all of its source tables will. */
+  readonly isExact: boolean;
+}
+
+/** What the undo does to ordinary tables, which are identified by case-folded name. */
+export interface TableEffects {
+  readonly missing: boolean;
+  readonly isWhole: boolean;
+  /** Whether the rows of one log entry are reverted. */
+  readonly isRevert?: boolean;
+  /** The tables that will exactly match the restore point. */
+  readonly exact: ReadonlySet<string>;
+  /** The tables in which rows are written or deleted. */
+  readonly changed: ReadonlySet<string>;
+}
+
+/** Returns whether `rebuild` fills an index through its triggers, which apply conditions and computed values. */
+export function isFilledByTriggers(schema: Schema, table: Table): boolean {
+  const owners = schema.feeders(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
+  if (schema.feeders(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
+  const content = table.kind === 'external' ? optionOf(table.sql, 'content') : undefined;
+  return owners.length > 0 && (content === undefined || owners.every(owner => owner === content));
+}
+
+export async function planIndexes(
+  comparison: Comparison,
+  scope: Scope,
+  effects: TableEffects,
+  findings: Findings,
+): Promise<IndexStep[]> {
+  const steps: IndexStep[] = [];
+  for (const table of scope.result.tables.filter(({ kind }) => kind !== 'ordinary')) {
+    const index = new Index(comparison, scope, effects, table);
+    if (!index.isAffected) continue;
+    const planned = await index.method();
+    // A whole database is restored as it was, with any faults that it had.
+    const method = effects.isWhole ? planned : await index.withRepair(planned);
+    findings.notes.push(...index.notes);
+    if (method instanceof DqliteError) findings.objections.push(method);
+    if (method !== undefined)
+      steps.push({ table, method: typeof method === 'string' ? method : 'none', isExact: index.isExact });
+  }
+  return steps;
+}
+
+/** An error is an objection. Undefined: the index needs no change. */
+type Method = IndexStep['method'] | DqliteError | undefined;
+
+class Index {
+  readonly isAffected: boolean;
+  readonly isExact: boolean;
+  readonly notes: string[] = [];
+  readonly #comparison: Comparison;
+  readonly #scope: Scope;
+  readonly #missing: boolean;
+  readonly #isRevert: boolean;
+  readonly #table: Table;
+  readonly #sources: readonly string[];
+  readonly #isNamed: boolean;
+  readonly #isCreated: boolean;
+  /** Whether its definition after the undo matches the restore point. */
+  readonly #isAsThen: boolean;
+  /** Whether its triggers have been in place since the restore point, as far as the two schemas show. */
+  readonly #hasTriggersIntact: boolean;
+  readonly #changedSources: readonly string[];
+
+  constructor(
+    comparison: Comparison,
+    scope: Scope,
+    { missing, isRevert = false, exact, changed }: TableEffects,
+    table: Table,
+  ) {
+    const { named, created, result } = scope;
+    const { schema: past } = comparison.past;
+    const then = past.table(table.name);
+    this.#comparison = comparison;
+    this.#scope = scope;
+    this.#missing = missing;
+    this.#isRevert = isRevert;
+    this.#table = table;
+    this.#sources = result.sources(table);
+    this.#isNamed = named.has(then!);
+    this.#isCreated = created.has(table);
+    this.#isAsThen = then !== undefined && isSameDefinition(then, table);
+    this.#hasTriggersIntact = !result.feeders(table).some(trigger => created.has(trigger));
+    this.#changedSources = this.#sources.filter(name => changed.has(name));
+    this.isAffected =
+      this.#isNamed ||
+      this.#isCreated ||
+      !this.#hasTriggersIntact ||
+      this.#sources.some(name => named.has(past.named(name)!));
+    this.isExact =
+      this.#isAsThen && this.#sources.every(name => exact.has(name)) && (this.#sources.length > 0 || !missing);
+  }
+
+  get #hasChangedSource(): boolean {
+    return this.#changedSources.length > 0;
+  }
+
+  async method(): Promise<Method> {
+    if (this.#table.kind === 'stored') return this.#forStored();
+    if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#replay() : undefined;
+    const { past, present } = this.#comparison;
+    if (this.#isCreated) return this.#rebuild();
+    const isEqual = async (): Promise<boolean> => isSameIndex(past.reader, present.reader, this.#table);
+    if (this.isExact) return (await isEqual()) ? undefined : this.#rebuild();
+    if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#rebuild();
+    if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#rebuild();
+    const isSuspect = this.#isAsThen && (this.#isNamed || (await this.#areSourcesUnchanged()));
+    return isSuspect && !(await isEqual()) ? this.#rebuild() : undefined;
+  }
+
+  /** Rebuilds an index that is already corrupt if that cannot lose entries, and otherwise reports it. */
+  async withRepair(method: Method): Promise<Method> {
+    const table = this.#table;
+    const { name, kind } = table;
+    const isKept = (method === undefined || method === 'replay') && (kind === 'external' || kind === 'contentless');
+    if (!isKept || !(await hasStaleEntries(this.#comparison.present, table))) return method;
+    const fault = `${name} has stale entries for rows that were replaced or deleted without firing its triggers`;
+    if (kind === 'external' && isFilledByTriggers(this.#scope.result, table)) {
+      this.notes.push(`${fault}, so it will be rebuilt`);
+      return this.#rebuild();
+    }
+    const command = (word: string): string => `INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('${word}')`;
+    const advice = kind === 'external' ? command('rebuild') : `${command('delete-all')}, and insert all rows again`;
+    this.notes.push(`${fault}, and undo does not remove these entries: run ${advice}`);
+    return method;
+  }
+
+  async #forStored(): Promise<Method> {
+    if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
+    const { name } = this.#table;
+    const advice = `restore ${name} without the "missing" option`;
+    // Its triggers cannot remove rows whose old values are no longer known.
+    if (!this.#hasTriggersIntact)
+      this.notes.push(`${name} may still contain rows that were deleted while its triggers were missing: ${advice}`);
+    const { result } = this.#scope;
+    for (const source of this.#changedSources) {
+      const own = result.feeders(this.#table).filter(({ owner }) => owner === source);
+      const statements = own.flatMap(trigger => result.statementsFor(this.#table, trigger));
+      const isAdded = statements.some(({ words }) => words[0]!.keyword === 'insert');
+      if (isAdded && !own.some(({ body }) => body.event === 'delete')) {
+        this.notes.push(
+          `${name} may contain the restored rows of ${source} twice, because no trigger deletes from ${name}`,
+        );
+      }
+    }
+    if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
+    if (!this.#isAsThen) return undefined;
+    if (await this.#areSourcesUnchanged()) return 'complete';
+    // The missing entries may belong to rows that were deleted or edited on purpose.
+    if (this.#isNamed) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
+    return undefined;
+  }
+
+  async #areSourcesUnchanged(): Promise<boolean> {
+    for (const name of this.#sources) if (!isUnchanged(await this.#comparison.changes(name))) return false;
+    return true;
+  }
+
+  /** Deleting a nonexistent row or adding a row twice corrupts an index that does not store its text. */
+  async #isReplayable(): Promise<boolean> {
+    const { result } = this.#scope;
+    const table = this.#table;
+    const feeders = result.feeders(table);
+    const has = (event: string): boolean => feeders.some(({ body }) => body.event === event);
+    if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
+    if (feeders.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
+    // Without an update trigger, the indexed values of a row may differ from its current ones.
+    const knowsValues = this.#missing || (this.#isRevert && has('update'));
+    return table.kind === 'contentless' || (knowsValues && !(await this.#isOutOfDate()));
+  }
+
+  async #isOutOfDate(): Promise<boolean> {
+    const { past, present } = this.#comparison;
+    if (this.#table.kind !== 'external' || (await isCompleteIndex(present, this.#table)) !== false) return false;
+    // An index that was already incomplete at the restore point is assumed to be intentionally partial.
+    return !this.#isAsThen || (await isCompleteIndex(past, this.#table)) === true;
+  }
+
+  #replay(): 'replay' | DqliteError {
+    const { result } = this.#scope;
+    const trigger = result.feeders(this.#table).find(feeder => needsOtherStatements(result, this.#table, feeder));
+    if (trigger === undefined) return 'replay';
+    return this.#objection(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
+  }
+
+  async #rebuild(): Promise<'rebuild' | DqliteError> {
+    const { result } = this.#scope;
+    const table = this.#table;
+    if (table.kind === 'external') {
+      const content = optionOf(table.sql, 'content')!;
+      return result.named(content) === undefined
+        ? this.#objection(`its content table ${content} is missing`)
+        : 'rebuild';
+    }
+    if (!isFilledByTriggers(result, table)) return this.#objection('it is contentless, and no trigger can rebuild it');
+    // Rows that the application has added directly would be lost. An exact rebuild is verified afterwards.
+    if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
+      return 'rebuild';
+    return this.#objection('it is contentless, and may be out of sync with the tables that it indexes');
+  }
+
+  #objection(reason: string): DqliteError {
+    const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} in full, or `;
+    return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
+      hint: `restore ${tables}the whole database. The "force" option leaves ${this.#table.name} unchanged`,
+    });
+  }
+}

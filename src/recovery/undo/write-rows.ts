@@ -1,0 +1,117 @@
+/** Writes the rows of a plan, with triggers and foreign keys disabled. */
+
+import { quoteName } from '../../base/sql/quote.ts';
+import { inserts } from '../transfer/insert.ts';
+import type { Server } from '../transfer/server.ts';
+import type { Plan } from './plan.ts';
+import type { Row } from './reader.ts';
+import { RowIds, type RowId } from './row-ids.ts';
+import { batches, readRows, rowsById, rowsWith, scanRows } from './rows.ts';
+import { columnsOf, type Table } from './schema.ts';
+
+/** The current ids of the written rows, keyed by case-folded table name. */
+export type Written = ReadonlyMap<string, RowIds>;
+
+async function deleteRows(server: Server, table: Table, ids: Iterable<RowId>): Promise<void> {
+  for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
+}
+
+/** Removes the rows that are newer than the restore point or have changed. */
+export async function removeRows(server: Server, { copied, reverted, scope, comparison }: Plan): Promise<void> {
+  for (const { table, removed } of reverted) await deleteRows(server, table, removed);
+  for (const table of copied.filter(other => !scope.created.has(other))) {
+    const { inserted, updated } = await comparison.changes(table.owner);
+    await deleteRows(server, table, RowIds.of(inserted, updated));
+  }
+}
+
+export async function writeRows(server: Server, plan: Plan): Promise<Written> {
+  const { comparison, scope, missingRows } = plan;
+  const { present } = comparison;
+  const written = new Map<string, RowIds>();
+  for (const reversal of plan.reverted) {
+    for await (const rows of reversal.rows()) await insertRows(server, reversal.table, 'ABORT', rows, reversal.columns);
+    written.set(reversal.table.owner, reversal.written);
+  }
+  for (const table of plan.copied) {
+    const { deleted, updated } = await comparison.changes(table.owner);
+    written.set(table.owner, RowIds.of(deleted, updated));
+    if (!scope.created.has(table)) await copyRows(server, plan, table, written.get(table.owner)!, 'ABORT');
+    else await copyTable(server, plan, table);
+  }
+  const targets = new Map<Table, (id: RowId) => RowId>();
+  const tried = new Map(plan.completed.map(table => [table, RowIds.of(missingRows.restorable(table))]));
+  for (const [table, ids] of tried) {
+    const target = await rowidsFor(plan, table, ids);
+    targets.set(table, target);
+    if (table.key.length === 0) await copyTable(server, plan, table);
+    else await copyRows(server, plan, table, ids, 'IGNORE', target);
+    for (const batch of batches(ids)) {
+      const stored = await rowsById(present.reader, table, [], batch.map(target));
+      for (const id of batch) if (!stored.has(target(id))) missingRows.reject(table, id);
+    }
+  }
+  // The children of a rejected row may have been written before it.
+  for (const [table, ids] of tried) {
+    const target = targets.get(table)!;
+    const [kept, rejected] = [new RowIds(), new RowIds()];
+    for (const id of ids) (missingRows.restorable(table).has(id) ? kept : rejected).add(target(id));
+    await deleteRows(server, table, rejected);
+    written.set(table.owner, kept);
+  }
+  return written;
+}
+
+/** Missing rows keep their hidden rowids if all are free. Otherwise they are appended in order. */
+async function rowidsFor({ comparison }: Plan, table: Table, ids: RowIds): Promise<(id: RowId) => RowId> {
+  const { updated: taken } = await comparison.changes(table.owner);
+  const all = table.hasHiddenKey && taken.length > 0 ? [...ids] : [];
+  if (!all.some(id => taken.has(id))) return id => id;
+  const rowid = table.key[0]!.name;
+  const [last] = await comparison.present.reader.select(
+    [rowid],
+    `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
+  );
+  const rowids = new Map(all.map((id, position) => [id, String((last![0] as bigint) + BigInt(position + 1))]));
+  return id => rowids.get(id)!;
+}
+
+async function insertRows(
+  server: Server,
+  table: Table,
+  onConflict: string,
+  rows: readonly Row[],
+  columns: readonly string[] = columnsOf(table),
+): Promise<void> {
+  // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
+  const insert = `INSERT OR ${onConflict} INTO ${quoteName(table.name)} (${columns.map(quoteName).join(', ')})`;
+  for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
+    await server.exec(sql, parameters);
+  }
+}
+
+async function copyRows(
+  server: Server,
+  { comparison }: Plan,
+  table: Table,
+  ids: RowIds,
+  onConflict: 'ABORT' | 'IGNORE',
+  target: (id: RowId) => RowId = id => id,
+): Promise<void> {
+  for await (const rows of readRows(comparison.past.reader, table, columnsOf(table), ids)) {
+    const moved = rows.map(({ id, values }) => (target(id) === id ? values : values.with(0, BigInt(target(id)))));
+    await insertRows(server, table, onConflict, moved);
+  }
+}
+
+async function copyTable(server: Server, { comparison }: Plan, table: Table): Promise<void> {
+  const { reader } = comparison.past;
+  if (table.key.length === 0) {
+    const rows = await reader.select(table.columns.map(quoteName), `FROM ${quoteName(table.name)}`);
+    return insertRows(server, table, 'ABORT', rows);
+  }
+  for await (const page of scanRows(reader, table, columnsOf(table))) {
+    const rows = page.map(({ values }) => values);
+    await insertRows(server, table, 'ABORT', rows);
+  }
+}

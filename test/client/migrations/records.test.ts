@@ -1,0 +1,131 @@
+/** The records in `dqlite_migration`: concurrent instances, changed files, earlier releases, baselines and dry runs. */
+
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { test } from 'node:test';
+import {
+  DROP,
+  journal,
+  log,
+  logOf,
+  overtaken,
+  statesOf,
+  workspace,
+  type Files,
+} from '../../support/client/migrations.ts';
+
+const { database, another, directory } = workspace();
+const [ONE, TWO, THREE] = [log(1), log(2), log(3)];
+const NUMBERED = { '1_a.sql': ONE, '2_b.sql': TWO, '10_c.sql': THREE };
+
+test('instances that start together apply each migration once, in order', async () => {
+  const numbers = Array.from({ length: 12 }, (_, i) => i + 1);
+  const files = (name: (n: number) => string): Files => Object.fromEntries(numbers.map(n => [name(n), log(n)]));
+  // Timestamps that run backward, as after a merge: no instance may take the records of another for Drizzle's.
+  const drizzle = { ...journal(Object.fromEntries(numbers.map(n => [`m${n}`, 100 - n]))), ...files(n => `m${n}.sql`) };
+  for (const layout of [files(n => `${n}.sql`), drizzle]) {
+    const db = await database();
+    const clients = await Promise.all([1, 2, 3, 4, 5].map(another));
+    const folder = directory(layout);
+    const applied = await Promise.all(clients.map(client => client.migrate(folder, { warning: assert.fail })));
+    assert.equal(applied.flat().length, numbers.length);
+    assert.deepEqual(await logOf(db), numbers);
+  }
+});
+
+test("a migration with an earlier timestamp in Drizzle's journal is applied after a restart too", async () => {
+  const db = await database();
+  await db.migrate(directory({ ...journal({ a: 9 }), 'a.sql': ONE }));
+  assert.deepEqual(await db.migrate(directory({ ...journal({ a: 9, b: 5 }), 'a.sql': ONE, 'b.sql': TWO })), ['b']);
+});
+
+test('an instance that is overtaken does not create an index that a later migration has dropped', async () => {
+  const db = await database();
+  const folder = directory({ '1.sql': 'CREATE INDEX IF NOT EXISTS i ON log (n)', '2.sql': 'DROP INDEX i' });
+  const other = await another();
+  assert.deepEqual(await overtaken(db, () => other.migrate(folder)).migrate(folder), []);
+  assert.deepEqual(await db.query("SELECT name FROM sqlite_schema WHERE name = 'i'"), []);
+});
+
+test('a changed or missing file is an error, and a newer record is not', async () => {
+  const db = await database();
+  await db.migrate(directory(NUMBERED));
+  await assert.rejects(db.migrate(directory({ ...NUMBERED, '2_b.sql': log(9) })), {
+    code: 'CONFIGURATION',
+    message: /2_b.sql has changed/,
+  });
+  await assert.rejects(db.migrate(directory({ '1_a.sql': ONE, '10_c.sql': THREE })), /2_b.sql is missing/);
+  const older = directory({ '1_a.sql': ONE, '2_b.sql': `${TWO}\r\n` });
+  assert.deepEqual(await db.migrate(older), []);
+  assert.equal((await statesOf(db, older))['10_c.sql'], 'newer');
+});
+
+test('a renamed file does not run again, but a new file with the same content does', async () => {
+  const db = await database();
+  await db.migrate(directory(NUMBERED));
+  assert.deepEqual(
+    await db.migrate(directory({ '1_a.sql': ONE, '2_b.sql': TWO, '3_c.sql': THREE, '4_c.sql': THREE })),
+    ['4_c.sql'],
+  );
+  assert.deepEqual(await logOf(db), [1, 2, 3, 3]);
+});
+
+test('records of release 0.3.0 stay valid, also for files that it read differently', async () => {
+  const recorded = { '1.do.sql': ONE, '1.undo.sql': DROP, '3_c.sql': `-- +goose Up\n${TWO}\n-- +goose Down\n${DROP}` };
+  const values = Object.entries(recorded).map(
+    ([name, text]) => `('${name}', '${createHash('sha256').update(text).digest('hex')}')`,
+  );
+  const db = await database(`CREATE TABLE dqlite_migration (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
+      at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP, orphans INTEGER NOT NULL DEFAULT 0 CHECK (orphans <= 0)) WITHOUT ROWID;
+    INSERT INTO dqlite_migration (name, checksum) VALUES ${values.join()};
+    CREATE TABLE knex_migrations (name); INSERT INTO knex_migrations VALUES ('long ago')`);
+  const warnings: string[] = [];
+  const folder = directory({ ...recorded, '2_seed.js': '', '4.do.sql': THREE, '4.undo.sql': DROP });
+  assert.deepEqual(await db.migrate(folder, { warning: text => warnings.push(text) }), ['4.do.sql']);
+  assert.deepEqual(await logOf(db), [3]);
+  assert.match(
+    warnings.join('\n'),
+    /^skipped 2_seed.js.*\nskipped 1.undo.sql.* an earlier release of dqlite-node ran it/,
+  );
+});
+
+test('a dry run and the status change nothing', async () => {
+  const db = await database();
+  const folder = directory(NUMBERED);
+  assert.deepEqual(await db.migrate(folder, { dryRun: true, applying: assert.fail }), Object.keys(NUMBERED));
+  assert.deepEqual(await db.migrate(folder, { dryRun: true, baseline: '1' }), ['1_a.sql']);
+  assert.deepEqual(
+    await db.migrationStatus(folder),
+    Object.keys(NUMBERED).map(name => ({ name, state: 'pending' })),
+  );
+  await assert.rejects(db.migrate(directory({ '1.sql': 'COMMIT' }), { dryRun: true }), /contains an unmatched COMMIT/);
+  assert.deepEqual(await db.query('SELECT name FROM sqlite_schema'), [{ name: 'log' }]);
+});
+
+test('a baseline marks migrations as applied without running them, including those that cannot run', async () => {
+  const db = await database();
+  const folder = directory({ ...NUMBERED, '3_code.go': '', '11_d.sql': log(4) });
+  await assert.rejects(db.migrate(folder, { baseline: '7' }), {
+    code: 'USAGE',
+    message: /no migration has the name or version "7"/,
+  });
+  assert.deepEqual(await db.migrate(folder, { baseline: '1_a.sql' }), ['1_a.sql']);
+  const marked = await Promise.all([db, await another()].map(client => client.migrate(folder, { baseline: '003' })));
+  assert.deepEqual(marked.flat(), ['2_b.sql', '3_code.go']);
+  assert.deepEqual(await db.migrate(directory(NUMBERED)), ['10_c.sql']);
+  assert.deepEqual(await db.migrate(folder, { baseline: true }), ['11_d.sql']);
+  assert.deepEqual(await logOf(db), [3]);
+  await assert.rejects(
+    db.migrate(directory({ ...NUMBERED, '1_a.sql': TWO }), { baseline: true }),
+    /1_a.sql has changed/,
+  );
+});
+
+test('a baseline refuses two files with one name', async () => {
+  const db = await database();
+  const folder = directory({ 'a/V1__a.sql': log(1), 'b/V1__a.sql': log(2), 'V2__b.sql': log(3) });
+  await assert.rejects(db.migrate(folder, { baseline: true, signal: AbortSignal.timeout(20_000) }), {
+    code: 'CONFIGURATION',
+    message: 'the migration V1__a.sql is defined twice: a/V1__a.sql and b/V1__a.sql',
+  });
+});

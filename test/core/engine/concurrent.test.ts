@@ -1,0 +1,26 @@
+/**
+ * Concurrent transactions against a serial run: a few seeds here, more with CONCURRENT_SECONDS (`npm run stress`) or
+ * another SEED.
+ */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ConcurrentHistory, type Counts } from '../../support/engine/concurrent-history.ts';
+
+const SECONDS = Number(process.env['CONCURRENT_SECONDS'] ?? 0);
+const FIRST_SEED = Number(process.env['SEED'] ?? 1);
+const SEEDS = 10;
+/** A new seed costs as much as hundreds of transactions: SQLite's code is compiled twice. */
+const TRANSACTIONS = SECONDS > 0 ? 2000 : 100;
+
+test('what concurrent transactions commit is what a serial run of them would leave, with the same answers', async t => {
+  const total: Counts = { committed: 0, conflicts: 0, alone: 0 };
+  const endMs = performance.now() + SECONDS * 1000;
+  let seed = FIRST_SEED;
+  for (; seed < FIRST_SEED + SEEDS || performance.now() < endMs; seed++) {
+    const counts = await ConcurrentHistory.play(seed, TRANSACTIONS);
+    for (const key of Object.keys(total) as (keyof Counts)[]) total[key] += counts[key];
+  }
+  t.diagnostic(`SEED ${FIRST_SEED} to ${seed - 1}: ${JSON.stringify(total)}`);
+  for (const [what, count] of Object.entries(total)) assert.ok(count > 0, what);
+});

@@ -1,0 +1,345 @@
+/** What a client may do with a database, and what happens to its work when its right is taken back. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import type { Right } from '../../../src/core/engine/index.ts';
+import type { Request } from '../../../src/protocol/wire/index.ts';
+import { SeededRandom } from '../../../src/base/lib/random.ts';
+import { requests } from '../../support/client/connection.ts';
+import { copySnapshot, EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
+import * as sql from '../../support/engine/interleaving-sql.ts';
+
+const key = (digit: string): string => `key:${digit.repeat(64)}`;
+const [ANN, BOB] = [key('a'), key('b')];
+const NO_RIGHT = 3;
+const STATEMENTS_AT_RANDOM = 2000;
+
+function ask(world: EngineWorld, client: EngineClient, request: Request): Outcome {
+  client.send(request);
+  world.settle();
+  return client.take();
+}
+
+/** Sends RIGHTS. */
+async function change(world: EngineWorld, fields: object, user?: string): Promise<Outcome> {
+  const client = world.client(user);
+  client.send({ kind: 'rights', change: JSON.stringify(fields) });
+  for (; client.answers.length === 0; await setImmediate()) world.settle();
+  return client.take();
+}
+
+async function grant(world: EngineWorld, client: string, right: Right, database?: string): Promise<void> {
+  assert.equal((await change(world, { kind: 'grant', client, right, database })).kind, 'other');
+}
+
+/** A world in which `x` has a table, and clients may only do what is granted. */
+async function limited(): Promise<EngineWorld> {
+  const world = await EngineWorld.create();
+  const owner = world.connect('x');
+  assert.equal(
+    world.exec(owner, 'CREATE TABLE t (a); CREATE TABLE u (a); CREATE INDEX present ON t (a); INSERT INTO t VALUES (1)')
+      .kind,
+    'result',
+  );
+  owner.close();
+  assert.equal((await change(world, { kind: 'enforce', isOn: true })).kind, 'other');
+  return world;
+}
+
+const isRefused = (answer: Outcome): boolean => answer.kind === 'failure' && answer.code === NO_RIGHT;
+
+/** Statements, each with the right that it needs. */
+const STATEMENTS: readonly (readonly [Right, string])[] = [
+  ['read', 'SELECT a FROM t'],
+  ['read', 'PRAGMA table_info(t)'],
+  ['read', 'BEGIN; SELECT 1 FROM t LIMIT 0; COMMIT'],
+  ['read', 'CREATE TEMP TABLE own (a); INSERT INTO own SELECT a FROM t; DROP TABLE own'],
+  ['write', 'INSERT INTO t VALUES (2)'],
+  ['write', '/* ; */ ;; WITH s AS (SELECT 3) INSERT INTO t SELECT * FROM s'],
+  ['write', 'UPDATE t SET a = 4 WHERE a = 3'],
+  ['write', 'REPLACE INTO t VALUES (5)'],
+  ['write', 'DELETE FROM t WHERE a = 5'],
+  ['write', 'BEGIN IMMEDIATE; COMMIT'],
+  ['write', 'SAVEPOINT s; INSERT INTO t VALUES (6); RELEASE s'],
+  ['owner', 'CREATE TABLE v (a)'],
+  ['owner', 'ALTER TABLE u ADD b'],
+  ['owner', 'CREATE INDEX i ON t (a)'],
+  ['owner', 'CREATE TRIGGER g AFTER INSERT ON t BEGIN DELETE FROM u; END'],
+  ['owner', 'CREATE VIRTUAL TABLE f USING fts5(a)'],
+  ['owner', 'CREATE TEMP TRIGGER k AFTER INSERT ON t BEGIN INSERT INTO u VALUES (7); END'],
+  ['owner', 'DROP TABLE v'],
+  ['owner', 'REINDEX'],
+  ['owner', 'ANALYZE'],
+  ['owner', 'VACUUM'],
+  ['owner', 'PRAGMA user_version = 5'],
+  ['owner', 'PRAGMA optimize'],
+  ['owner', 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'],
+];
+
+test('each statement needs its right, and a right includes those before it', async () => {
+  const order: readonly Right[] = ['read', 'write', 'owner', 'admin'];
+  for (const right of order) {
+    const world = await limited();
+    await grant(world, ANN, right, right === 'admin' ? undefined : 'x');
+    for (const [needed, sql] of STATEMENTS) {
+      // As an owner, first make what the statement is about.
+      if (sql === 'DROP TABLE v') world.exec(world.connect('x'), 'CREATE TABLE IF NOT EXISTS v (a)');
+      const client = world.connect('x', ANN);
+      const answer = world.exec(client, sql);
+      const isRead = answer.kind === 'failure' && answer.message.startsWith('rows yielded');
+      const expected = order.indexOf(right) < order.indexOf(needed) ? 'refused' : 'done';
+      const outcome = isRefused(answer) ? 'refused' : answer.kind === 'result' || isRead ? 'done' : answer;
+      assert.deepEqual(outcome, expected, `${right}: ${sql}`);
+      client.close();
+      world.settle();
+    }
+    world.close();
+  }
+});
+
+test('a client without a right cannot open, dump or administer; grants to all databases and to everybody count', async () => {
+  const world = await limited();
+  const requestsOfAll: Request[] = [
+    requests.open('x'),
+    requests.open('new'),
+    requests.open('dqlite-node-rights'),
+    { kind: 'dump', name: new TextEncoder().encode('x') },
+    { kind: 'add', id: 9n, address: 'a:1' },
+    { kind: 'assign', id: 9n, role: 0 },
+    { kind: 'remove', id: 9n },
+    { kind: 'transfer', id: 9n },
+    { kind: 'weight', weight: 1n },
+    { kind: 'found', isQuestion: 0 },
+    { kind: 'rights', change: '' },
+    { kind: 'rights', change: JSON.stringify({ kind: 'grant', client: ANN, right: 'admin' }) },
+  ];
+  await grant(world, BOB, 'owner');
+  await grant(world, BOB, 'owner', 'x');
+  for (const request of requestsOfAll) {
+    assert.ok(isRefused(ask(world, world.client(ANN), request)), `${request.kind} without rights`);
+    if (!['open', 'dump'].includes(request.kind)) {
+      assert.ok(isRefused(ask(world, world.client(BOB), request)), `${request.kind} by an owner`);
+    }
+  }
+  assert.deepEqual([...world.engine.databases.keys()].sort(), ['dqlite-node-rights', 'x'], 'nothing was created');
+  world.exec(world.connect('new', BOB), 'CREATE TABLE t (a)');
+  await grant(world, 'everybody', 'read', 'x');
+  assert.deepEqual(world.query(world.connect('x', ANN), 'SELECT a FROM t'), [[1]]);
+  assert.ok(isRefused(ask(world, world.client(ANN), requests.open('new'))));
+  world.close();
+});
+
+test('the database with the rights can be read by administrators, and written by nobody', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'admin');
+  for (const user of [ANN, undefined]) {
+    const client = world.connect('dqlite-node-rights', user);
+    assert.deepEqual(world.query(client, 'SELECT client, database, level FROM grants'), [[ANN, '', 'admin']]);
+    for (const sql of [
+      'DELETE FROM grants',
+      'DROP TABLE enforced',
+      'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT',
+    ]) {
+      assert.ok(isRefused(world.exec(client, sql)), sql);
+    }
+  }
+  world.close();
+});
+
+test('a statement that was prepared before a revocation is refused after it, and an open transaction is rolled back', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'write', 'x');
+  const [prepared, inTransaction, other] = [world.connect('x', ANN), world.connect('x', ANN), world.connect('x')];
+  const insert = ask(world, prepared, requests.prepare('INSERT INTO t VALUES (?)'));
+  assert.ok(insert.kind === 'other' && insert.statement !== undefined);
+  assert.equal(ask(world, prepared, requests.exec(insert.statement, 2)).kind, 'result');
+  world.exec(inTransaction, 'BEGIN IMMEDIATE; INSERT INTO t VALUES (3)');
+  // Waits for the lock while the right is taken back.
+  prepared.send(requests.exec(insert.statement, 4));
+  other.exec('INSERT INTO t VALUES (5)');
+  world.settle();
+  await grant(world, ANN, 'read', 'x');
+  world.settle();
+  assert.ok(isRefused(prepared.take()));
+  assert.equal(other.take().kind, 'result', 'the lock is free');
+  assert.ok(isRefused(ask(world, prepared, requests.exec(insert.statement, 6))));
+  const commit = world.exec(inTransaction, 'COMMIT');
+  assert.ok(
+    commit.kind === 'failure' && /was rolled back: this client's permissions/.test(commit.message),
+    JSON.stringify(commit),
+  );
+  assert.equal(world.exec(inTransaction, 'ROLLBACK').kind, 'result');
+  assert.deepEqual(world.query(inTransaction, 'SELECT a FROM t'), [[1], [2], [5]]);
+  world.close();
+});
+
+test('a client that loses its last right gets no more rows, and must open the database again', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'read', 'x');
+  const [reader, idle, transaction] = [world.connect('x', ANN), world.connect('x', ANN), world.connect('x', ANN)];
+  world.exec(transaction, 'BEGIN');
+  assert.deepEqual(world.query(transaction, 'SELECT a FROM t'), [[1]]);
+  reader.pendingBytes = 1e6; // reads nothing after the first piece
+  reader.query('WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1e5) SELECT n FROM c');
+  world.settle();
+  assert.equal(reader.answers.length, 0);
+  assert.equal((await change(world, { kind: 'revoke', client: ANN, database: 'x' })).kind, 'other');
+  world.settle();
+  reader.drain();
+  world.settle();
+  assert.ok(isRefused(reader.take()));
+  for (const client of [reader, idle, transaction]) {
+    for (const text of ['SELECT a FROM t', 'ROLLBACK']) {
+      client.query(text);
+      world.settle();
+      assert.ok(isRefused(client.take()), text);
+    }
+    assert.ok(isRefused(ask(world, client, requests.open('x'))));
+  }
+  assert.equal(world.database('x').sessions.size, 0);
+  world.close();
+});
+
+test('writes in one group belong to several clients, and each needs its own right', async () => {
+  const world = await limited();
+  await grant(world, ANN, 'write', 'x');
+  await grant(world, BOB, 'read', 'x');
+  const [ann, bob] = [world.connect('x', ANN), world.connect('x', BOB)];
+  ann.exec('INSERT INTO t VALUES (2)');
+  bob.exec('INSERT INTO t VALUES (2)');
+  world.settle();
+  assert.equal(ann.take().kind, 'result');
+  assert.ok(isRefused(bob.take()));
+  assert.deepEqual(world.query(bob, 'SELECT a FROM t'), [[1], [2]]);
+  world.close();
+});
+
+test('an administrator cannot take the administration from itself; invalid changes change nothing', async () => {
+  const world = await EngineWorld.create();
+  const enforce = { kind: 'enforce', isOn: true };
+  const messageOf = (answer: Outcome): string => (answer.kind === 'failure' ? answer.message : answer.kind);
+  assert.match(messageOf(await change(world, enforce, ANN)), /you would no longer be able to administer the cluster/);
+  await grant(world, ANN, 'admin');
+  assert.equal((await change(world, enforce, ANN)).kind, 'other');
+  for (const loss of [
+    { kind: 'revoke', client: ANN },
+    { kind: 'grant', client: ANN, right: 'owner' },
+  ]) {
+    assert.match(messageOf(await change(world, loss, ANN)), /you would no longer be able to administer/);
+  }
+  assert.equal((await change(world, { kind: 'grant', client: ANN, right: 'owner', database: 'x' }, ANN)).kind, 'other');
+  const wrong: readonly [object, RegExp][] = [
+    [{ kind: 'grant', client: 'Ann', right: 'read' }, /the client must be "key:"/],
+    [{ kind: 'grant', client: 'member', right: 'read' }, /the client must be "key:"/],
+    [{ kind: 'grant', client: BOB, right: 'fly' }, /the permission must be one of read, write, owner, admin/],
+    [{ kind: 'grant', client: BOB, right: 'admin', database: 'x' }, /applies to the whole cluster/],
+    [
+      { kind: 'grant', client: BOB, right: 'read', database: 'dqlite-node-rights' },
+      /only administrators can access it/,
+    ],
+    [{ kind: 'grant', client: BOB, right: 'read', database: 'x\0' }, /invalid database name/],
+    [
+      { kind: 'grant', client: BOB, right: 'read', name: "'); DROP TABLE grants; --\n" },
+      /a client name can have at most/,
+    ],
+    [{ kind: 'revoke', client: BOB }, /does not have that permission/],
+    [{ kind: 'enforce' }, /the request must grant|the client must be/],
+  ];
+  for (const [fields, message] of wrong) assert.match(messageOf(await change(world, fields)), message);
+  const name = "O'Hara'); DROP TABLE grants; --";
+  assert.equal(
+    (await change(world, { kind: 'grant', client: BOB, right: 'read', database: "x'y", name })).kind,
+    'other',
+  );
+  const { isOn, grants } = world.engine.rights.state;
+  assert.deepEqual([isOn, grants.length], [true, 3]);
+  assert.deepEqual(
+    grants.find(({ client }) => client === BOB),
+    { client: BOB, name, database: "x'y", right: 'read' },
+  );
+  world.close();
+});
+
+test('followers know the rights, from the log and from a snapshot; unreadable ones leave only members in', async () => {
+  const [leader, follower] = [await limited(), await EngineWorld.following()];
+  await grant(leader, ANN, 'read', 'x');
+  follower.follow(leader);
+  assert.deepEqual(follower.engine.rights.state, leader.engine.rights.state);
+  assert.equal(follower.engine.rights.refusal(ANN, 'x', 'read'), undefined);
+  assert.ok(follower.engine.rights.refusal(BOB, 'x', 'read') !== undefined);
+
+  const other = await EngineWorld.following();
+  const installer = other.engine.installer();
+  copySnapshot(leader, installer);
+  other.engine.snapshotInstalled(installer);
+  assert.deepEqual(other.engine.rights.state, leader.engine.rights.state);
+  other.close();
+
+  // A leader of an older version lets everybody write to that database.
+  const old = leader.connect('dqlite-node-rights');
+  leader.engine.rights.levelOf = () => 4;
+  for (const { sessions } of leader.engine.databases.values()) for (const session of sessions) session.rightsChanged();
+  leader.exec(old, 'DROP TABLE grants');
+  follower.follow(leader);
+  assert.deepEqual(follower.errors.splice(0), ['the rights of clients cannot be read: only members may do anything']);
+  assert.ok(follower.engine.rights.refusal(ANN, 'x', 'read') !== undefined);
+  assert.equal(follower.engine.rights.refusal('member', 'x', 'owner'), undefined);
+  leader.errors.length = 0;
+  follower.close();
+  leader.close();
+});
+
+test('whatever a reader sends, the database stays as it is; a writer changes rows only', async () => {
+  const random = new SeededRandom(Number(process.env['SEED'] ?? 1));
+  const texts = [sql.change, sql.definition, sql.query, sql.returning, sql.setting];
+  const others = [
+    'BEGIN',
+    'BEGIN IMMEDIATE',
+    'COMMIT',
+    'ROLLBACK',
+    'SAVEPOINT s',
+    'RELEASE s',
+    'PRAGMA delete_database',
+  ];
+  const world = await EngineWorld.create();
+  const first = world.connect('x');
+  world.exec(first, sql.SCHEMA);
+  first.close();
+  await change(world, { kind: 'enforce', isOn: true });
+  await grant(world, ANN, 'read', 'x');
+  await grant(world, BOB, 'write', 'x');
+  const { store } = world.database('x');
+  /** What only owners may change: the definitions, and the fields of the header from the schema cookie on. */
+  const ofOwners = (): unknown => {
+    const page = store.firstPage(store.committed);
+    const owner = world.connect('x');
+    const definitions = world.query(owner, 'SELECT type, name, tbl_name, sql FROM sqlite_schema');
+    owner.close();
+    return [definitions, Buffer.from(page.subarray(40, 92)).toString('hex')];
+  };
+  const before = ofOwners();
+  let writes = 0;
+  for (const user of [ANN, BOB]) {
+    let client = world.connect('x', user);
+    const { newest } = store;
+    for (let i = 0; i < STATEMENTS_AT_RANDOM; i++) {
+      if (random.chance(0.02)) {
+        client.close();
+        client = world.connect('x', user);
+      }
+      const text = random.chance(0.2) ? random.pick(others) : random.pick(texts)(random);
+      if (random.chance(0.5)) client.query(text);
+      else client.exec(text);
+      world.settle();
+      const answer = client.take();
+      if (user === BOB && answer.kind === 'result' && answer.changes > 0) writes++;
+      if (user === ANN) assert.equal(store.newest, newest, `a reader has changed something with ${text}`);
+    }
+    client.close();
+    world.settle();
+    assert.deepEqual(ofOwners(), before, `what ${user === ANN ? 'a reader' : 'a writer'} has left`);
+  }
+  assert.ok(writes > 0, 'the writer could write');
+  world.close();
+});

@@ -1,0 +1,25 @@
+/** An engine that has warmed up is as good as new. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { defaultEngineOptions, warmUp } from '../../../src/core/engine/index.ts';
+import { EngineWorld } from '../../support/engine/engine-world.ts';
+
+test('a warm-up leaves no databases and connections', async () => {
+  const world = await EngineWorld.following({}, warmUp);
+  const { engine } = world;
+  assert.deepEqual([engine.isLeading, engine.databases.size, engine.pool.slabs.used], [false, 0, 0]);
+  assert.equal(engine.sqlite.connections.size, 0);
+  world.lead();
+  const client = world.connect('x.db');
+  assert.deepEqual(world.query(client, 'SELECT count(*) FROM sqlite_schema'), [[0]]);
+  world.exec(client, 'CREATE TABLE t (a)');
+  assert.equal(world.log.length, 1);
+  world.close();
+});
+
+test('an engine without memory for it starts all the same', async () => {
+  const { sqlite } = defaultEngineOptions;
+  const world = await EngineWorld.following({ sqlite: { ...sqlite, heapBytes: 1 } }, warmUp);
+  assert.equal(world.engine.databases.size, 0);
+});

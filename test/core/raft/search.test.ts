@@ -1,0 +1,102 @@
+/** The exhaustive search of the consensus core. `LARGE_SEARCH=1` uses the large bounds. */
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import type { Patch } from '../../support/builds/patched-build.ts';
+import { loadSearch } from './search/load.ts';
+import { SCENARIOS } from './search/scenarios.ts';
+
+const isLarge = process.env['LARGE_SEARCH'] !== undefined;
+const search = await loadSearch({ after });
+
+for (const [name, scenario] of Object.entries(SCENARIOS)) {
+  test(`every state is safe: ${name}`, t => {
+    const budget = { ...scenario.budget, ...(isLarge && scenario.large) };
+    const { violation, ...counts } = search({ ...scenario, budget });
+    t.diagnostic(JSON.stringify({ name, ...counts, budget }));
+    assert.ok(violation === undefined, `${violation?.message} after:\n${violation?.trace.join('\n')}`);
+    assert.ok(counts.states > 1000, 'the setup leads to a state in which little can happen');
+  });
+}
+
+interface Mutant extends Patch {
+  readonly scenario: string;
+  readonly property: RegExp;
+}
+
+/** Two nodes that each continue alone violate one of these first. */
+const SPLIT_BRAIN = /^(?:election safety|state machine safety|leader completeness|linearizable reads)/;
+
+const MUTANTS: Record<string, Mutant> = {
+  'a voter claims a configuration that is not armed': {
+    file: 'core/raft/witness',
+    find: 'this.isArmed && this.isInStep',
+    replace: 'this.isInStep',
+    scenario: 'witness: arming races with a change',
+    property: SPLIT_BRAIN,
+  },
+  'a leader changes the configuration without closing it': {
+    file: 'core/raft/leader',
+    find: 'if (core.witness.mustClose) {',
+    replace: 'if (false) {',
+    scenario: 'witness: changes to an armed pair',
+    property: SPLIT_BRAIN,
+  },
+  'a voter uses the claim of an earlier configuration': {
+    file: 'core/raft/witness',
+    find: 'this.decision === this.#core.id && this.isBound',
+    replace: 'this.decision === this.#core.id && this.peer !== undefined',
+    scenario: 'witness: a renewed configuration',
+    property: SPLIT_BRAIN,
+  },
+  'the store overwrites a decision': {
+    file: '../test/core/raft/search/parts',
+    find: "existing ?? (call.kind === 'close'",
+    replace: "(call.kind === 'close'",
+    scenario: 'witness: an armed pair',
+    property: SPLIT_BRAIN,
+  },
+  'the winner does not wait for the lease to end': {
+    file: 'core/raft/election',
+    find: 'core.nowMs < leaseEndMs',
+    replace: 'false',
+    scenario: 'witness: leases',
+    property: /^linearizable reads/,
+  },
+  'an old copy of a directory claims': {
+    file: 'core/raft/witness',
+    find: 'this.isArmed && this.isInStep',
+    replace: 'this.isArmed',
+    scenario: 'witness: an old copy of a directory',
+    property: SPLIT_BRAIN,
+  },
+  'a lease outlives a leadership transfer': {
+    file: 'core/raft/leader',
+    find: 'this.confirmation.endLeases();',
+    replace: '',
+    scenario: 'leadership transfer with leases',
+    property: /^linearizable reads/,
+  },
+  'a voter elects a candidate that is missing entries': {
+    file: 'core/raft/election',
+    find: 'message.lastIndex >= lastIndex',
+    replace: 'true',
+    scenario: 'fast failover',
+    property: /^leader completeness/,
+  },
+  'a voter votes twice in a term': {
+    file: 'core/raft/election',
+    find: 'core.votedFor !== undefined && core.votedFor !== message.candidate',
+    replace: 'false',
+    scenario: 'competing elections',
+    property: /^election safety/,
+  },
+};
+
+for (const [name, mutant] of Object.entries(MUTANTS)) {
+  test(`finds the bug: ${name}`, async t => {
+    const { violation, states } = (await loadSearch(t, mutant))(SCENARIOS[mutant.scenario]!);
+    assert.match(violation?.message ?? 'no violation', mutant.property);
+    t.diagnostic(`${name}: ${violation!.message}, after ${violation!.trace.length} steps and ${states} states`);
+  });
+}

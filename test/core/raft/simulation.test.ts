@@ -1,0 +1,73 @@
+/**
+ * Seeded clusters of cores under faults. A failure prints its seed; `npm run stress` and
+ * `node dist/test/core/raft/run-seeds.js <first> <count>` run more of them.
+ */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { chaos, meeting } from './chaos.ts';
+import { SafetyError } from './checker.ts';
+import type { Mutation } from './cluster.ts';
+import { losingDisks } from './lost-disks.ts';
+
+const SEEDS = 200;
+/** Of runs that take longer. */
+const LONG_SEEDS = 40;
+/** Within so many seeds a broken rule shows. */
+const MUTATION_SEEDS = 400;
+
+test('the properties of Raft hold under faults, and the cluster works again after them', () => {
+  let committed = 0;
+  let reads = 0;
+  let changes = 0;
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const result = chaos({ seed });
+    committed += result.committed;
+    reads += result.reads;
+    changes += result.finished;
+  }
+  // That something happened.
+  assert.ok(committed > SEEDS * 50 && reads > SEEDS * 20 && changes > SEEDS, `${committed} ${reads} ${changes}`);
+});
+
+test('a member that gets messages of another cluster, because it has the address of a dead member there, stays', () => {
+  let committed = 0;
+  for (let seed = 1; seed <= SEEDS; seed++) committed += meeting({ seed }).committed;
+  assert.ok(committed > SEEDS * 50, `${committed}`);
+});
+
+test('voters that lose their disks, or get older copies of them, come back, and nothing is lost', () => {
+  let wiped = 0;
+  let restored = 0;
+  for (let seed = 1; seed <= LONG_SEEDS; seed++) {
+    const result = losingDisks({ seed, hasIdentity: seed % 2 === 0 });
+    wiped += result.wiped;
+    restored += result.restored;
+  }
+  assert.ok(wiped > LONG_SEEDS / 2 && restored > LONG_SEEDS / 4, `${wiped} ${restored}`);
+});
+
+test('the same seed gives the same run', () => {
+  for (const seed of [3, 4, 5]) assert.deepEqual(chaos({ seed }), chaos({ seed }));
+  assert.notEqual(chaos({ seed: 8 }).digest, chaos({ seed: 13 }).digest);
+});
+
+const mutations: readonly [Mutation, string, typeof chaos][] = [
+  ['storedTooEarly', 'entries are acknowledged before they are durable', chaos],
+  ['readUnconfirmed', 'reads are answered without a barrier', chaos],
+  ['wipedVoterAnswers', 'a voter that has lost its disk answers', losingDisks],
+  ['strangersAreMembers', 'members of another cluster are taken for its own', meeting],
+];
+
+for (const [mutation, what, play] of mutations) {
+  test(`a host that breaks a rule is found out: ${what}`, () => {
+    for (let seed = 1; seed <= MUTATION_SEEDS; seed++) {
+      try {
+        play({ seed, mutation });
+      } catch (error) {
+        if (error instanceof SafetyError) return;
+      }
+    }
+    assert.fail(`${MUTATION_SEEDS} seeds did not show it`);
+  });
+}

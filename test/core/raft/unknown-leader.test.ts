@@ -1,0 +1,73 @@
+/** A node that was away while members were replaced meets them again, in a cluster without an identity. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { findServer, type Change, type Role } from '../../../src/core/raft/index.ts';
+import { Cluster, type SimulatedNode } from './cluster.ts';
+
+const DEADLINE_MS = 20_000;
+const SEEDS = 20;
+
+interface Scene {
+  readonly cluster: Cluster;
+  readonly away: SimulatedNode;
+  readonly heir: SimulatedNode;
+}
+
+/** While the third voter is away, a fourth takes the place of the first. Most of the log lies before that change. */
+function replaceMember(seed: number): Scene {
+  const cluster = new Cluster({ seed, voters: 3, hasIdentity: false });
+  const [first, , away] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode];
+  /** Goes on, and asks the leader for something every now and then, until it is so. */
+  const until = (what: string, condition: () => boolean, ask: (leader: SimulatedNode) => void = () => {}): void => {
+    for (const endMs = cluster.nowMs + DEADLINE_MS; !cluster.run(100, condition);) {
+      assert.ok(cluster.nowMs < endMs, `seed ${seed}: ${what}`);
+      if (canWrite()) ask(cluster.leader!);
+    }
+  };
+  const canWrite = (): boolean => cluster.leader?.process?.raft.canPropose === true;
+  until('a leader', canWrite);
+  cluster.crash(away);
+  until('a leader of two', canWrite);
+  for (let i = 0; i < 50; i++) {
+    cluster.write(cluster.leader!);
+    cluster.run(20);
+  }
+  const heir = cluster.addNode();
+  cluster.start(heir);
+  const change = (what: Change, role: Role | undefined): void => {
+    const isDone = (): boolean =>
+      canWrite() && findServer(cluster.leader!.process!.raft.committedConfiguration, what.id)?.role === role;
+    until(what.kind, isDone, leader => cluster.change(leader, what));
+  };
+  change({ kind: 'add', ...heir.peer }, 'spare');
+  change({ kind: 'assign', id: heir.id, role: 'voter' }, 'voter');
+  const leads = (): boolean => cluster.leader === heir && canWrite();
+  until('the new member leads', leads, leader => cluster.transfer(leader, heir.id));
+  change({ kind: 'remove', id: first.id }, undefined);
+  cluster.crash(first);
+  first.isGone = true;
+  return { cluster, away, heir };
+}
+
+test('a follower that lags far behind follows a leader that its log does not name yet', () => {
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const { cluster, away, heir } = replaceMember(seed);
+    cluster.start(away);
+    const { commitIndex } = heir.process!.raft;
+    const isBack = (): boolean => away.process!.raft.commitIndex >= commitIndex;
+    assert.ok(cluster.run(DEADLINE_MS, isBack), `seed ${seed}: it stays away`);
+  }
+});
+
+test('a voter that lags far behind votes for a candidate that its log does not name yet', () => {
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const { cluster, away, heir } = replaceMember(seed);
+    cluster.crash(cluster.nodes[1]!);
+    cluster.crash(heir);
+    cluster.start(heir);
+    cluster.start(away);
+    const leads = (): boolean => cluster.leader === heir && heir.process!.raft.canPropose;
+    assert.ok(cluster.run(DEADLINE_MS, leads), `seed ${seed}: there is no leader`);
+  }
+});

@@ -1,0 +1,184 @@
+/** Statistics through the client, HTTP and the command line: permissions, followers, plans and index advice. */
+
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import { Writable } from 'node:stream';
+import { test } from 'node:test';
+import { Output } from '../../../src/cli/shell/io.ts';
+import type { Mode } from '../../../src/cli/shell/modes.ts';
+import { Shell } from '../../../src/cli/shell/shell.ts';
+import type { StatisticsReport } from '../../../src/client/index.ts';
+import { createSecret, nodeHost } from '../../../src/base/host/index.ts';
+import { CommandLine } from '../../support/cli/command-line.ts';
+import { TestCluster } from '../../support/cluster/cluster.ts';
+import { ask, type Answer } from '../../support/http/http.ts';
+import { until } from '../../support/wait.ts';
+
+const ROWS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s LIMIT 2000)';
+const SCHEMA = `
+  CREATE TABLE customer (id INTEGER PRIMARY KEY, email TEXT, country TEXT);
+  CREATE TABLE "order" (id INTEGER PRIMARY KEY, customer INTEGER REFERENCES customer, paid INTEGER, at INTEGER, note TEXT);
+  CREATE TABLE tiny (id INTEGER PRIMARY KEY, a);
+  CREATE VIRTUAL TABLE search USING fts5 (body);
+  CREATE VIEW recent AS SELECT * FROM "order" ORDER BY at DESC LIMIT 5;
+  CREATE INDEX open_orders ON "order" (id) WHERE note = 'open';
+  ${ROWS} INSERT INTO customer SELECT n, n || '@example.com', n % 2 FROM s;
+  ${ROWS} INSERT INTO "order" SELECT n, 1 + n % 500, n % 2, n, 'note' FROM s;
+  INSERT INTO tiny (a) VALUES (1), (2)`;
+
+const ADVICE: readonly (readonly [sql: string, ...indexes: string[]])[] = [
+  ["SELECT * FROM customer WHERE email = 'x'", 'customer_email_idx ON customer (email)'],
+  ["SELECT * FROM customer WHERE lower(email) IN ('x', 'y')", 'customer_lower_email_idx ON customer (lower(email))'],
+  ['SELECT * FROM "order" o WHERE o.customer = 7 ORDER BY at', 'order_customer_at_idx ON "order" (customer, at)'],
+  ['SELECT CAST(paid AS VARCHAR(9)) FROM "order" WHERE at = 3', 'order_at_idx ON "order" (at)'],
+  ['SELECT * FROM recent', 'order_at_idx ON "order" (at)'],
+  ['SELECT max(at) FROM "order"', 'order_at_idx ON "order" (at)'],
+  ['SELECT * FROM "order" WHERE at > 1990', 'order_at_idx ON "order" (at)'],
+  ['DELETE FROM customer WHERE id = 1999', 'order_customer_idx ON "order" (customer)'],
+  [
+    `SELECT note FROM customer c JOIN "order" o ON o.customer = c.id WHERE email = '7@example.com'`,
+    'customer_email_idx ON customer (email)',
+    'order_customer_idx ON "order" (customer)',
+  ],
+  ['SELECT note FROM "order" JOIN tiny ON tiny.id = customer WHERE a = 2', 'order_customer_idx ON "order" (customer)'],
+  // The planner would use an index for these, but it would not help.
+  ['SELECT * FROM "order" WHERE paid = 1'],
+  ['SELECT * FROM "order" WHERE at >= 5'],
+  ['SELECT * FROM "order" ORDER BY at'],
+  ['SELECT * FROM "order" WHERE at >= 5 AND customer % 400 = 0'],
+  ['SELECT * FROM "order" WHERE at >= 5 AND length(note) = 9 ORDER BY at LIMIT 3'],
+  ['SELECT * FROM "order" JOIN customer c ON c.id = customer'],
+  ['SELECT * FROM tiny WHERE a = 1'],
+  // The planner would use none.
+  ["SELECT * FROM customer WHERE email LIKE '%x%'"],
+  // Only the plan without the literal scans.
+  [`SELECT * FROM "order" WHERE note = 'open'`],
+];
+
+test('proposes the indexes that help, and creates none', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const db = await cluster.client('shop');
+  await db.exec(SCHEMA);
+  const schema = await db.query('SELECT * FROM sqlite_schema');
+  for (const [sql, ...indexes] of ADVICE) {
+    await db.cluster.resetStatementStatistics();
+    await db.query(sql);
+    const { statements } = await db.cluster.statementStatistics({ explain: true });
+    const { plan, advice, error } = statements[0]!.explanation!;
+    assert.deepEqual([error, plan.length > 0], [undefined, true], sql);
+    assert.deepEqual(
+      advice.map(index => index.sql).toSorted(),
+      indexes.map(index => `CREATE INDEX ${index}`),
+      sql,
+    );
+  }
+  assert.deepEqual(await db.query('SELECT * FROM sqlite_schema'), schema);
+
+  await db.query('SELECT a FROM tiny');
+  await db.exec('DROP TABLE tiny');
+  const { statements } = await db.cluster.statementStatistics({ explain: true });
+  assert.equal(statements.find(({ sql }) => sql === 'SELECT a FROM tiny')!.explanation!.error, 'no such table: tiny');
+  await assert.rejects(db.cluster.statementStatistics({ explain: true, limit: 51 }), { code: 'USAGE' });
+});
+
+test('top names the slow statement, its database and an index, until the index exists', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const db = await cluster.client('shop');
+  await db.exec(SCHEMA);
+  const { dqliteNode } = new CommandLine(t);
+  const top = (...args: string[]): ReturnType<typeof dqliteNode> =>
+    dqliteNode('top', '-s', cluster.members[0]!.address, ...args);
+  assert.equal((await top('--reset')).stdout, 'Reset the statistics of the leader.\n');
+  for (const email of ['a', 'b']) await db.query(`SELECT * FROM customer WHERE email = '${email}'`);
+  const { stdout } = await top();
+  assert.match(stdout, /^1 +\S+ +2 .* 3998 {2}shop +SELECT \* FROM customer WHERE email = \?$/m);
+  assert.match(stdout, /`--SCAN customer\n {2}Proposed:\n {4}CREATE INDEX customer_email_idx ON customer \(email\);\n/);
+  await db.exec(/CREATE INDEX.*/.exec(stdout)![0]);
+  const after = await top('shop', '--plans');
+  assert.match(after.stdout, /`--SEARCH customer USING INDEX customer_email_idx/);
+  assert.doesNotMatch(after.stdout, /Proposed/);
+  assert.match((await top('--databases')).stdout, / 3998 {2}shop\n$/);
+  assert.equal((JSON.parse((await top('--json', '--limit', '1')).stdout) as StatisticsReport).statements.length, 1);
+  assert.deepEqual([(await top('shp')).code, (await top('--sort', 'size')).code], [1, 2]);
+});
+
+test('the shell draws a plan as a tree, but only on a terminal and in a mode for people', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  await (await cluster.client('app')).exec('CREATE TABLE t (a, b)');
+  const printed = async (isTTY: boolean, mode: Mode): Promise<string> => {
+    let text = '';
+    const write = (chunk: Buffer, _encoding: string, done: () => void): void => {
+      text += chunk.toString();
+      done();
+    };
+    const shell = new Shell({
+      ...{ host: nodeHost(), servers: [cluster.members[0]!.address], database: 'app', mode, headers: false },
+      ...{ doubleQuotedStrings: false, foreignKeys: undefined, encoding: undefined, isInteractive: false },
+      ...{ reportsChanges: false, say: assert.fail, command: () => Promise.resolve() },
+      output: new Output(Object.assign(new Writable({ write }), { isTTY })),
+    });
+    await shell.run('explain query plan SELECT * FROM t WHERE a = (SELECT sum(b) FROM t) ORDER BY b');
+    shell.close();
+    return text;
+  };
+  const tree = 'QUERY PLAN\n|--SCAN t\n|--SCALAR SUBQUERY 1\n|  `--SCAN t\n`--USE TEMP B-TREE FOR ORDER BY\n';
+  assert.equal(await printed(true, 'box'), tree);
+  assert.match(await printed(false, 'list'), /^\d+\|0\|\d+\|SCAN t\n/);
+  assert.match(await printed(true, 'csv'), /^\d+,0,\d+,"?SCAN t/);
+});
+
+test('each member reports what it has run, for the databases that the client may read', async t => {
+  const token = 'the-token-of-a-reader';
+  const cluster = await TestCluster.start(t, 3, {
+    secret: createSecret(),
+    http: { address: '127.0.0.1:0', tokens: [token] },
+  });
+  for (const name of ['app', 'private']) await (await cluster.client(name)).exec('CREATE TABLE t (a)');
+  const client = `token:${createHash('sha256').update(token).digest('hex')}`;
+  await cluster.admin.grant({ client, right: 'read', database: 'app' });
+  await cluster.admin.enforceRights(true);
+  await cluster.caughtUp();
+  const [leader, follower] = [await cluster.leader(), await cluster.follower()];
+  const request = (query: string, method = 'GET'): Promise<Answer> =>
+    ask(follower.node.httpAddress!, `/statements${query}`, { method, headers: { authorization: `Bearer ${token}` } });
+  const report = async (query: string): Promise<StatisticsReport> =>
+    JSON.parse((await request(query)).text) as StatisticsReport;
+
+  const { node, statements, databases } = await report('');
+  assert.equal(node, leader.address);
+  assert.deepEqual(
+    [...statements, ...databases].map(({ database }) => database),
+    ['app', 'app'],
+  );
+  const [hidden] = (await cluster.admin.statementStatistics({ database: 'private' })).statements;
+  assert.deepEqual((await report(`?id=${hidden!.id}&explain`)).statements, []);
+  assert.equal((await report(`?id=${statements[0]!.id}`)).statements.length, 1);
+  for (const [query, method, status] of [
+    ['?database=private', 'GET', 403],
+    ['', 'DELETE', 403],
+    ['?sort=size', 'GET', 400],
+    ['?limit=-1', 'GET', 400],
+    ['?node=77', 'GET', 404],
+  ] as const) {
+    assert.equal((await request(query, method)).status, status, query);
+  }
+
+  const db = await cluster.client('app', { servers: [follower.address] });
+  for await (const rows of db.query('SELECT count(*) FROM t').live()) if (rows.length > 0) break;
+  const counted = await Promise.all(
+    cluster.members.map(({ address }) => cluster.admin.statementStatistics({ address, database: 'app' })),
+  );
+  assert.equal(
+    counted.flatMap(each => each.statements).filter(({ sql }) => sql === 'SELECT count(*) FROM t').length,
+    1,
+  );
+
+  // The follower forwards a local read until it knows that its replica is current.
+  const headers = { authorization: `Bearer ${token}`, 'dqlite-reads': 'local' };
+  await until(async () => {
+    await ask(follower.node.httpAddress!, '/app/query', { headers, body: '{"sql":"SELECT a FROM t"}' });
+    const own = await report(`?node=${follower.id}`);
+    assert.equal(own.node, follower.address);
+    return own.statements.some(({ sql }) => sql === 'SELECT a FROM t');
+  }, 'the follower counts a local read');
+});

@@ -1,0 +1,62 @@
+/** The commands in deploy/ have only options that `serve` has, and are safe at every start. */
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { engineOptionsOf } from '../../src/node/options.ts';
+import { run } from '../support/child.ts';
+import { MAIN, ROOT } from '../support/paths.ts';
+
+const MIB = 1024 * 1024;
+/** `serve` and its options, as words of one command line, or as items of a YAML list with comments between them. */
+const COMMAND = /\bserve((?:(?:\s|\\\n|- |#.*\n)+--\S+)+)/g;
+
+const FILES = { 'dqlite-node.service': 1, 'compose.yaml': 3, 'kubernetes.yaml': 1 };
+
+test('the commands in deploy/', async t => {
+  const help = await run(t, process.execPath, [MAIN, 'serve', '--help']);
+  for (const [file, count] of Object.entries(FILES)) {
+    const text = readFileSync(path.join(ROOT, 'deploy', file), 'utf8');
+    const commands = [...text.matchAll(COMMAND)].map(([, options]) => [...options!.matchAll(/--([a-z-]+)=\S/g)]);
+    assert.equal(commands.length, count, file);
+    for (const command of commands) {
+      const names = command.map(([, name]) => name!);
+      for (const name of names)
+        assert.match(help.stdout, new RegExp(`^  (--[a-z-]+, )*--${name}\\b`, 'm'), `${file}: --${name}`);
+      for (const name of ['address', 'dir', 'join', 'http']) assert.ok(names.includes(name), `${file}: --${name}`);
+      assert.ok(!names.includes('id'), `${file}: a node that has lost its data needs a new id`);
+    }
+  }
+});
+
+test('a node has an hour to load its databases before it counts as hung', () => {
+  const text = readFileSync(path.join(ROOT, 'deploy/kubernetes.yaml'), 'utf8');
+  const [, probe = ''] = /^ +startupProbe:\n((?: {12}.*\n)+)/m.exec(text) ?? [];
+  const number = (name: string): number => Number(new RegExp(`${name}: (\\d+)`).exec(probe)?.[1]);
+  assert.equal(number('periodSeconds') * number('failureThreshold'), 3600);
+  assert.match(readFileSync(path.join(ROOT, 'deploy/compose.yaml'), 'utf8'), /^ +start_period: 1h$/m);
+});
+
+test('all files name the same minimum of memory, which has room for the page cache', () => {
+  const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
+  const minimumIn = (file: string): number => {
+    const [, amount, unit] = /(?:node|--memory` to|MemoryMax to) at least (\d+) ?([MG])/.exec(read(file))!;
+    return Number(amount) * (unit === 'G' ? 1024 : 1);
+  };
+  const mib = minimumIn('docs/reference/limits.md');
+  assert.equal(minimumIn('docs/operations/running-a-cluster.md'), mib);
+  for (const file of ['Dockerfile', 'dqlite-node.service']) assert.equal(minimumIn(`deploy/${file}`), mib, file);
+  assert.ok(1024 * Number(/limits: \{ memory: (\d+)Gi \}/.exec(read('deploy/kubernetes.yaml'))?.[1]) >= mib);
+  const { cacheBytes, maxMemoryBytes } = engineOptionsOf({}, mib * MIB);
+  assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [16, 410]);
+});
+
+test('the Compose files for applications have only options that `run` has', async t => {
+  const { stdout: help } = await run(t, process.execPath, [MAIN, 'run', '--help']);
+  for (const file of ['deploy/compose-run.yaml', 'deploy/compose-two-machines.yaml']) {
+    const options = [...readFileSync(path.join(ROOT, file), 'utf8').matchAll(/^ +- (--[a-z-]+)=/gm)];
+    assert.ok(options.length >= 5);
+    for (const [, option] of options) assert.match(help, new RegExp(`${option}\\b`));
+  }
+});

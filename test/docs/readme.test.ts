@@ -1,0 +1,185 @@
+/**
+ * The README and the pages that go on from it, played from top to bottom: their nodes are started, their commands run in a new
+ * folder, their programs compiled against the package as others see it and run; what they print is compared with what the pages say.
+ */
+
+import assert from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { defaultEngineOptions } from '../../src/core/engine/index.ts';
+import { run } from '../support/child.ts';
+import { MAIN, ROOT } from '../support/paths.ts';
+import { playDisasters } from '../support/docs/disasters.ts';
+import { play } from '../support/docs/play.ts';
+import { blocksOf, commandsOf } from '../support/docs/readme.ts';
+
+/** These use the nodes and the database of those before them. */
+const PLAYED = [
+  'README.md',
+  ...[
+    'quick-start',
+    'operations/membership',
+    'operations/security',
+    'guides/client',
+    'guides/migrations',
+    'guides/multiple-instances',
+    'guides/live-queries',
+    'operations/import-and-export',
+    'guides/orms',
+    'guides/postgresql',
+    'operations/undo',
+    'reference/undo-rules',
+    'operations/backup',
+    'operations/s3',
+  ].map(name => `docs/${name}.md`),
+];
+const blocks = PLAYED.flatMap(name => blocksOf(name));
+/** Their commands cannot run in a test, but exist. */
+const CHECKED = ['operations/running-a-cluster', 'operations/monitoring', 'guides/switching'].map(
+  name => `docs/${name}.md`,
+);
+
+const MIGRATIONS = {
+  'migrations/1_customer.sql': 'CREATE TABLE customer (name TEXT);',
+  'migrations/2_email.sql': 'ALTER TABLE customer ADD COLUMN email TEXT;',
+};
+
+/** Programs of others that are named, with the options that they are given. */
+const OTHERS: Readonly<Record<string, readonly string[]>> = {
+  cd: [],
+  dqlite: ['-s'],
+};
+
+function read(document: string): string {
+  return readFileSync(path.join(ROOT, document), 'utf8');
+}
+
+function optionsOf(words: readonly string[]): string[] {
+  return words.filter(word => /^--?[a-z]/.test(word));
+}
+
+test('commands and options exist', async t => {
+  const { scripts } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as { scripts: object };
+  const helps = new Map<string, Promise<string>>();
+  const helpOf = (name: string): Promise<string> => {
+    const known = helps.get(name);
+    if (known !== undefined) return known;
+    const help = run(t, process.execPath, [MAIN, name, '--help']).then(({ stdout }) => stdout);
+    helps.set(name, help);
+    return help;
+  };
+  let checked = 0;
+  for (const block of [...blocks, ...CHECKED.flatMap(name => blocksOf(name))].filter(
+    ({ language }) => language === 'sh' || language === 'console',
+  )) {
+    for (const [program, ...words] of commandsOf(block)) {
+      const where = `${block.where}: ${program} ${words.join(' ')}`;
+      checked++;
+      if (program === 'npm') {
+        const [verb, name] = words;
+        if (verb === 'run' || verb === 'test') {
+          assert.ok(Object.hasOwn(scripts, verb === 'test' ? 'test' : name!), where);
+        } else {
+          assert.ok(['ci', 'pack', 'install'].includes(verb!), where);
+        }
+      } else if (program === 'npx') {
+        const [own, name, ...rest] = words;
+        assert.equal(own, 'dqlite-node', where);
+        const help = await helpOf(name!);
+        assert.ok(help.startsWith(`dqlite-node ${name}`), where);
+        for (const option of optionsOf(rest)) assert.match(help, new RegExp(`(^|[\\s[|,])${option}\\b`), where);
+      } else {
+        const options = OTHERS[program!];
+        assert.ok(options !== undefined, where);
+        assert.deepEqual(
+          optionsOf(words).filter(option => !options.includes(option)),
+          [],
+          where,
+        );
+      }
+    }
+  }
+  assert.ok(checked > 10, `${checked} commands were found`);
+});
+
+test('commands with parts of file names find tests', () => {
+  const files = ['src', 'test']
+    .flatMap(folder =>
+      readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map(file => path.join(folder, file)),
+    )
+    .filter(file => file.endsWith('.test.ts'));
+  let count = 0;
+  for (const document of ['docs/reference/guarantees.md', 'docs/internals/testing.md']) {
+    for (const [command, suite, parts] of read(document).matchAll(/npm (?:run )?(test|interop|stress) -- ([^`]+)`/g)) {
+      const isOther = (file: string): boolean => /^test.(interop|stress)\b/.test(file);
+      const own = files.filter(file =>
+        suite === 'test' ? !isOther(file) : file.startsWith(path.join('test', suite!)),
+      );
+      for (const part of parts!.split(' ')) {
+        count++;
+        assert.ok(
+          own.some(file => file.includes(path.normalize(part))),
+          `${document}: ${command}`,
+        );
+      }
+    }
+  }
+  assert.ok(count > 10, `${count} parts were found`);
+});
+
+test('limits are as they say', () => {
+  const { sqlite, ...engine } = defaultEngineOptions;
+  const limits = { ...engine, ...Object.fromEntries(Object.entries(sqlite).map(([k, v]) => [`sqlite.${k}`, v])) };
+  const told = [...read('docs/reference/limits.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
+  assert.ok(told.length > 8, `${told.length} limits were found`);
+  for (const [, name, value, unit] of told) {
+    const limit = (limits as Readonly<Record<string, number>>)[name!];
+    assert.equal(Number(value) * (unit === undefined ? 1 : 1024 * 1024), limit, name);
+  }
+});
+
+test('links between documents lead somewhere', () => {
+  const documents = readdirSync(path.join(ROOT, 'docs'), { recursive: true, encoding: 'utf8' }).filter(name =>
+    name.endsWith('.md'),
+  );
+  let count = 0;
+  for (const document of [
+    'README.md',
+    'CHANGELOG.md',
+    'CONTRIBUTING.md',
+    ...documents.map(name => path.join('docs', name)),
+  ]) {
+    const markdown = read(document).replaceAll(/^```[^]*?^```$/gm, '');
+    for (const [, file, anchor] of markdown.matchAll(/\]\((?!https?:)([^)#]+)(?:#([^)]+))?\)/g)) {
+      count++;
+      const text = read(path.join(path.dirname(document), file!));
+      if (anchor === undefined) continue;
+      const anchors = [
+        ...[...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) => anchorOf(heading!)),
+        ...[...text.matchAll(/<a name="([^"]+)">/g)].map(([, name]) => name!),
+      ];
+      assert.ok(anchors.includes(anchor), `${document}: ${file}#${anchor}`);
+    }
+  }
+  assert.ok(count > 10, `${count} links were found`);
+});
+
+/** As GitHub makes them. */
+function anchorOf(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replaceAll(/[^\w\- ]/g, '')
+    .replaceAll(' ', '-');
+}
+
+test('commands and programs do what it says', t =>
+  play(t, {
+    name: 'readme',
+    files: MIGRATIONS,
+    blocks,
+    onlyCompiled: CHECKED.flatMap(name => blocksOf(name)),
+    server: '127.0.0.1:9010',
+  }));
+
+test('the disaster recovery runbooks bring the data back', { skip: process.platform === 'win32' }, playDisasters);

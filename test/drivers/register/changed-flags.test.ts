@@ -1,0 +1,215 @@
+/** `dqlite-node run` when the operator changes its flags, or gives the machines different ones. */
+
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { clusterStatus } from '../../../src/client/cluster/index.ts';
+import { nodeHost } from '../../../src/base/host/index.ts';
+import { DELETED, Offers } from '../../../src/drivers/register/files/offer.ts';
+import { Child, completeLines, run } from '../../support/child.ts';
+import { MAIN } from '../../support/paths.ts';
+import { isAlive } from '../../support/supervision/machine.ts';
+import { until } from '../../support/wait.ts';
+import { IDLE, Machine } from './files-machine.ts';
+
+const ALL = ['--replicate-files', 'data/**'];
+/** Each request queries all members. */
+const STATUS_MS = 250;
+const START_MS = 180_000;
+
+const contentsOf = (machine: Machine, directory = 'data'): Record<string, string> =>
+  Object.fromEntries(fs.readdirSync(machine.at(directory)).map(name => [name, machine.read(`${directory}/${name}`)]));
+
+test('one machine', async t => {
+  const machine = await Machine.create(t);
+  const runOnce = async (options: readonly string[], script = ''): Promise<void> => {
+    await machine.run(script, options);
+    await machine.kill();
+  };
+  for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
+  await runOnce(ALL);
+
+  await t.test('a file that was deleted during an exception stays deleted', async () => {
+    await runOnce([...ALL, '--local', 'data/a'], "fs.unlinkSync('data/a')");
+    await runOnce(ALL);
+    assert.deepEqual(contentsOf(machine), { b: 'b', c: 'c', d: 'd' });
+  });
+
+  await t.test('imports the changes of a run without the option', async () => {
+    await runOnce([], "fs.renameSync('data/b', 'data/e'); fs.writeFileSync('data/c', 'changed')");
+    await runOnce(ALL);
+    assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
+    assert.deepEqual(machine.aside, []);
+  });
+
+  await t.test('a lost directory deletes nothing, and a file that replaces a missing one needs a choice', async () => {
+    fs.rmSync(machine.at('data/d'));
+    await runOnce([], "fs.renameSync('data', 'lost'); fs.mkdirSync('data'); fs.writeFileSync('data/d', 'generated')");
+    machine.start(['-e', `console.log('ready'); ${IDLE}`], ALL);
+    await machine.supervisor.line(/data\/d differs between the cluster and/, START_MS);
+    fs.rmSync(machine.at('data/d'));
+    await machine.supervisor.line(/^ready$/);
+    assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
+  });
+});
+
+test('removing one of two overlapping globs keeps the files', async t => {
+  const machine = await Machine.create(t);
+  const runOnce = async (globs: readonly string[], script = ''): Promise<void> => {
+    await machine.run(
+      script,
+      globs.flatMap(glob => ['--replicate-files', glob]),
+    );
+    await machine.kill();
+  };
+  for (const name of ['a', 'b']) machine.write(`data/keys/${name}`, name);
+  await runOnce(['data/**']);
+  // The first glob in sort order names a file.
+  await runOnce(['data/**', 'auth=data/keys/**'], "fs.renameSync('data/keys/a', 'data/keys/c')");
+  await runOnce(['data/**']);
+  assert.deepEqual(contentsOf(machine, 'data/keys'), { b: 'b', c: 'a' });
+  await runOnce(['data/**', 'keys=data/keys/**'], "fs.writeFileSync('data/keys/b', 'changed')");
+  await runOnce(['keys=data/keys/**']);
+  assert.deepEqual(contentsOf(machine, 'data/keys'), { b: 'changed', c: 'a' });
+});
+
+test('starts after a path that cannot be read is no longer replicated', async t => {
+  const machine = await Machine.create(t);
+  machine.write('data/uploads/a', 'a');
+  await machine.run('', ALL);
+  await machine.kill();
+  fs.writeFileSync(Buffer.concat([Buffer.from(machine.at('data/uploads/caf')), Buffer.of(0xe9)]), 'not UTF-8');
+  await machine.run("fs.writeFileSync('started', 'yes')", [...ALL, '--local', 'data/uploads/**']);
+  assert.equal(machine.read('started'), 'yes');
+});
+
+test('a file that one machine has changed and another has deleted needs a choice', () => {
+  const offers = new Offers();
+  offers.add('a', [['key', 'hash', 'changed']]);
+  offers.add('b', [['key', DELETED, 'changed']]);
+  assert.match(offers.choice ?? '', /key exists on a, but may have been deleted on b/);
+});
+
+test('an import waits for a serve node, unless it was in the minority at the bootstrap', async t => {
+  const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
+  const [a, b, c] = machines;
+  const join = ['--join', machines.map(({ address }) => address).join()];
+  const serve = (machine: Machine): void => {
+    const args = [MAIN, 'serve', '--address', machine.address, ...join, '--dir', 'dqlite-data'];
+    machine.supervisor = new Child(t, process.execPath, args, { cwd: machine.directory });
+  };
+  const start = (machine: Machine): Child =>
+    machine.start(['-e', `console.log('ready'); ${IDLE}`], [...join, ...ALL, '--replicate', 'app.db']);
+  for (const machine of [b, c]) serve(machine);
+  await start(a).line(/to report their database files/, START_MS);
+  await b.kill();
+  await start(b).line(new RegExp(`waiting for ${c.address} to report`), START_MS);
+
+  await Promise.all(machines.map(machine => machine.kill()));
+  for (const machine of machines) fs.rmSync(machine.at('dqlite-data'), { recursive: true });
+  serve(c);
+  for (const machine of [a, b]) start(machine);
+  await until(() => `${a.supervisor.stdout}${b.supervisor.stdout}` !== '', 'the start', START_MS);
+});
+
+test('three machines', async t => {
+  const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
+  const servers = machines.map(({ address }) => address);
+  const join = ['--join', servers.join()];
+  const opening = "if (process.env.DQLITE_REPLICATE) new (require('better-sqlite3'))(process.env.DQLITE_REPLICATE)";
+  const script = `${opening}; console.log('ready', process.pid); ${IDLE}`;
+  const start = (options: readonly string[]): void => {
+    for (const machine of machines) machine.start(['-e', script], [...join, ...options]);
+  };
+  const restart = async (options: readonly string[]): Promise<void> => {
+    await Promise.all(machines.map(machine => machine.kill()));
+    start(options);
+  };
+  /** Waits until `status` is healthy, and returns the active machine. */
+  const healthy = async (): Promise<Machine> => {
+    let active: Machine | undefined;
+    const isHealthy = async (): Promise<boolean> => {
+      await sleep(STATUS_MS);
+      const { problems, mayFail, applications: [application] = [] } = await clusterStatus(nodeHost(), servers);
+      active = machines.find(({ address, supervisor }) => address === application?.active && supervisor.stdout !== '');
+      return problems.length === 0 && mayFail === 1 && application?.machines.length === 3 && active !== undefined;
+    };
+    await until(isHealthy, 'status is healthy', START_MS);
+    return active!;
+  };
+  const change = async (code: string): Promise<void> => assert.equal((await (await healthy()).exec(code)).stderr, '');
+  for (const machine of machines) for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
+  start(ALL);
+
+  await t.test('renaming a glob or the application, and back, imports no outdated copy', async () => {
+    await change("fs.unlinkSync('data/a'); fs.writeFileSync('data/d', 'second')");
+    await restart(['--replicate-files', 'state=data/**', '--name', 'other']);
+    assert.deepEqual(contentsOf(await healthy()), { b: 'b', c: 'c', d: 'second' });
+    await change("fs.unlinkSync('data/b'); fs.writeFileSync('data/d', 'third')");
+    await restart(ALL);
+    assert.deepEqual(contentsOf(await healthy()), { c: 'c', d: 'third' });
+  });
+
+  await t.test('after the deletion of the database, a file that only some machines have needs a choice', async () => {
+    const last = await healthy();
+    const others = machines.filter(machine => machine !== last);
+    for (const other of others) {
+      fs.rmSync(other.at('data'), { recursive: true });
+      for (const [name, content] of Object.entries(contentsOf(last))) other.write(`data/${name}`, content);
+    }
+    await change("fs.unlinkSync('data/c')");
+    const args = [MAIN, 'delete', '-s', last.address, 'dqlite-node-files-app', '--yes'];
+    assert.equal((await run(t, process.execPath, args)).code, 0);
+    await last.shows(/data\/c exists on .*, but may have been deleted on/);
+    for (const other of others) fs.rmSync(other.at('data'), { recursive: true });
+    await until(async () => (await last.stored('data/d').catch(() => {})) === 'third', 'the import', START_MS);
+    assert.equal(await last.stored('data/c'), undefined);
+  });
+
+  await t.test('status does not vouch for a standby with other flags until the application has used them', async () => {
+    const options = [...ALL, '--replicate', 'app.db'];
+    await restart(options);
+    const first = await healthy();
+    const standby = machines.find(machine => machine !== first)!;
+    const restartStandby = async (flags: readonly string[], code = script): Promise<Child> => {
+      await standby.kill();
+      return standby.start(['-e', code], [...join, ...flags]);
+    };
+    await restartStandby(ALL);
+    await first.shows(/different --replicate or exceptions/);
+    await restartStandby(options, `${script};`);
+    await first.shows(new RegExp(`another command on ${standby.address}`));
+    const moved = [...ALL, '--replicate', 'moved/app.db'];
+    fs.mkdirSync(standby.at('moved'));
+    await restartStandby(moved);
+    await first.shows(new RegExp(`^[^\\n]*other replicated paths on ${standby.address}[^\\n]*$`));
+    const isVerified = (): boolean => fs.existsSync(standby.at('dqlite-data/verified-setup'));
+    const move = [MAIN, 'move', '-s', first.address, standby.address];
+    // An earlier subtest has verified other flags.
+    fs.rmSync(standby.at('dqlite-data/verified-setup'), { force: true });
+    await until(
+      async () => isVerified() || run(t, process.execPath, move).then(isVerified),
+      'the verification',
+      START_MS,
+    );
+    await restartStandby(moved);
+    await healthy();
+  });
+
+  await t.test('an instance that waits for a hung supervisor exits when it is replaced', async () => {
+    const writing = `console.log('ready', process.pid); for (;;) fs.writeFileSync('data/d', 'again')`;
+    await Promise.all(machines.map(machine => machine.kill()));
+    for (const machine of machines) machine.start(['-e', writing], [...join, ...ALL]);
+    const { supervisor } = await healthy();
+    const pid = Number(completeLines(supervisor.stdout).at(-1)!.split(' ')[1]);
+    const children = fs.readFileSync(`/proc/${supervisor.pid}/task/${supervisor.pid}/children`, 'utf8');
+    const paused = [supervisor.pid, ...children.trim().split(' ').map(Number)].filter(one => one !== pid);
+    for (const one of paused) process.kill(one, 'SIGSTOP');
+    try {
+      await until(() => !isAlive(pid), 'the application exits', START_MS);
+    } finally {
+      for (const one of paused) process.kill(one, 'SIGCONT');
+    }
+  });
+});

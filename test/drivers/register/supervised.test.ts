@@ -1,0 +1,136 @@
+/** What a supervisor reports about its files and its instance (design rules, "Proof of replication"). */
+
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { Node } from '../../../src/node/index.ts';
+import { Evidence } from '../../../src/drivers/register/evidence.ts';
+import { importFiles, InstanceCheck, ReplicatedFiles, SupervisedFiles } from '../../../src/drivers/register/index.ts';
+import { Child } from '../../support/child.ts';
+import { freePort, freePorts } from '../../support/ports.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+import { until } from '../../support/wait.ts';
+import { fileWith, valuesIn } from './machine.ts';
+
+const WAIT_MS = 120_000;
+
+/** One node stands for the cluster. */
+async function start(t: TestContext) {
+  const root = fs.realpathSync(temporaryDirectory(t));
+  const port = await freePorts(3);
+  const address = `127.0.0.1:${port}`;
+  const node = await Node.start({ address, directory: path.join(root, 'node') });
+  const fileOf = (i: number): string => path.join(root, `${i}/app.db`);
+  const optionsOf = (i: number) => ({
+    files: new ReplicatedFiles([fileOf(i)]),
+    node: { address: `127.0.0.1:${port + i}`, directory: path.join(root, `state-${i}`), join: [address] },
+    connect: (database: string) => node.connect(database),
+    report: (_text: string): void => {},
+  });
+  const running: SupervisedFiles[] = [];
+  const supervise = (i: number, application = 'app'): SupervisedFiles => {
+    const hooks = { isMember: () => true, changed: () => {}, onReady: () => {} };
+    const files = new SupervisedFiles({ ...optionsOf(i), ...hooks, application, maxAgeMs: 3_600_000 });
+    running.push(files);
+    void files.run();
+    return files;
+  };
+  fs.mkdirSync(path.dirname(fileOf(0)));
+  fs.writeFileSync(fileOf(0), fileWith('imported'));
+  const close = async (): Promise<void> => {
+    for (const files of running) await files.close();
+    await node.close();
+  };
+  return { fileOf, optionsOf, supervise, [Symbol.asyncDispose]: close };
+}
+
+const reports = (files: SupervisedFiles, pattern: RegExp): Promise<unknown> =>
+  until(
+    () => pattern.test(files.concerns.map(({ severity, message }) => `${severity}: ${message}`).join()),
+    String(pattern),
+    WAIT_MS,
+  );
+
+test('a suspension survives a restart of its supervisor, and spares another application', async t => {
+  await using cluster = await start(t);
+  const active = cluster.supervise(0);
+  await reports(active, /^$/);
+  const [standby, other] = [cluster.supervise(1), cluster.supervise(2, 'blog')];
+  await reports(other, /^warning: the application "app" uses the database app\.db too/);
+  active.started();
+  fs.writeFileSync(cluster.fileOf(0), fileWith('bypassed'));
+  await active.ended();
+  await reports(standby, /^obstacle: suspended by /);
+  await active.close();
+  const restarted = cluster.supervise(0);
+  await until(() => !restarted.isWaiting, 'the files are checked', WAIT_MS);
+  await reports(restarted, /^obstacle: suspended on all machines/);
+  for (const files of [standby, other]) await files.beforeStart();
+  assert.deepEqual([standby.concerns[0]!.severity, other.concerns[0]!.severity], ['obstacle', 'warning']);
+  fs.rmSync(cluster.fileOf(0));
+  await reports(standby, /^warning: the application "blog"/);
+  assert.deepEqual(valuesIn(cluster.fileOf(0)), ['imported']);
+});
+
+const skip = process.platform !== 'linux';
+
+test('the first import waits while another process has the file open', { skip }, async t => {
+  await using cluster = await start(t);
+  const user = new Child(t, 'sh', ['-c', 'exec 3<"$0"; echo open; exec sleep 1000', cluster.fileOf(0)]);
+  await user.line(/^open$/);
+  const lines: string[] = [];
+  const imported = importFiles({
+    ...cluster.optionsOf(0),
+    report: text => text.includes('for the cluster') || lines.push(text),
+  });
+  await until(() => lines.length > 0, 'the import reports something', WAIT_MS);
+  assert.match(lines[0]!, /waiting for the old application to stop.*still open in another process/);
+  user.signal('SIGKILL');
+  await imported;
+  assert.match(lines.at(-1)!, /The cluster has its data/);
+});
+
+test('serves a proxy that is not Node.js, but no Node.js process without the hook behind it', { skip }, async t => {
+  const [directory, port] = [temporaryDirectory(t), await freePort()];
+  // The shell keeps the socket of the process that has started it.
+  const script = `const server = require('net').createServer().listen(${port}, '127.0.0.1', () => {
+    const { pid } = require('child_process').spawn('sh', ['-c', 'read line'], { stdio: [0, 1, 2, server._handle.fd] });
+    server.close(() => console.log('proxy ' + pid));
+    process.once('SIGUSR2', () => require('net').createServer().listen(0, '127.0.0.1', () => console.log('behind')));
+    process.once('SIGTERM', () => (process.kill(pid), process.exit()));
+  });`;
+  const child = new Child(t, process.execPath, ['-e', script]);
+  const proxy = Number((await child.line(/^proxy/, WAIT_MS)).split(' ')[1]);
+  try {
+    const check = new InstanceCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
+    const peer = { host: '127.0.0.1', port };
+    assert.equal(check.mayServe(peer), false);
+    new Evidence(directory).recordHook();
+    assert.equal(check.mayServe(peer), true);
+    child.signal('SIGUSR2');
+    await child.line(/^behind$/);
+    assert.throws(() => check.mayServe(peer), /without dqlite-node's hook/);
+  } finally {
+    child.signal('SIGTERM');
+    await child.end();
+  }
+});
+
+test('an unlisted database is a problem until a listed one is in use, unless it is declared as local', t => {
+  const directory = fs.realpathSync(temporaryDirectory(t));
+  const severitiesWith = (local: string[], hasReplicated: boolean): string[] => {
+    const instance = temporaryDirectory(t);
+    const evidence = new Evidence(instance);
+    const files = new ReplicatedFiles(['app.db'], directory, local);
+    const cache = path.join(directory, 'cache/pages.db');
+    evidence.recordHook();
+    if (hasReplicated) evidence.recordReplicated();
+    if (files.isUnlisted(cache)) evidence.recordUnlisted(cache);
+    return new InstanceCheck(files, instance, () => []).concerns.map(({ severity }) => severity);
+  };
+  assert.deepEqual(
+    [severitiesWith([], false), severitiesWith([], true), severitiesWith(['cache/**'], false)],
+    [['problem'], ['warning'], []],
+  );
+});

@@ -1,0 +1,44 @@
+/** Several connections to one database: their locks, and what programs beside the one with the node can do. */
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import Database from '../../../src/drivers/sync/index.ts';
+import { ROOT } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+
+const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+/** Only the timeouts of the programs end a wait for the lock. */
+const engine = { busyTimeoutMs: 3_600_000, transactionIdleTimeoutMs: 0 };
+const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node'), engine };
+
+test('a statement waits for the lock of others as long as the option timeout says', () => {
+  const holder = new Database('lock.db', options);
+  holder.exec('CREATE TABLE a (b); BEGIN IMMEDIATE');
+  for (const timeout of [0, 200]) {
+    const other = new Database('lock.db', { ...options, timeout });
+    assert.throws(() => other.exec('BEGIN IMMEDIATE'), { code: 'SQLITE_BUSY' });
+    assert.throws(() => other.prepare('INSERT INTO a VALUES (1)').run(), { code: 'SQLITE_BUSY' });
+    assert.deepEqual(other.prepare('SELECT * FROM a').all(), []);
+    other.close();
+  }
+  holder.exec('COMMIT');
+  new Database('lock.db', { ...options, timeout: 0 }).exec('INSERT INTO a VALUES (1)');
+});
+
+test('a program beside the one with the node can copy the database, and use its functions there', () => {
+  new Database('at.db', options).exec('CREATE TABLE a (b); INSERT INTO a VALUES (42)');
+  const file = path.join(directory, 'nightly.db');
+  const program = `import Database from ${JSON.stringify(path.join(ROOT, 'dist/src/drivers/sync/index.js'))};
+    const db = new Database('at.db', ${JSON.stringify(options)});
+    await db.backup(${JSON.stringify(file)});
+    console.log(new Database(db.serialize()).prepare('SELECT b FROM a').pluck().get());
+    db.function('twice', value => 2 * value);
+    console.log(db.prepare('SELECT twice(b) FROM a').pluck().get());`;
+  const printed = execFileSync(process.execPath, ['--input-type=module', '-e', program], { encoding: 'utf8' });
+  assert.equal(printed, '42\n84\n');
+  assert.equal(new Database(readFileSync(file)).prepare('SELECT b FROM a').pluck().get(), 42);
+});

@@ -1,0 +1,50 @@
+/** Reads in the program's own thread, beside commits that overtake them. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { mailTo, type MessagePort } from '../../../src/base/host/mailbox.ts';
+import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/cluster/local-connection.ts';
+import type { NodeThread } from '../../../src/drivers/sync/cluster/node-thread.ts';
+import { register } from '../../../src/drivers/sync/plain/register.ts';
+import type { Instance } from '../../../src/core/sqlite/index.ts';
+import { EngineWorld } from '../../support/engine/engine-world.ts';
+
+const TOUCH = {
+  ...{ name: 'touch', argumentCount: 1, isDeterministic: false, isDirectOnly: false, bigints: false },
+  returned: '',
+};
+
+/** Returns how many statements a connection has. */
+function statementsOf({ exports }: Instance, db: number): number {
+  const { sqlite3_next_stmt: next } = exports as unknown as Record<string, (db: number, before: number) => number>;
+  let count = 0;
+  for (let statement = next!(db, 0); statement !== 0; statement = next!(db, statement)) count++;
+  return count;
+}
+
+test('a read that commits overtake leaves no statement in memory', async t => {
+  const world = await EngineWorld.create();
+  t.after(() => world.close());
+  const client = world.connect('x');
+  world.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)');
+  const share = (name: string, port: object): void => {
+    const readers = world.engine.sharedReaders(name);
+    const end = mailTo(port as MessagePort, () => readers.remove(end));
+    readers.add(end);
+  };
+  const reads = new LocalConnection({ share } as unknown as NodeThread, 'x');
+  t.after(() => reads.close());
+  const counts: number[] = [];
+  reads.define((sqlite, db, thrown) => {
+    const touch = (value: unknown): unknown => {
+      world.exec(client, 'UPDATE t SET a = a + 1');
+      counts.push(statementsOf(sqlite, db));
+      return value;
+    };
+    return register(sqlite, db, { ...TOUCH, call: touch }, thrown);
+  });
+  for (let i = 0; i < 5; i++) {
+    assert.equal(reads.rows('SELECT touch(a) FROM t', [], false, Infinity), INVALIDATED);
+  }
+  assert.deepEqual(counts, Array(10).fill(counts[0]));
+});

@@ -1,0 +1,162 @@
+/** `file:` URIs, options and environment variables open the database that was meant, and never an empty one next to it. */
+
+import assert from 'node:assert/strict';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { ClusterConnection } from '../../../src/drivers/sync/cluster/connection.ts';
+import { checkOwner } from '../../../src/drivers/sync/cluster/files.ts';
+import { completed, readsOf } from '../../../src/drivers/sync/cluster/options.ts';
+import Database, { DatabaseSync } from '../../../src/drivers/sync/index.ts';
+import { Child } from '../../support/child.ts';
+import { ROOT } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+
+const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') };
+process.chdir(directory);
+
+const tablesOf = (db: Database | DatabaseSync): unknown =>
+  (db.prepare('SELECT group_concat(name) AS names FROM sqlite_schema').get() as { names: unknown }).names;
+
+test('URIs for memory need no node, and are private unless they ask for a shared cache', () => {
+  for (const name of ['file::memory:', 'file:a?mode=memory', 'file:', 'file:b?vfs=memdb']) {
+    const db = new Database(name).exec('CREATE TABLE t (a)');
+    assert.deepEqual([tablesOf(db), tablesOf(new DatabaseSync(name))], ['t', null], name);
+  }
+  for (const name of ['file::memory:?cache=shared', 'file:a?mode=memory&cache=shared']) {
+    const dbs = [new Database(name).exec('CREATE TABLE t (a)'), new DatabaseSync(name)];
+    assert.deepEqual(dbs.map(tablesOf), ['t', 't'], name);
+    for (const db of dbs) db.close();
+    assert.equal(tablesOf(new Database(name)), null, name);
+  }
+});
+
+test('a URI opens the database of its file, in the mode that it names', () => {
+  new Database('my app.db', options).exec('CREATE TABLE t (a)');
+  const url = pathToFileURL('my app.db');
+  const local = `file://localhost${url.pathname}`;
+  for (const name of ['file:my app.db', 'file:./my%20app.db?mode=rw&cache=shared#x', url.href, local]) {
+    assert.equal(tablesOf(new Database(name, options).exec('INSERT INTO t VALUES (1)')), 't', name);
+  }
+  for (const name of ['file:my app.db?mode=ro', 'file:my app.db?immutable=1', new URL('?mode=ro', url)]) {
+    assert.throws(() => new DatabaseSync(name, options).exec('DELETE FROM t'), /readonly/);
+  }
+  for (const mode of ['ro', 'rw']) assert.throws(() => new Database(`file:no.db?mode=${mode}`), /no database no\.db/);
+  assert.throws(() => new Database('file:a.db?mode=wr'), /no such access mode: wr/);
+  assert.throws(() => new Database('file://data/a.db'), /invalid uri authority: data/);
+});
+
+test('a file with data must be imported first, also for a URI and for reading', () => {
+  const content = new Database(':memory:').exec('CREATE TABLE t (a)').serialize();
+  for (const file of ['full.db', 'file:literal.db']) writeFileSync(file, content);
+  for (const name of ['file:full.db?mode=rwc', 'file:full.db?mode=ro', 'file:literal.db']) {
+    assert.throws(() => new Database(name, options), /has data.*dqlite-node import/, name);
+  }
+});
+
+/** Opens a name as version 0.3.0 did. */
+function openLiterally(name: string, sql: string): void {
+  const opening = { ...options, isReadOnly: false, mustExist: false, timeoutMs: 5000 };
+  const connection = new ClusterConnection(name, opening);
+  connection.create();
+  checkOwner(name, opening);
+  connection.exec(sql);
+  connection.close();
+}
+
+test('what was stored under a literal URI is used, or refused if that is ambiguous', async t => {
+  const absolute = pathToFileURL('same.db').href;
+  for (const name of [
+    'file:old.db?mode=rwc',
+    'file:../../up.db?mode=rwc',
+    absolute,
+    'file::memory:',
+    'file:two.db',
+    'two.db',
+  ]) {
+    openLiterally(name, 'CREATE TABLE kept (a)');
+  }
+  for (const name of ['file:old.db?mode=ro', 'file:./asset.db']) openLiterally(name, '');
+  writeFileSync('asset.db', 'content');
+  const expected = {
+    'file:old.db?mode=rwc': /^kept$/,
+    'file:old.db?mode=ro': /^kept$/,
+    'old.db': /^kept$/,
+    'file:other/old.db?mode=rwc': /^null$/,
+    'file:../../up.db?mode=rwc': /^kept$/,
+    [absolute]: /^kept$/,
+    'file::memory:': /^kept$/,
+    'file:two.db': /several databases.*"two.db", "file:two.db"/,
+    'two.db': /several databases/,
+    'file:./asset.db': /has data.*dqlite-node import/,
+  };
+  const program = `import Database from '${pathToFileURL(path.join(ROOT, 'dist/src/drivers/sync/index.js')).href}';
+    for (const name of ${JSON.stringify(Object.keys(expected))}) {
+      try {
+        console.log(new Database(name, ${JSON.stringify(options)}).prepare('SELECT max(name) FROM sqlite_schema').pluck().get());
+      } catch (error) { console.log(error.message); }
+    }`;
+  const child = new Child(t, process.execPath, ['--input-type=module', '-e', program], { cwd: directory });
+  assert.equal((await child.end()).code, 0, child.stderr);
+  const lines = child.stdout.trim().split('\n');
+  for (const [i, [name, pattern]] of Object.entries(expected).entries()) assert.match(lines[i]!, pattern, name);
+  assert.match(child.stderr, /opens file::memory: as the database "file::memory:".*persistent and shared/);
+});
+
+test('unknown options are ignored, and misspelled ones rejected', () => {
+  const foreign = { dbName: 'x', pool: { afterCreate: () => {} }, name: 'y', port: 1, logging: true, readOnly: false };
+  assert.equal(tablesOf(new DatabaseSync('options.db', { ...options, ...foreign })), null);
+  for (const [name, meant] of Object.entries({
+    directroy: 'directory',
+    adress: 'address',
+    secret_file: 'secretFile',
+  })) {
+    assert.throws(() => new Database('options.db', { [name]: 'x' }), new RegExp(`did you mean ${meant}`));
+  }
+});
+
+test('the option limits of node:sqlite holds in memory, and is rejected for a cluster', () => {
+  const limits = { length: 100 };
+  assert.throws(() => new DatabaseSync(':memory:', { limits }).exec('SELECT zeroblob(1000)'), /too big/);
+  assert.throws(() => new DatabaseSync('limits.db', { ...options, limits }), /the "limits" option is not supported/);
+});
+
+test('variables lose their quotes and blanks, and unusable ones are rejected by name', () => {
+  const env = {
+    DQLITE_ADDRESS: '"a:1"\r',
+    DQLITE_JOIN: `'a:1', "b:1",`,
+    DQLITE_DIRECTORY: " 'my data' ",
+    DQLITE_SECRET: '',
+    DQLITE_SECRET_FILE: '"key" ',
+  };
+  assert.deepEqual(completed({}, env), {
+    address: 'a:1',
+    join: ['a:1', 'b:1'],
+    directory: 'my data',
+    secretFile: 'key',
+  });
+  assert.deepEqual(completed({}, { ...env, DQLITE_JOIN: '"a:1,b:1"' }).join, ['a:1', 'b:1']);
+  assert.equal(readsOf({}, { DQLITE_READS: '"leader" ' }), 'leader');
+  for (const name of ['DQLITE_ADDRESS', 'DQLITE_JOIN', 'DQLITE_DIRECTORY']) {
+    for (const value of ['', '""', '"a', 'a # the node', '~/a', '${HOME}/a']) {
+      assert.throws(() => completed({}, { ...env, [name]: value }), new RegExp(name), value);
+    }
+  }
+});
+
+test('a data directory with quotes or blanks in its name is used, or refused if another one has data too', t => {
+  const warn = t.mock.method(console, 'error', () => {});
+  const used = (DQLITE_DIRECTORY: string): string => completed({ address: 'a:1' }, { DQLITE_DIRECTORY }).directory;
+  for (const name of ['"quoted"', 'blank ', 'plain', 'both', '"both"', '~']) {
+    mkdirSync(name);
+    writeFileSync(path.join(name, 'dqlite-node-id'), '');
+  }
+  assert.deepEqual(['"plain"', 'both', '~'].map(used), ['plain', 'both', '~']);
+  assert.equal(warn.mock.callCount(), 0);
+  assert.deepEqual(['"quoted"', 'quoted', 'blank ', 'blank'].map(used), ['"quoted"', '"quoted"', 'blank ', 'blank ']);
+  assert.equal(warn.mock.callCount(), 4);
+  assert.throws(() => used('"both"'), /DQLITE_DIRECTORY.*both.*contain node data/);
+});

@@ -1,0 +1,27 @@
+/** A leader that has gone without a word does not hold up a synchronous program for ever. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { connect } from '../../../src/client/index.ts';
+import { nodeHost } from '../../../src/base/host/index.ts';
+import { DriverSession } from '../../../src/drivers/sync/thread/session.ts';
+import { FakeServer } from '../../support/client/fake-server.ts';
+
+test('a call ends when no leader answers, but not while one computes', async t => {
+  const server = await FakeServer.start();
+  t.after(() => server.stop());
+  const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 2000 });
+  t.after(() => client.close({ timeoutMs: 100 }));
+  const session = new DriverSession(client, nodeHost(), 100, false);
+  let questions = 0;
+  let isGone = false;
+  server.react = ({ kind }) => {
+    if (isGone) return 'silence';
+    // The statement computes until the client has asked twice whether the server is there.
+    if (kind === 'leader' && ++questions === 2) isGone = true;
+    return kind === 'execSql' ? 'silence' : 'default';
+  };
+  await assert.rejects(session.run('INSERT INTO t VALUES (1)', []), { code: 'CONNECTION', committed: 'unknown' });
+  assert.equal(questions, 2);
+  await assert.rejects(session.run('BEGIN', []), { committed: false });
+});

@@ -1,0 +1,170 @@
+/** Instances of a program that start and stop together, or one after the other. */
+
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { connect } from '../../../src/client/index.ts';
+import Database from '../../../src/drivers/sync/index.ts';
+import { Child } from '../../support/child.ts';
+import { ROOT } from '../../support/paths.ts';
+import { freePort, freePorts } from '../../support/ports.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+
+const DRIVER_FILE = path.join(ROOT, 'dist/src/drivers/sync/index.js');
+const DRIVER = pathToFileURL(DRIVER_FILE).href;
+
+/** Runs a program that has the database `db`. */
+function program(t: TestContext, env: NodeJS.ProcessEnv, text: string, options: object = {}): Child {
+  const source = `import Database from '${DRIVER}'; const db = new Database('app.db', ${JSON.stringify(options)}); ${text}`;
+  return new Child(t, process.execPath, ['--input-type=module', '-e', source], { env: { ...process.env, ...env } });
+}
+
+async function twoMachines(t: TestContext): Promise<NodeJS.ProcessEnv[]> {
+  const port = await freePorts(2);
+  const addresses = [0, 1].map(i => `127.0.0.1:${port + i}`);
+  return addresses.map(address => ({
+    DQLITE_ADDRESS: address,
+    DQLITE_JOIN: addresses.join(),
+    DQLITE_DIRECTORY: temporaryDirectory(t),
+  }));
+}
+
+/** Serves until its input ends. Closes its database first, as programs do that handle signals. */
+const SERVE = `db.exec("CREATE TABLE IF NOT EXISTS visit (name); INSERT INTO visit VALUES ('me')"); console.log('serves');
+  process.stdin.on('end', () => { db.close(); process.exit(); }).resume();`;
+
+test('the last instance can stop, and the first one that starts again waits for the others and says so', async t => {
+  const machines = await twoMachines(t);
+  const start = (env: NodeJS.ProcessEnv): Child => program(t, env, SERVE, { timeout: 600_000 });
+  const [leader, last] = machines.map(start) as [Child, Child];
+  await Promise.all([leader.line(/^serves$/), last.line(/^serves$/)]);
+  leader.signal('SIGKILL');
+  await leader.end();
+  last.input('');
+  assert.equal((await last.end()).code, 0);
+  const early = start(machines[1]!);
+  await early.line(/is waiting up to 60 s for the other nodes: .*connection refused/);
+  const late = start(machines[0]!);
+  await Promise.all([early.line(/^serves$/), late.line(/^serves$/)]);
+});
+
+test('the first instance of a new cluster does not ask for a manual bootstrap', async t => {
+  const machines = await twoMachines(t);
+  const first = program(t, machines[0]!, SERVE);
+  await first.line(/waits to become a member.*hint=.*bootstrapped automatically/, 60_000);
+  await Promise.all([first, program(t, machines[1]!, SERVE)].map(child => child.line(/^serves$/)));
+});
+
+test('no instance begins with an empty database beside the file of another machine', async t => {
+  const machines = await twoMachines(t);
+  const file = path.join(temporaryDirectory(t), 'app.db');
+  const old = new Database(':memory:').exec("CREATE TABLE visit (name); INSERT INTO visit VALUES ('old')");
+  writeFileSync(file, old.serialize());
+  // Only the second machine has the file.
+  const [other, full] = machines as [NodeJS.ProcessEnv, NodeJS.ProcessEnv];
+  const next = program(t, other, SERVE);
+  const source = `import Database from '${DRIVER}'; process.stdin.on('end', () => process.exit(1)).resume();
+    try { new Database(${JSON.stringify(file)}) } catch (error) { console.error(error.message) }`;
+  const refused = new Child(t, process.execPath, ['--input-type=module', '-e', source], {
+    env: { ...process.env, ...full },
+  });
+  await refused.line(/load it with/);
+  const [, words] = /load it with "npx dqlite-node (import .*)", or move/.exec(refused.stderr)!;
+  await next.line(/is waiting up to 60 s: app.db must first be imported from /);
+  const load = new Child(t, process.execPath, [path.join(ROOT, 'dist/src/cli/main.js'), ...words!.split(' ')]);
+  // Otherwise the import would use the node of a program that ends.
+  await load.line(/^waiting up to 5s for the application that is using /);
+  refused.input('');
+  assert.equal((await load.end()).code, 0, load.stderr);
+  await next.line(/^serves$/);
+  const first = program(t, full, "console.log(db.prepare('SELECT name FROM visit').pluck().all().join())");
+  await first.line(/^old,me$/);
+  // Its file was loaded, so nothing is to be said about it.
+  assert.equal(first.stderr, '');
+});
+
+const address = `127.0.0.1:${await freePort()}`;
+const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
+const env = { DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory };
+
+test('a program that cannot have a node is told the reason', async t => {
+  const own = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
+  const wrong = [
+    [{ DQLITE_SECRET_FILE: 'missing' }, /missing cannot be read: no such file .*SQLITE_MISUSE/s],
+    [{ DQLITE_DIRECTORY: path.join(DRIVER_FILE, 'a') }, /a cannot be .*SQLITE_CANTOPEN/s],
+  ] as const;
+  for (const [settings, reason] of wrong) {
+    const child = program(t, { ...own, ...settings }, '');
+    assert.equal((await child.end()).code, 1);
+    assert.match(child.stderr, reason);
+  }
+});
+
+test('a file beside the database of the cluster is reported once', async t => {
+  const file = path.join(temporaryDirectory(t), 'unused.db');
+  const db = new Database(file, { address, directory });
+  writeFileSync(file, db.exec('CREATE TABLE visit (name)').serialize());
+  const open = async (): Promise<string> => {
+    const source = `import Database from '${DRIVER}'; new Database(${JSON.stringify(file)})`;
+    const child = new Child(t, process.execPath, ['--input-type=module', '-e', source], {
+      env: { ...process.env, ...env },
+    });
+    assert.equal((await child.end()).code, 0, child.stderr);
+    return child.stderr;
+  };
+  assert.match(
+    await open(),
+    /is using the cluster database unused.db, not the file .*unused.db. Move the file elsewhere/,
+  );
+  assert.equal(await open(), '');
+});
+
+test('a program that starts waits for the transaction of another one, and says so', async t => {
+  const db = new Database('app.db', { address, directory });
+  db.exec('CREATE TABLE visit (name); BEGIN');
+  const second = program(t, env, `db.exec("INSERT INTO visit VALUES ('second')")`);
+  await second.line(
+    new RegExp(`is waiting up to 60 s: database is locked: the client at ${address} has been in a write`),
+  );
+  db.exec('COMMIT');
+  assert.equal((await second.end()).code, 0);
+  assert.deepEqual(db.prepare('SELECT name FROM visit').all(), [{ name: 'second' }]);
+});
+
+test('a program waits for the lock of another one, and sees then what that one has written', async t => {
+  const db = new Database('app.db', { address, directory });
+  db.exec('CREATE TABLE room (name)');
+  await using client = await connect({ servers: [address], database: 'app.db' });
+  const count = "db.prepare('SELECT count(*) FROM room').pluck().get()";
+  let next: Child | undefined;
+  await client.lock('rooms', async () => {
+    next = program(t, env, `console.log('rooms:', db.lock('rooms', () => ${count}))`);
+    await next.line(/is waiting for the lock rooms/);
+    await client.exec("INSERT INTO room VALUES ('Ada')");
+  });
+  await next!.line(/^rooms: 1$/);
+  assert.equal((await next!.end()).code, 0);
+  assert.equal(
+    db.lock('rooms', () => 'done'),
+    'done',
+  );
+  const events: string[] = [];
+  const late = db.lock('rooms', async () => {
+    // An asynchronous client of the same program waits for it.
+    const other = client.lock('rooms', () => Promise.resolve(events.push('other')));
+    await client.exec("INSERT INTO room VALUES ('Grace')");
+    events.push('own');
+    return { other };
+  });
+  await (
+    await late
+  ).other;
+  assert.deepEqual(events, ['own', 'other']);
+  const short = new Database('app.db');
+  short.lock('rooms', () => short.close());
+  db.exec('BEGIN');
+  assert.throws(() => db.lock('rooms', () => {}), /cannot be called inside a transaction/);
+  db.exec('ROLLBACK');
+});

@@ -1,0 +1,236 @@
+/** Nodes that lose their data come back by the command that they were started with, and no acknowledged row is lost. */
+
+import assert from 'node:assert/strict';
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { administer, connect, type Client } from '../../../src/client/index.ts';
+import { clusterStatus } from '../../../src/client/cluster/index.ts';
+import { nodeHost } from '../../../src/base/host/node.ts';
+import { LATENCY_MS, NumberedWrites } from '../../support/cluster/cluster.ts';
+import { Child } from '../../support/child.ts';
+import { JoiningCluster } from '../../support/cluster/joining.ts';
+import { MAIN } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
+import { dqliteNode, serve, serveAndFail, type ServedNode, type ServeOptions } from '../../support/cluster/serve.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+import { until } from '../../support/wait.ts';
+
+const WAIT_MS = 30_000;
+/** How often a node loses its disk: `WIPES=50 npm test -- cluster/join` for a longer run. */
+const WIPES = Number(process.env['WIPES'] ?? 3);
+
+async function clientOf(t: TestContext, { addresses }: JoiningCluster): Promise<Client> {
+  const client = await connect({ servers: addresses, database: 'x.db', acquireTimeoutMs: WAIT_MS });
+  t.after(() => client.close({ timeoutMs: 100 }));
+  return client;
+}
+
+test('three nodes with one list wait, are founded once, and each loses its disk in turn under load', async t => {
+  const cluster = await JoiningCluster.start(t, 3);
+  const late = cluster.nodes[2]!;
+  await late.stop();
+  const asked = cluster.addresses.slice(0, 2).map(address => dqliteNode(t, 'found', '-s', address));
+  await late.start();
+  const answers = await Promise.all(asked);
+  assert.deepEqual(
+    answers.map(({ code, stderr }) => [code, stderr.replaceAll(/^waiting, .*\n/gm, '')]),
+    [
+      [0, ''],
+      [0, ''],
+    ],
+  );
+  const founded = answers.filter(({ stdout }) =>
+    / bootstrapped a new cluster; the other nodes .* are joining it/.test(stdout),
+  );
+  assert.equal(founded.length, 1, 'requests at the same time found one cluster');
+  assert.equal(answers.filter(({ stdout }) => stdout.includes('nothing was changed')).length, 1);
+  await cluster.voters(3);
+
+  const writes = await NumberedWrites.start(await clientOf(t, cluster), 4);
+  const timesMs: number[] = [];
+  for (let wipe = 0; wipe < WIPES; wipe++) {
+    const node = cluster.nodes[wipe % 3]!;
+    await writes.more(50);
+    await node.wipe();
+    const startMs = performance.now();
+    await node.start();
+    await cluster.joined(node);
+    await cluster.voters(3);
+    timesMs.push(Math.round(performance.now() - startMs));
+    const { stderr } = node.child;
+    const [, id] = /asking to become a member" id=(\d+)/.exec(stderr)!;
+    const changes = stderr.split('\n').filter(line => line.includes('configuration changed'));
+    assert.ok(changes.length > 0 && changes.every(line => line.includes(id!)), `no history in the log:\n${stderr}`);
+  }
+  await writes.more(50);
+  await writes.stop();
+  await writes.verify();
+  t.diagnostic(
+    `${writes.acknowledged} rows acknowledged, none lost; ms until there were three voters: ${timesMs.join(' ')}`,
+  );
+});
+
+test('a voter that has lost its disk elects no leader that lacks what it acknowledged', async t => {
+  // With a new id it could not vote anyway.
+  const cluster = await JoiningCluster.found(t, 3, { hasIds: true });
+  const leader = await cluster.leader();
+  const [second, third] = cluster.nodes.filter(node => node !== leader);
+  const db = await clientOf(t, cluster);
+  await db.exec('CREATE TABLE t (x)');
+  await third!.kill();
+  await db.exec('INSERT INTO t VALUES (1)');
+  await leader.kill();
+  await second!.wipe();
+  await third!.start();
+  await second!.start();
+  // Several election timeouts: without the mend these two have a leader by now.
+  await second!.child.line(/this node waits to become a member of its cluster/, WAIT_MS);
+  await assert.rejects(connect({ servers: cluster.addresses, database: 'x.db', acquireTimeoutMs: 3000 }), {
+    code: 'NO_LEADER',
+  });
+  await leader.start();
+  await cluster.joined(second!);
+  await cluster.voters(3);
+  assert.deepEqual(await db.query('SELECT x FROM t'), [{ x: 1 }]);
+});
+
+test('while a node without its disk returns, another one dies: nothing is lost, and all three vote in the end', async t => {
+  const cluster = await JoiningCluster.found(t, 3);
+  const writes = await NumberedWrites.start(await clientOf(t, cluster), 4);
+  await writes.more(50);
+  const [first, second] = cluster.nodes;
+  await first!.wipe();
+  await first!.start();
+  // In the middle of it: the old member is removed, or the new one gets the data.
+  await first!.child.line(/removing the member that this node was/, WAIT_MS);
+  await second!.kill();
+  // Either writes go on, or nobody leads until the second one is back.
+  await second!.start();
+  await cluster.joined(first!);
+  await cluster.voters(3);
+  await writes.more(50);
+  await writes.stop();
+  await writes.verify();
+});
+
+test('the commands of version 0.1.0, a lost disk among them, and an id that belongs to another member', async t => {
+  const node = async (id: bigint, join?: string): Promise<ServeOptions> => {
+    const args = ['--latency-ms', String(LATENCY_MS), ...(join === undefined ? [] : ['--join', join])];
+    return { id, directory: temporaryDirectory(t), address: `127.0.0.1:${await freePort()}`, args };
+  };
+  const first = await node(1n);
+  const servers = [first.address!];
+  const cluster = administer({ servers, acquireTimeoutMs: WAIT_MS });
+  const roles = async (): Promise<string[]> => (await cluster.servers()).map(({ id, role }) => `${id} ${role}`).sort();
+  const joined = async (options: ServeOptions): Promise<ServedNode> => {
+    const started = await serve(t, options);
+    await started.child.line(/this node belongs to the cluster/, WAIT_MS);
+    return started;
+  };
+  await serve(t, first);
+  const second = await node(2n, first.address);
+  const lost = await joined(second);
+  assert.deepEqual(await roles(), ['1 voter', '2 standby'], 'of two voters none may be lost');
+  await joined(await node(3n, first.address));
+  assert.deepEqual(await roles(), ['1 voter', '2 voter', '3 voter']);
+  await lost.kill();
+  rmSync(second.directory, { recursive: true });
+  await joined(second);
+  assert.deepEqual(await roles(), ['1 voter', '2 voter', '3 voter']);
+
+  const { code, stderr } = await serveAndFail(t, await node(2n, first.address));
+  assert.equal(code, 1);
+  assert.match(stderr, /id 2 belongs to the member at 127\.0\.0\.1:\d+, which is another server\n {2}hint: /);
+  assert.deepEqual(await roles(), ['1 voter', '2 voter', '3 voter']);
+});
+
+test('a voter with damaged data comes back by itself if the others have a majority, and not before', async t => {
+  const cluster = await JoiningCluster.found(t, 3);
+  const writes = await NumberedWrites.start(await clientOf(t, cluster), 2);
+  await writes.more(20);
+  const leader = await cluster.leader();
+  const [damaged, other] = cluster.nodes.filter(node => node !== leader);
+  await damaged!.kill();
+  const segment = readdirSync(damaged!.directory).find(name => /^(open-|\d{16}-)/.test(name))!;
+  const file = path.join(damaged!.directory, segment);
+  const bytes = readFileSync(file);
+  bytes[0] = 9;
+  writeFileSync(file, bytes);
+
+  const elsewhere = await serve(t, { directory: temporaryDirectory(t), address: `127.0.0.1:${await freePort()}` });
+  const { address, directory } = damaged!;
+  const command = ['serve', '--address', address, '--dir', directory, '--join', elsewhere.address];
+  const wrong = await dqliteNode(t, ...command);
+  assert.match(wrong.stderr, /did not remove this node: \S+ is not a member of the cluster at 127\.0\.0\.1:\d+/);
+  await other!.kill();
+  await assert.rejects(damaged!.start(), /unknown segment format 9.*The other members did not remove this node/);
+  assert.ok(readFileSync(file).equals(bytes));
+
+  await other!.start();
+  await damaged!.start();
+  await cluster.joined(damaged!);
+  await cluster.voters(3);
+  assert.match(damaged!.child.stderr, /level=warn msg="the data of this node is damaged: it was moved aside/);
+  const folder = readdirSync(damaged!.directory).find(name => name.startsWith('damaged-'))!;
+  assert.ok(readFileSync(path.join(damaged!.directory, folder, segment)).equals(bytes));
+  const isReported = async (): Promise<boolean> =>
+    (await clusterStatus(nodeHost(), cluster.addresses)).warnings.some(line => line.includes(`set aside ${folder}`));
+  await until(isReported, 'a warning about the folder', WAIT_MS);
+  await writes.more(20);
+  await writes.stop();
+  await leader.kill();
+  await writes.verify();
+});
+
+test('every instance of a program may found the cluster at its start: one of them does', async t => {
+  const cluster = await JoiningCluster.start(t, 3);
+  const { admin } = cluster;
+  const founded = await Promise.all([admin.found(), admin.found(), admin.found()]);
+  assert.deepEqual(founded.toSorted(), [false, false, true]);
+  await cluster.voters(3);
+  assert.equal(await admin.found(), false);
+});
+
+test('a node that moves to another address becomes a new member and keeps its log; a copy does not start', async t => {
+  const cluster = await JoiningCluster.found(t, 3);
+  const db = await clientOf(t, cluster);
+  await db.exec('CREATE TABLE t (x)');
+  const leader = await cluster.leader();
+  const node = cluster.nodes.find(one => one !== leader)!;
+  const address = `127.0.0.1:${await freePort()}`;
+  const command = (directory: string): string[] => [
+    ...['serve', '--address', address, '--dir', directory],
+    ...['--join', cluster.addresses.join(','), '--latency-ms', String(LATENCY_MS)],
+  ];
+
+  await node.stop();
+  const copy = path.join(temporaryDirectory(t), 'copy');
+  cpSync(node.directory, copy, { recursive: true });
+  await node.start();
+  const { code, stderr } = await dqliteNode(t, ...command(copy));
+  assert.equal(code, 1);
+  assert.match(stderr, /copy is a copy: the original node, \d+, is running at 127\.0\.0\.1:\d+\n {2}hint: /);
+
+  await node.stop();
+  await db.exec('INSERT INTO t VALUES (1)');
+  const moved = new Child(t, process.execPath, [MAIN, ...command(node.directory)]);
+  await moved.line(/this node belongs to the cluster/, WAIT_MS);
+  const addresses = [...cluster.addresses.filter(one => one !== node.address), address];
+  await cluster.members(
+    members =>
+      members.every(({ role }) => role === 'voter') &&
+      members
+        .map(member => member.address)
+        .toSorted()
+        .join() === addresses.toSorted().join(),
+    'the node votes at its new address',
+  );
+  assert.doesNotMatch(moved.stderr, /snapshot/);
+  assert.deepEqual(await db.query('SELECT x FROM t'), [{ x: 1 }]);
+  // Its directory knows the new address.
+  moved.signal('SIGTERM');
+  assert.equal((await moved.end(WAIT_MS)).code, 0);
+  const again = new Child(t, process.execPath, [MAIN, ...command(node.directory)]);
+  await again.line(/this node belongs to the cluster/, WAIT_MS);
+});

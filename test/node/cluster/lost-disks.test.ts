@@ -1,0 +1,206 @@
+/** Nodes that start with empty directories next to an archive, and what a restore writes. */
+
+import assert from 'node:assert/strict';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { administer, Client } from '../../../src/client/index.ts';
+import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
+import { Node, type NodeOptions } from '../../../src/node/index.ts';
+import { listClusters, openPast } from '../../../src/recovery/point-in-time/index.ts';
+import { Child, run } from '../../support/child.ts';
+import { MAIN, ROOT } from '../../support/paths.ts';
+import { freePort } from '../../support/ports.ts';
+import { temporaryDirectory, type Scope } from '../../support/temporary.ts';
+import { DEADLINE_MS, until } from '../../support/wait.ts';
+
+const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+
+const clientOf = (servers: readonly string[], acquireTimeoutMs: number): Client =>
+  Client.create({ servers, database: 'app.db', acquireTimeoutMs }, nodeHost());
+
+async function archiveRow(db: Client, name: string): Promise<number> {
+  await db.exec(`CREATE TABLE IF NOT EXISTS t (name); INSERT INTO t VALUES ('${name}')`);
+  const { entry, defect } = await db.cluster.proveArchive();
+  assert.equal(defect, undefined);
+  return entry;
+}
+
+const namesIn = async (db: Client): Promise<string> =>
+  (await db.query<{ name: string }>('SELECT name FROM t')).map(({ name }) => name).join(' ');
+
+/** Runs `work` on a single node, by default with an empty directory. */
+async function withNode<Result>(
+  scope: Scope,
+  options: Omit<NodeOptions, 'directory'>,
+  work: (db: Client, node: Node) => Promise<Result>,
+): Promise<Result> {
+  const node = await Node.start({
+    directory: temporaryDirectory(scope),
+    logger: silentLogger,
+    thread: false,
+    ...options,
+  });
+  try {
+    return await work(await node.connect('app.db'), node);
+  } finally {
+    await node.close();
+  }
+}
+
+test('a single node refuses to bootstrap over its archive, unless it restores or ignores it', async t => {
+  const [address, to] = [await freeAddress(), temporaryDirectory(t)];
+  const first = await withNode(t, { address, archive: to }, db => archiveRow(db, 'first'));
+  const { cluster } = (await listClusters(to))[0]!;
+  await assert.rejects(withNode(t, { address, archive: to }, namesIn), {
+    code: 'CONFIGURATION',
+    hint: new RegExp(`--auto-restore.*--archive-ignore ${cluster.slice(0, 8)}`),
+  });
+
+  await withNode(t, { address, archive: { to, autoRestore: true } }, async db => {
+    assert.ok((await archiveRow(db, 'second')) > first);
+    assert.equal(await namesIn(db), 'first second');
+    await using past = await openPast({ servers: [address], at: first - 1 });
+    assert.deepEqual([past.cluster, past.entry], [cluster, first - 1]);
+  });
+
+  const ignore = (await listClusters(to)).map(one => one.cluster.slice(0, 8));
+  await assert.rejects(withNode(t, { address, archive: { to, ignore: ignore.slice(0, 1) } }, namesIn), {
+    code: 'CONFIGURATION',
+  });
+  await withNode(t, { address, archive: { to, ignore } }, async db => {
+    await assert.rejects(namesIn(db), /no such table/);
+    await until(async () => (await listClusters(to)).filter(one => one.addresses).length === 3, 'its record');
+  });
+
+  const warnings: string[] = [];
+  const logger = { ...silentLogger, warn: (_fields: object, message: string) => void warnings.push(message) };
+  await assert.rejects(withNode(t, { address: await freeAddress(), archive: to, logger }, namesIn), /no such table/);
+  assert.match(warnings.join('\n'), /other addresses/);
+});
+
+test('processes restore only when all are empty, and then exactly one of them does', async t => {
+  const folder = temporaryDirectory(t);
+  const archive = path.join(folder, 'archive');
+  const servers = [await freeAddress(), await freeAddress(), await freeAddress()];
+  const start = async (i: number): Promise<Child> => {
+    const args = ['--address', servers[i]!, '--dir', path.join(folder, `${i}`), '--join', servers.join()];
+    const child = new Child(t, process.execPath, [MAIN, 'serve', ...args, '--archive', archive, '--auto-restore']);
+    await child.line(/^ready /);
+    return child;
+  };
+  const kill = async (child: Child): Promise<void> => {
+    child.signal('SIGKILL');
+    await child.end();
+  };
+  const wipe = (i: number): void => rmSync(path.join(folder, `${i}`), { recursive: true });
+  const found = async (): Promise<boolean> => {
+    await using db = clientOf(servers.slice(0, 1), 1);
+    return await db.cluster.found();
+  };
+
+  const old = await Promise.all([0, 1, 2].map(start));
+  {
+    await using db = clientOf(servers, DEADLINE_MS);
+    assert.equal(await db.cluster.found(), true);
+    await until(async () => (await db.cluster.servers()).filter(({ role }) => role === 'voter').length === 3, 'voters');
+    await archiveRow(db, 'kept');
+  }
+  await Promise.all(old.map(kill));
+  wipe(0);
+  wipe(1);
+  const nodes = await Promise.all([0, 1].map(start));
+  await assert.rejects(found(), new RegExp(servers[2]!), 'the third node is down');
+  const survivor = await start(2);
+  await assert.rejects(found(), new RegExp(servers[2]!), 'the third node has its data');
+  assert.equal((await listClusters(archive)).length, 1);
+
+  await kill(survivor);
+  wipe(2);
+  nodes.push(await start(2));
+  await using db = clientOf(servers, DEADLINE_MS);
+  assert.equal(await db.cluster.found(), false);
+  assert.equal(await namesIn(db), 'kept');
+  await until(async () => (await db.cluster.servers()).length === 3, 'the others join');
+  assert.equal(nodes.filter(({ stderr }) => /restored as a new cluster/.test(stderr)).length, 1);
+  assert.equal((await listClusters(archive)).length, 2);
+});
+
+test('a restore writes each database to its own file, and overwrites nothing', async t => {
+  const [archive, output] = [temporaryDirectory(t), temporaryDirectory(t)];
+  const names = ['a/b', 'a_b', 'a:b', 'x', 'X', 'x-shm', 'x-Journal', '..', '../up', 'ü'.repeat(200)];
+  await withNode(t, { address: await freeAddress(), archive }, async (_db, node) => {
+    let db: Client | undefined;
+    for (const name of names) {
+      db = await node.connect(name);
+      await db.exec(`CREATE TABLE t (name); INSERT INTO t VALUES ('<${name}>')`);
+    }
+    await db!.cluster.proveArchive();
+  });
+  await using past = await openPast({ archive });
+  const all = path.join(output, 'all');
+  const saved = await past.saveAll(all);
+  assert.deepEqual(saved.map(({ database }) => database).toSorted(), names.toSorted());
+  for (const { database, file } of saved) assert.ok(readFileSync(file).includes(`<${database}>`), database);
+  assert.equal(readdirSync(all).length, names.length);
+  assert.ok(!readdirSync(all).some(name => /-(shm|journal)$/i.test(name)));
+
+  const taken = path.join(output, 'taken');
+  mkdirSync(taken);
+  writeFileSync(path.join(taken, 'a_b'), 'mine');
+  await assert.rejects(past.saveAll(taken), { code: 'CONFIGURATION' });
+  await assert.rejects(past.save('x', path.join(taken, 'a_b-wal'), { force: true }), { code: 'CONFIGURATION' });
+  assert.deepEqual(readdirSync(taken), ['a_b']);
+  assert.equal(readFileSync(path.join(taken, 'a_b'), 'utf8'), 'mine');
+});
+
+test('an embedded node reports a failing archive on stderr, unless it has a logger or is silenced', async t => {
+  const stderrWith = async (options: string): Promise<string> => {
+    const program = `
+      import { rmSync, writeFileSync } from 'node:fs';
+      import { setTimeout } from 'node:timers/promises';
+      import { Node } from '${pathToFileURL(path.join(ROOT, 'dist/src/node/index.js')).href}';
+      const node = await Node.start({ address: '${await freeAddress()}', directory: 'data', archive: 'archive', ${options} });
+      const db = await node.connect('app.db');
+      await db.exec('CREATE TABLE t (a)');
+      await db.cluster.proveArchive();
+      rmSync('archive', { recursive: true, maxRetries: 10 });
+      writeFileSync('archive', '');
+      await db.exec('INSERT INTO t VALUES (1)');
+      while ((await node.status()).isHealthy) await setTimeout(50);
+      await node.close();`;
+    const cwd = temporaryDirectory(t);
+    writeFileSync(path.join(cwd, 'app.mjs'), program);
+    const { code, stderr } = await run(t, process.execPath, ['app.mjs'], { cwd });
+    assert.equal(code, 0, stderr);
+    return stderr;
+  };
+  const [plain, ...quiet] = await Promise.all(
+    ['', "stderrLevel: 'silent'", 'logger: { debug() {}, info() {}, warn() {}, error() {}, fatal() {} }'].map(
+      stderrWith,
+    ),
+  );
+  assert.match(plain!, /level=(warn|error) name=dqlite-node msg=".*archive/);
+  assert.doesNotMatch(plain!, /level=info/);
+  assert.deepEqual(quiet, ['', '']);
+});
+
+test('every waiting node reports that the archive forbids the bootstrap', async t => {
+  const [join, to] = [[await freeAddress(), await freeAddress(), await freeAddress()], temporaryDirectory(t)];
+  await withNode(t, { address: join[0]!, archive: to }, db => archiveRow(db, 'first'));
+  const options = { join, archive: to, logger: silentLogger, thread: false };
+  const nodes = await Promise.all(
+    join.map(address => Node.start({ ...options, address, directory: temporaryDirectory(t) })),
+  );
+  try {
+    await assert.rejects(administer({ servers: join.slice(0, 1) }).found(), /contains data from/);
+    await until(async () => {
+      const { others } = await nodes[0]!.status();
+      for (const { reason } of others) assert.doesNotMatch(reason, /asking to become a member/);
+      return others.length === 3 && others.every(({ reason }) => reason.includes('contains data from'));
+    }, 'all nodes report the reason');
+  } finally {
+    await Promise.all(nodes.map(node => node.close()));
+  }
+});

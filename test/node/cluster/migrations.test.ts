@@ -1,0 +1,47 @@
+/** Three processes start together and migrate. One of them is killed while it applies a migration. */
+
+import assert from 'node:assert/strict';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { Child } from '../../support/child.ts';
+import { TestCluster } from '../../support/cluster/cluster.ts';
+import { ROOT } from '../../support/paths.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+
+const DEADLINE_MS = 60_000;
+/** The second one takes a while, and would have another result if it ran twice. */
+const MIGRATIONS = {
+  '1_item.sql': 'CREATE TABLE item (cents INTEGER); INSERT INTO item VALUES (350)',
+  '2_cents.sql': `UPDATE item SET cents = cents * 100 + 0 * (WITH RECURSIVE s(n) AS
+    (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 300000) SELECT count(*) FROM s)`,
+};
+const INSTANCE = `
+  import { connect } from ${JSON.stringify(pathToFileURL(path.join(ROOT, 'dist/src/client/index.js')))};
+  const db = await connect({ servers: [process.argv[2]], database: 'app.db', acquireTimeoutMs: ${DEADLINE_MS} });
+  await db.migrate('migrations', { applying: name => console.log('applying ' + name) });
+  await db.close();`;
+
+test('a migration is applied once, though its process is killed', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const cwd = temporaryDirectory(t);
+  mkdirSync(path.join(cwd, 'migrations'));
+  for (const [file, text] of Object.entries(MIGRATIONS)) writeFileSync(path.join(cwd, 'migrations', file), text);
+  writeFileSync(path.join(cwd, 'instance.mjs'), INSTANCE);
+  const start = (): Child => new Child(t, process.execPath, ['instance.mjs', ...cluster.servers], { cwd });
+  const instances = [start(), start(), start()];
+  const victim = await Promise.any(
+    instances.map(async instance => {
+      await instance.line(/^applying 2_cents/, DEADLINE_MS);
+      return instance;
+    }),
+  );
+  victim.signal('SIGKILL');
+  for (const instance of instances) {
+    const { code } = await instance.end(DEADLINE_MS);
+    if (instance !== victim) assert.equal(code, 0, instance.stderr);
+  }
+  const db = await cluster.client('app.db');
+  assert.deepEqual(await db.query('SELECT cents FROM item'), [{ cents: 35_000 }]);
+});

@@ -1,0 +1,54 @@
+/** The leader gives the members their roles by itself, with real processes. All cases are in `src/client/cluster/roles.test.ts`. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { connect, type Server } from '../../../src/client/index.ts';
+import { NumberedWrites } from '../../support/cluster/cluster.ts';
+import { JoiningCluster } from '../../support/cluster/joining.ts';
+import { dqliteNode } from '../../support/cluster/serve.ts';
+
+const WAIT_MS = 30_000;
+
+/** Three vote, and the other one has all data. */
+function isWhole(members: readonly Server[]): boolean {
+  const roles = members.map(({ role }) => role).toSorted();
+  return roles.join() === 'standby,voter,voter,voter';
+}
+
+test('a standby votes in place of a voter that was killed; the voter comes back as a standby', async t => {
+  const cluster = await JoiningCluster.start(t, 4, { args: ['--replace-after-seconds', '1'] });
+  const { nodes, addresses } = cluster;
+  assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);
+  const members = await cluster.members(isWhole, 'three voters and a standby');
+  const db = await connect({ servers: addresses, database: 'x.db', acquireTimeoutMs: WAIT_MS });
+  t.after(() => db.close({ timeoutMs: 100 }));
+  const writes = await NumberedWrites.start(db, 2);
+  const leader = await cluster.leader();
+  const { address } = members.find(member => member.role === 'voter' && member.address !== leader.address)!;
+  const killed = nodes.find(node => node.address === address)!;
+  await killed.kill();
+  const roleOfKilled = (servers: readonly Server[]): string | undefined =>
+    servers.find(server => server.address === address)?.role;
+  await cluster.members(
+    servers => servers.filter(({ role }) => role === 'voter').length === 3 && roleOfKilled(servers) === 'spare',
+    'it is replaced',
+  );
+  await writes.more(20);
+  await killed.start();
+  await cluster.members(isWhole, 'three voters and a standby again');
+  await writes.stop();
+  await writes.verify();
+  const said = nodes.map(({ child }) => child.stderr).join('');
+  assert.match(said, /msg="a member has another role" member=\S+ role=voter reason="a voter is offline"/);
+});
+
+test('a leader that is stopped gives the lead to another voter, and its vote to the standby', async t => {
+  const cluster = await JoiningCluster.start(t, 4);
+  const { addresses } = cluster;
+  assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);
+  await cluster.members(isWhole, 'three voters and a standby');
+  const leader = await cluster.leader();
+  await leader.stop();
+  const isStandby = ({ address, role }: Server): boolean => address === leader.address && role === 'standby';
+  await cluster.members(members => isWhole(members) && members.some(isStandby), 'the others vote');
+});

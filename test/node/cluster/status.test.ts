@@ -1,0 +1,48 @@
+/** The status of a cluster as an embedded node gives it, and what clients see of members that are down. */
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Engine } from '../../../src/core/engine/index.ts';
+import { CommandLine } from '../../support/cli/command-line.ts';
+import { TestCluster } from '../../support/cluster/cluster.ts';
+import { until } from '../../support/wait.ts';
+
+test('every node tells the status of the whole cluster; a member that is down hides no other', async t => {
+  const cluster = await TestCluster.start(t, 3);
+  const leader = await cluster.leader();
+  const [follower, stopped] = cluster.members.filter(member => member !== leader);
+  assert.ok(follower !== undefined && stopped !== undefined);
+  await until(async () => (await follower.node.status()).isHealthy, 'healthy');
+  const status = await follower.node.status();
+  assert.deepEqual(
+    [status.mayFail, status.cluster, status.leader?.address],
+    [1, leader.node.clusterId, leader.address],
+  );
+
+  await stopped.stop();
+  // At once: whoever restarts one node after the other waits for a healthy cluster in between.
+  assert.equal((await follower.node.status()).mayFail, 0);
+  const { problems, canWrite } = await leader.node.status();
+  assert.equal(canWrite, true);
+  assert.match(problems.join(), new RegExp(`^${stopped.address} is gone: connection refused`));
+
+  const args = ['cluster', 'describe', '-s', cluster.servers.join(',')];
+  const { code, stdout } = await new CommandLine(t).run(args);
+  assert.equal(code, 0);
+  const rows = stdout.trim().split('\n');
+  assert.deepEqual(
+    rows.toSorted(),
+    [
+      ...[leader, follower].map(({ address }) => `${address}|0|0|`),
+      `${stopped.address}|||cannot connect to ${stopped.address}: connection refused (ECONNREFUSED)`,
+    ].toSorted(),
+  );
+});
+
+test('disk space that long reads hold is a warning', async t => {
+  const { node } = await (await TestCluster.start(t, 1, { thread: false })).leader();
+  t.mock.getter(Engine.prototype, 'heldSpace', () => ({ bytes: 2e9, reads: 3, oldestMs: 61_000 }));
+  const { isHealthy, warnings } = await node.status();
+  assert.equal(isHealthy, true);
+  assert.match(warnings.join(), /long reads keep up to 2GB of old pages on disk \(reads: 3, oldest: 61 s\)/);
+});

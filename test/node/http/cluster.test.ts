@@ -1,0 +1,134 @@
+/** HTTP on three nodes: each answers, whoever leads, and a transaction goes on through any of them. */
+
+import assert from 'node:assert/strict';
+import net from 'node:net';
+import { test } from 'node:test';
+import { httpAddresses, ServedCluster, TestCluster } from '../../support/cluster/cluster.ts';
+import { ask, execute, pipeline, results, valuesOf, type Result } from '../../support/http/http.ts';
+import { turns, until } from '../../support/wait.ts';
+
+const options = { http: { address: '127.0.0.1:0' } };
+
+test('every node answers, also with requests of one transaction', async t => {
+  const cluster = await TestCluster.start(t, 3, options);
+  const leader = await cluster.leader();
+  const addresses = cluster.members.map(({ node }) => node.httpAddress!);
+  const turn = (): string => addresses[(turns += 1) % addresses.length]!;
+  let turns = 0;
+  await results(turn(), execute('CREATE TABLE t (a)'));
+  for (const address of addresses) await results(address, execute('INSERT INTO t VALUES (1)'));
+  let { baton } = await pipeline(turn(), [execute('BEGIN IMMEDIATE')]);
+  for (let i = 0; i < 6; i++) ({ baton } = await pipeline(turn(), [execute('INSERT INTO t VALUES (2)')], baton));
+  await pipeline(turn(), [execute('COMMIT'), { type: 'close' }], baton);
+  assert.deepEqual(valuesOf((await results(turn(), execute('SELECT count(*) FROM t')))[0]), [['9']]);
+  for (const address of addresses) {
+    const { status, text } = await ask(address, '/ready', { headers: { host: '10.0.0.1' } });
+    assert.deepEqual([status, text], [200, 'ready\n']);
+  }
+
+  // A file that goes up through one follower and comes down through another is on all nodes.
+  const followers = cluster.members.filter(member => member !== leader).map(({ node }) => node.httpAddress!);
+  const { body } = await ask(followers[0]!, '/app/file');
+  assert.equal((await ask(followers[0]!, '/copy/file', { method: 'PUT', body })).status, 201);
+  await results(followers[1]!, execute('INSERT INTO t VALUES (2)'), execute('DELETE FROM t WHERE rowid = 10'));
+  assert.equal((await ask(followers[1]!, '/copy/file')).body.length, body.length);
+  await cluster.same('copy');
+
+  // A leader that goes: what has begun is over, with a clear error, and everything else goes on.
+  ({ baton } = await pipeline(turn(), [execute('BEGIN IMMEDIATE'), execute('INSERT INTO t VALUES (3)')]));
+  await leader.stop();
+  const lost = await ask(followers[0]!, '/app/v3/pipeline', { body: JSON.stringify({ baton, requests: [] }) });
+  assert.match(lost.text, /"STREAM_EXPIRED"/);
+  const [written] = await results(followers[1]!, execute('INSERT INTO t VALUES (4)'));
+  assert.equal(written?.type, 'ok', JSON.stringify(written));
+  assert.deepEqual(valuesOf((await results(followers[0]!, execute('SELECT count(*) FROM t')))[0]), [['10']]);
+});
+
+test('a write whose outcome is not known says so, and a node without a majority is not ready', async t => {
+  const cluster = await TestCluster.start(t, 3, options);
+  const leader = await cluster.leader();
+  const address = leader.node.httpAddress!;
+  await results(address, execute('CREATE TABLE t (a)'));
+  cluster.isolate(leader);
+  const doubtful: Promise<readonly Result[]> = results(address, execute('INSERT INTO t VALUES (1)'));
+  const ready = await ask(address, '/ready');
+  assert.equal(ready.status, 503, ready.text);
+  const [result] = await doubtful;
+  assert.equal(result?.error?.code, 'OUTCOME_UNKNOWN', JSON.stringify(result));
+  assert.equal((await ask(address, '/health')).status, 200);
+  cluster.mend();
+  await until(async () => (await ask(address, '/ready')).status === 200, 'it is ready again');
+});
+
+test('a request whose first write may take effect is not repeated at the next leader', async t => {
+  const cluster = await TestCluster.start(t, 3, options);
+  const leader = await cluster.leader();
+  const others = cluster.members.filter(member => member !== leader);
+  const address = leader.node.httpAddress!;
+  await results(address, execute('CREATE TABLE t (a)'));
+  await cluster.caughtUp();
+  const { lastIndex } = leader.node.metrics();
+  // The others store the first write, but the leader does not learn it.
+  for (const { net: to } of others) to.cut(leader.address);
+  const answer = results(address, execute('INSERT INTO t VALUES (1)'), execute('INSERT INTO t VALUES (2)'));
+  await until(() => others.every(({ node }) => node.metrics().lastIndex > lastIndex), 'the others have the write');
+  const next = await cluster.leader(() => others);
+  cluster.mend();
+  const codes = (await answer).map(({ error }) => error?.code);
+  assert.deepEqual(codes, ['OUTCOME_UNKNOWN', 'STREAM_EXPIRED']);
+  assert.deepEqual(valuesOf((await results(next.node.httpAddress!, execute('SELECT a FROM t')))[0]), [['1']]);
+});
+
+test('a read under way when the leader goes is repeated at the next one', async t => {
+  const cluster = await TestCluster.start(t, 3, options);
+  const leader = await cluster.leader();
+  const others = cluster.members.filter(member => member !== leader);
+  const address = others[0]!.node.httpAddress!;
+  await results(address, execute('CREATE TABLE t (a)'));
+  const hasRequest = leader.net.await('SELECT count(*) FROM t');
+  // Without its followers the leader cannot answer.
+  for (const other of others) leader.net.cut(other.address);
+  const read = results(address, execute('SELECT count(*) FROM t'));
+  const plain = ask(address, '/app/query', { body: '{"sql":"SELECT count(*) FROM t"}' });
+  await until(hasRequest, 'the leader has a request');
+  await turns(10);
+  cluster.isolate(leader);
+  assert.deepEqual(valuesOf((await read)[0]), [['0']]);
+  assert.equal((await plain).status, 200);
+  cluster.mend();
+});
+
+test('a large upload that the leader refuses gets its error through a follower', async t => {
+  const cluster = await TestCluster.start(t, 2, options);
+  const { httpAddress } = (await cluster.follower()).node;
+  await results(httpAddress!, execute('CREATE TABLE t (a)'));
+  const { body } = await ask(httpAddress!, '/app/file');
+  const large = Buffer.concat([body, Buffer.alloc(100 * 2 ** 20)]);
+  large.writeUInt32BE(large.length / 4096, 28);
+  const { status, text } = await ask(httpAddress!, '/app/file', { method: 'PUT', body: large });
+  assert.equal(status, 400);
+  assert.match(text, /the database is not empty/);
+});
+
+test('a leader that stops without a word does not keep the requests that were passed on to it', async t => {
+  const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
+  const leader = await cluster.leader();
+  const addresses = await httpAddresses(cluster);
+  const address = addresses[cluster.members.findIndex(member => member !== leader)]!;
+  await results(address, execute('CREATE TABLE t (a)'));
+  leader.server.child.signal('SIGSTOP');
+  t.after(() => leader.server.child.signal('SIGCONT'));
+  assert.deepEqual(valuesOf((await results(address, execute('SELECT count(*) FROM t')))[0]), [['0']]);
+});
+
+test('a follower reaches a leader that has as many clients as it may', async t => {
+  const cluster = await TestCluster.start(t, 2, { ...options, maxConnections: 5 });
+  const leader = await cluster.leader();
+  const follower = await cluster.follower();
+  const port = Number(leader.address.split(':')[1]);
+  const clients = Array.from({ length: 5 }, () => net.connect(port, '127.0.0.1'));
+  t.after(() => clients.forEach(client => client.destroy()));
+  await until(() => leader.node.metrics().connections >= 5, 'the clients are there');
+  const [result] = await results(follower.node.httpAddress!, execute('SELECT 1'));
+  assert.equal(result?.type, 'ok', JSON.stringify(result));
+});

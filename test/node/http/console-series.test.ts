@@ -1,0 +1,37 @@
+/** The values that the console computes for its charts. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { ROOT } from '../../support/paths.ts';
+
+const { aligned, hitRate, timeAxis } = (await import(
+  pathToFileURL(path.join(ROOT, 'src/node/console/page/series.js')).href
+)) as {
+  readonly aligned: (points: number[][], times: number[]) => unknown[];
+  readonly timeAxis: (nowMs: number, spanMs: number) => number[];
+  readonly hitRate: (history: { columns: string[]; rows: number[][] }) => number[][];
+};
+
+test('the cache hit rate leaves out times without reads, and members without a page cache', () => {
+  const rows = [
+    [10_000, 3, 1],
+    [20_000, 0, 0],
+    [30_000, 0, 2],
+  ];
+  assert.deepEqual(hitRate({ columns: ['at', 'cacheHits', 'cacheMisses'], rows }), [
+    [10_000, 75],
+    [30_000, 0],
+  ]);
+  assert.deepEqual(hitRate({ columns: ['at', 'reads', 'writes'], rows }), []);
+});
+
+test('a line bridges a skipped sample, and has a gap where its node was down', () => {
+  const points = [
+    [10_000, 1],
+    [30_000, 0],
+    [70_000, 3],
+  ];
+  assert.deepEqual(aligned(points, timeAxis(85_000, 80_000)), [null, 1, undefined, 0, null, null, null, 3, null]);
+});

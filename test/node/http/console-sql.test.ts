@@ -1,0 +1,74 @@
+/** The SQL that the console inspects and generates. */
+
+import assert from 'node:assert/strict';
+import path from 'node:path';
+import { test } from 'node:test';
+import { pathToFileURL } from 'node:url';
+import { ask, httpNode } from '../../support/http/http.ts';
+import { ROOT } from '../../support/paths.ts';
+
+const pageModule = (name: string): Promise<unknown> =>
+  import(pathToFileURL(path.join(ROOT, 'src/node/console/page', name)).href);
+
+const { unfilteredVerb } = (await pageModule('unfiltered.js')) as {
+  readonly unfilteredVerb: (sql: string) => string | undefined;
+};
+const { pageQuery, rowOf } = (await pageModule('select.js')) as {
+  readonly pageQuery: (name: string, table: object, choice: object) => { sql: string; args: unknown[] };
+  readonly rowOf: (row: unknown[], table: object) => { values: unknown[] };
+};
+
+test('recognizes an UPDATE or DELETE without its own WHERE', () => {
+  for (const sql of [
+    '; update t set a = 1;',
+    'UPDATE t SET a = (SELECT b FROM u WHERE c)',
+    `UPDATE t SET "where" = 'it''s where', [where] = :where, where_ = 1 -- WHERE a`,
+    'WITH c AS (SELECT 1 WHERE 1) UPDATE t SET a = 1 /* WHERE */',
+  ]) {
+    assert.equal(unfilteredVerb(sql), 'UPDATE', sql);
+  }
+  assert.equal(unfilteredVerb('-- note\nDELETE FROM t RETURNING *'), 'DELETE');
+  for (const sql of [
+    "UPDATE t SET a = ';(' WHERE(b)",
+    'delete from t\nwhere a',
+    'WITH c AS (SELECT 1) INSERT INTO t VALUES (1) ON CONFLICT DO UPDATE SET a = 1',
+    'CREATE TRIGGER r AFTER UPDATE ON t BEGIN DELETE FROM u; END',
+    'EXPLAIN DELETE FROM t',
+    '',
+  ]) {
+    assert.equal(unfilteredVerb(sql), undefined, sql);
+  }
+});
+
+test('the table browser filters by exact values, shortens large ones, and sorts with an index', async t => {
+  const address = await httpNode(t);
+  const post = async (route: string, body: object): Promise<unknown[][]> => {
+    const { status, text } = await ask(address, `/app/${route}`, { body: JSON.stringify(body) });
+    assert.equal(status, 200, text);
+    return (JSON.parse(text) as { rows: unknown[][] }).rows;
+  };
+  await post('execute', {
+    sql: `CREATE TABLE "a""b" ("x y" TEXT, v); CREATE INDEX i ON "a""b" ("x y"); INSERT INTO "a""b" VALUES
+      ('50%', 9007199254740993), ('507', 1.5), ('007', zeroblob(100000)), (NULL, hex(zeroblob(100000)))`,
+  });
+  const columns = [
+    { column: 'x y', declared: 'TEXT' },
+    { column: 'v', declared: '' },
+  ];
+  const table = { columns, key: ['rowid'] };
+  const found = async (column: string, operator: string, value = ''): Promise<unknown[][]> => {
+    const query = pageQuery('a"b', table, { filters: [{ column, operator, value }], offset: 0 });
+    return (await post('read', query)).map(row => rowOf(row, table).values);
+  };
+  const large = ['50%', { integer: '9007199254740993' }];
+  assert.deepEqual(await found('x y', 'contains', '0%'), [large]);
+  assert.deepEqual(await found('v', '=', '9007199254740993'), [large]);
+  assert.deepEqual(await found('v', '=', '1.5'), [['507', 1.5]]);
+  assert.deepEqual(await found('x y', '=', '007'), [['007', { bytes: 100_000 }]]);
+  assert.deepEqual(await found('x y', 'is NULL'), [[null, '0'.repeat(1001)]]);
+  assert.equal((await found('x y', '≠', '007')).length, 3);
+  for (const sort of [undefined, { column: 'x y', isDescending: true }]) {
+    const { sql } = pageQuery('a"b', table, { filters: [], sort, offset: 0 });
+    assert.doesNotMatch(JSON.stringify(await post('query', { sql: `EXPLAIN QUERY PLAN ${sql}` })), /B-TREE/);
+  }
+});
