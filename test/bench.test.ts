@@ -37,7 +37,7 @@ test('CPU time that was used before the run does not make the machine busy', () 
   assert.equal(busyWarning(interferenceBetween(BEFORE, sample(10_000, 5000, { 10: 150_000 }))), undefined);
 });
 
-test('warns of other processes, of steal time, and of a system that reports neither', () => {
+test('warns about other processes, steal time, and systems that report neither', () => {
   const withNewProcess = sample(10_000, 5000, { 10: 90_000, 11: 60_000, 12: 4000 });
   assert.match(busyWarning(interferenceBetween(BEFORE, withNewProcess))!, /used 20\.0%.*other \(pid 12\)/);
   const withSteal = sample(10_000, 7000, { 10: 90_000, 11: 60_000 });
@@ -59,7 +59,7 @@ test("the benchmark's descendants do not count as other processes", { skip: !exi
   );
 });
 
-test('each side takes each position in a round equally often', () => {
+test('each benchmark contender runs in each position of a round equally often', () => {
   const rounds = [0, 1, 2, 3, 4, 5].map(round => inTurnOrder(['a', 'b', 'c'], round).join(''));
   assert.deepEqual(rounds.toSorted(), ['abc', 'acb', 'bac', 'bca', 'cab', 'cba']);
 });
@@ -92,7 +92,7 @@ function copyOfPage(scope: Scope): string {
   return file;
 }
 
-test('an update replaces only the section that was measured, with its command', t => {
+test('a results update replaces only the measured section, with its command', t => {
   const file = copyOfPage(t);
   assert.equal(updateDocument(file, REPORT), true);
   const section = /<!-- npm run bench: peers -->[\s\S]*?<!-- end -->/;
@@ -105,7 +105,7 @@ test('an update replaces only the section that was measured, with its command', 
   assert.ok(written.includes('| INSERT | 16 | 400 | 100 | 2.00 | 0.90 |'), written);
 });
 
-test('an update is rejected if the machine was busy, or may have been', t => {
+test('a results update is rejected if the machine was busy, or may have been', t => {
   const file = copyOfPage(t);
   const busy = [{ others: 0.2, steal: 0, busiest: 'make' }, { others: 0, steal: 0.2, busiest: undefined }, undefined];
   for (const interference of busy) assert.equal(updateDocument(file, { ...REPORT, interference }), false);

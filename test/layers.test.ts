@@ -130,7 +130,7 @@ test('there is no import cycle, including types and thread programs', () => {
   assert.deepEqual(cycles(sources), []);
 });
 
-test('a function that is longer than .oxlintrc.json allows gives the reason', () => {
+test('every function over the length limit in .oxlintrc.json documents the reason', () => {
   const silent = [...sources].filter(([, text]) => /oxlint-disable.*max-lines-per-function(?! -- \w+)/.test(text));
   assert.deepEqual(
     silent.map(([file]) => file),

@@ -17,7 +17,7 @@ test('a simulated cluster keeps every acknowledged write under faults', async ()
   assert.ok(counts['acknowledged']! > 0, JSON.stringify(counts));
 });
 
-test('a simulated cluster that reports health can be restarted and restored', async () => {
+test('a simulated cluster that reports itself healthy can be restarted and restored', async () => {
   const { failure, counts } = await simulateHealth({ seed: 2 });
   assert.equal(failure, undefined, `npm run sim -- --kind health --seed 2: ${failure?.stack}`);
   assert.ok(counts['restores']! > 0, JSON.stringify(counts));

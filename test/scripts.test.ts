@@ -21,7 +21,7 @@ const SCRIPTS = [
 for (const [name, ...words] of SCRIPTS) {
   const script = path.join(ROOT, `dist/scripts/${name}.js`);
 
-  test(`${name}: help and wrong options`, async t => {
+  test(`${name} prints its help and rejects unknown options`, async t => {
     const help = await run(t, process.execPath, [script, ...words, '--help']);
     assert.deepEqual({ code: help.code, stderr: help.stderr }, { code: 0, stderr: '' });
     assert.match(help.stdout, /^npm (run|test)/);

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { temporaryDirectory } from '../../test/support/temporary.ts';
 import { httpOf } from './http-options.ts';
 
-test('a file with tokens is read as people save it, and refused with its line', t => {
+test('parses a token file in common text formats, and reports the line number of an error', t => {
   const file = path.join(temporaryDirectory(t), 'tokens');
   const tokens = (content: string | Uint8Array): readonly string[] | undefined => {
     writeFileSync(file, content);

@@ -35,7 +35,7 @@ function fact(name: string, of: ClusterStatus): string | undefined {
   return new RegExp(`^${name} +(.*)$`, 'm').exec(statusText(of))?.[1];
 }
 
-test('encryption: on, off, or off on some; the certificate that expires first', () => {
+test('status shows whether members use encryption and which certificate expires first', () => {
   const encrypted = { isOn: true, expires: '2027-03-01T00:00:00.000Z' };
   const sooner = { isOn: true, expires: '2027-01-31T00:00:00.000Z', isOpenToMembers: true };
   const cases: [Partial<MemberStatus>[], string][] = [
@@ -50,7 +50,7 @@ test('encryption: on, off, or off on some; the certificate that expires first', 
   for (const [members, text] of cases) assert.equal(fact('encryption', status(members)), text);
 });
 
-test('roles: by whom they are given, and what two members are', () => {
+test('status shows how roles are managed and explains the roles in a two-member cluster', () => {
   const of = (members: readonly Partial<MemberStatus>[], roles: ClusterStatus['roles']): string | undefined =>
     fact('roles', { ...status(members), roles });
   assert.equal(of([{}], undefined), 'managed manually');
@@ -69,22 +69,22 @@ test('roles: by whom they are given, and what two members are', () => {
   );
 });
 
-test('a leader that does not tell how long it has led', () => {
+test('status shows a minimum leadership duration if the leader does not report one', () => {
   assert.equal(fact('leader', status([{}], 90_000)), 'a:1, for 90s, term 3');
   assert.equal(fact('leader', status([{ version: undefined }], 9_000_000)), 'a:1, for at least 3h, term 3');
 });
 
-test('a member that keeps up is not called behind', () => {
+test('status shows the lag of an up-to-date member as "in flight" instead of "behind"', () => {
   const lag = { entries: 3, bytes: 12_000, ms: 4 };
   assert.match(statusText(status([{ state: 'upToDate', lag }])), / up to date, 3 entries in flight \(/);
   assert.match(statusText(status([{ state: 'gone', lag }])), / down, 3 entries behind \(/);
 });
 
-test('what a server says cannot move the cursor', () => {
+test('status output does not pass on terminal escape sequences from a server', () => {
   assert.ok(!statusText(status([{ version: '\u001B[2J' }])).includes('\u001B'));
 });
 
-test('rewords the values that --json prints', () => {
+test('status text translates the raw --json values into readable wording', () => {
   const problems = [
     'no server leads; writes are stopped: no server leads',
     'b:1 is not following the leader: it leads in term 2',

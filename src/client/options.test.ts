@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { settingsOf } from './options.ts';
 
-test('servers: blanks are dropped, and a number alone is refused, unless the program connects by itself', () => {
+test('trims server addresses, and rejects a bare port number unless a custom dial function is set', () => {
   const { servers } = settingsOf({ servers: 'a:9001, b:9001'.split(','), database: 'x' }, true);
   assert.deepEqual(servers, ['a:9001', 'b:9001']);
   assert.throws(() => settingsOf({ servers: ['a:9001', '9001'], database: 'x' }, true), {

@@ -50,7 +50,7 @@ test('a node whose certificate expires soon warns once a day', () => {
   assert.equal(timer, undefined);
 });
 
-test("a certificate without the node's address is an error, because only others would notice", () => {
+test("a certificate that omits the node's own address is an error", () => {
   const errorsOf = (name: string, address: string): string[] => {
     const errors: string[] = [];
     const logger: Logger = {
@@ -69,7 +69,7 @@ test("a certificate without the node's address is an error, because only others 
   assert.deepEqual(errorsOf('node', '10.0.0.7:9001'), [], 'members with the same DNS name accept it');
 });
 
-test('connections in plain text end with the time that the operator has set for them', async t => {
+test('plaintext connections are closed at the deadline that the operator configured', async t => {
   const plain = nodeHost();
   const clock = new LeapingClock(plain.clock);
   const days = 24 * 3_600_000;
@@ -105,7 +105,7 @@ test('connections in plain text end with the time that the operator has set for 
   secure.destroy();
 });
 
-test('a node and a client that run on use the new secret once their files have it', async t => {
+test('a running node and client pick up a new secret when their secret files change', async t => {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-'));
   t.after(() => rmSync(directory, { recursive: true }));
   const [nodeFile, forClients] = ['node.secret', 'client.secret'].map(name => path.join(directory, name)) as [
@@ -149,7 +149,7 @@ test('a node and a client that run on use the new secret once their files have i
   assert.deepEqual(lines, ['the secret has changed: new connections use it']);
 });
 
-test('an empty secret file is refused: it does not switch encryption off', t => {
+test('an empty secret file is rejected instead of disabling encryption', t => {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-'));
   t.after(() => rmSync(directory, { recursive: true }));
   const secretFile = path.join(directory, 'cluster.secret');

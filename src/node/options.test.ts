@@ -39,7 +39,7 @@ const WRONG: readonly (readonly [options: object, message: RegExp])[] = [
   [{ engine: { sqlite: { heapBytes: NaN } } }, /^engine: heapBytes must be .*, not NaN$/],
 ];
 
-test('wrong options are named', () => {
+test('the error for an invalid option names the option', () => {
   for (const [options, message] of WRONG) {
     assert.throws(
       () => checkOptions({ ...RIGHT, ...options }),
@@ -50,7 +50,7 @@ test('wrong options are named', () => {
   assert.throws(() => checkOptions(undefined as unknown as NodeOptions), DqliteError);
 });
 
-test('addresses of other nodes: blanks around them are dropped, a number alone is refused', () => {
+test('peer addresses are trimmed, and a bare port number is rejected', () => {
   const given = { ...RIGHT, address: ' 10.0.0.1:9001', join: ['10.0.0.1:9001', ' 10.0.0.2:9001\n'] };
   const { address, join } = checkedOptions(given);
   assert.equal(address, '10.0.0.1:9001');
@@ -60,7 +60,7 @@ test('addresses of other nodes: blanks around them are dropped, a number alone i
   assert.equal(checkedOptions({ ...RIGHT, address: '1', bind: '127.0.0.1:9001' }).address, '1');
 });
 
-test('right options pass, undefined ones as if they were not there', () => {
+test('accepts valid options and ignores undefined ones', () => {
   checkOptions(RIGHT);
   checkOptions({
     ...RIGHT,
@@ -78,7 +78,7 @@ test('right options pass, undefined ones as if they were not there', () => {
   });
 });
 
-test('the buffers for large transactions follow the memory budget', () => {
+test('the buffers for large transactions scale with the memory budget', () => {
   const MIB = 2 ** 20;
   const buffers = (mib: number): number[] => {
     const { spillBytes, tempSpillBytes } = engineOptionsOf({ maxMemoryBytes: mib * MIB });
@@ -88,7 +88,7 @@ test('the buffers for large transactions follow the memory budget', () => {
   assert.equal(engineOptionsOf({ maxMemoryBytes: 512 * MIB, spillBytes: 5 }).spillBytes, 5);
 });
 
-test('a limit for steps that is above the one for statements raises that too, unless both are given', () => {
+test('a large maxStepMs raises maxStatementMs unless both are set', () => {
   const limit = (maxStepMs: number, maxStatementMs?: number): number =>
     engineOptionsOf({ maxStepMs, maxStatementMs }).maxStatementMs;
   assert.deepEqual([limit(0), limit(90_000), limit(5000), limit(0, 7), limit(90_000, 7)], [0, 90_000, 60_000, 7, 7]);

@@ -11,11 +11,11 @@ import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
-test('an archive in a folder', async t => {
+test('the archive commands work with a directory archive', async t => {
   await tryArchive(t, path.join(temporaryDirectory(t), 'archive'));
 });
 
-test('undo --missing leaves all rows that are there, and names those whose keys are taken', async t => {
+test('undo --missing keeps all existing rows and lists the rows whose keys are taken', async t => {
   const { dqliteNode } = new CommandLine(t);
   const folder = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
@@ -78,7 +78,7 @@ test('undo --missing leaves all rows that are there, and names those whose keys 
   assert.match(other.stderr, /price was altered after the restore point/);
 });
 
-test('after a node goes back to a copy of its directory, restore returns the new history, and the old one by time', async t => {
+test('after a node is rolled back to a directory copy, restore returns the new history, or the old one by time', async t => {
   const { dqliteNode } = new CommandLine(t);
   const folder = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
@@ -116,7 +116,7 @@ test('after a node goes back to a copy of its directory, restore returns the new
   );
 });
 
-test('restore says what is wrong with what it was given', async t => {
+test('restore explains what is wrong with invalid arguments', async t => {
   const { dqliteNode } = new CommandLine(t);
   const folder = temporaryDirectory(t);
   const file = path.join(folder, 'keys');

@@ -31,7 +31,7 @@ function withoutAccidents(output: string, port: number): string {
     );
 }
 
-test('demo --once; demo serves until Ctrl-C, and what it suggests works', async t => {
+test('demo --once runs and exits; demo serves until Ctrl-C, and its suggested commands work', async t => {
   await playTranscript('test/cli/demo.txt', async ([line]) => {
     const port = await freePorts(3);
     if (line === 'demo --once') {
@@ -95,35 +95,31 @@ async function tryProgram(scope: Scope, stdout: string): Promise<void> {
   assert.match(printed, /name: 'Neptune',\s+discovered: 1846,\s+radius_km: 24622,\s+moons: 16/);
 }
 
-test(
-  'where there is a screen, the demo opens the console of a node',
-  { skip: process.platform !== 'linux' },
-  async t => {
-    const folder = temporaryDirectory(t);
-    const opened = path.join(folder, 'opened');
-    writeFileSync(
-      path.join(folder, 'xdg-open'),
-      `#!/bin/sh\necho "$1" > ${opened}.part && mv ${opened}.part ${opened}\n`,
-      {
-        mode: 0o755,
-      },
-    );
-    const { SSH_CONNECTION: _ssh, ...given } = process.env;
-    const env = { ...given, DISPLAY: ':0', PATH: `${folder}:${given['PATH']}` };
-    const child = new Child(t, process.execPath, [MAIN, 'demo', '--port', String(await freePorts(3))], { env });
-    await child.line(/^The leader, node 1, will be killed in 8s/, RUN_MS);
-    await until(() => existsSync(opened), 'the page was opened');
-    const url = readFileSync(opened, 'utf8').trim();
-    assert.ok(child.stdout.includes(`Watch them in a browser: ${url}\n`), url);
-    const page = await fetch(url, { headers: { accept: 'text/html' } });
-    assert.match(await page.text(), /<title>dqlite-node/);
-    child.signal('SIGINT');
-    assert.deepEqual(await child.end(), { code: 0, signal: null });
-    assertGone(child.stdout);
-  },
-);
+test("the demo opens a node's console if a display is available", { skip: process.platform !== 'linux' }, async t => {
+  const folder = temporaryDirectory(t);
+  const opened = path.join(folder, 'opened');
+  writeFileSync(
+    path.join(folder, 'xdg-open'),
+    `#!/bin/sh\necho "$1" > ${opened}.part && mv ${opened}.part ${opened}\n`,
+    {
+      mode: 0o755,
+    },
+  );
+  const { SSH_CONNECTION: _ssh, ...given } = process.env;
+  const env = { ...given, DISPLAY: ':0', PATH: `${folder}:${given['PATH']}` };
+  const child = new Child(t, process.execPath, [MAIN, 'demo', '--port', String(await freePorts(3))], { env });
+  await child.line(/^The leader, node 1, will be killed in 8s/, RUN_MS);
+  await until(() => existsSync(opened), 'the page was opened');
+  const url = readFileSync(opened, 'utf8').trim();
+  assert.ok(child.stdout.includes(`Watch them in a browser: ${url}\n`), url);
+  const page = await fetch(url, { headers: { accept: 'text/html' } });
+  assert.match(await page.text(), /<title>dqlite-node/);
+  child.signal('SIGINT');
+  assert.deepEqual(await child.end(), { code: 0, signal: null });
+  assertGone(child.stdout);
+});
 
-test('the demo on a port that is taken', async t => {
+test('the demo fails with a hint if its port is in use', async t => {
   const port = await freePort();
   const other = await serve(t, { directory: temporaryDirectory(t), address: `127.0.0.1:${port}` });
   const { code, stdout, stderr } = await run(t, process.execPath, [MAIN, 'demo', '--once', '--port', String(port)]);

@@ -48,7 +48,7 @@ async function usedDirectory(scope: Scope, ...args: string[]): Promise<string> {
   return directory;
 }
 
-test('the address is taken: a new directory is not spoilt by it', async t => {
+test('serve fails if the address is in use, and leaves a new directory reusable', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const first = await serve(t, { directory: temporaryDirectory(t), address });
   const directory = temporaryDirectory(t);
@@ -61,21 +61,21 @@ test('the address is taken: a new directory is not spoilt by it', async t => {
   await first.stop();
 });
 
-test('an address that is not on this machine', async t => {
+test('serve fails with a hint if the address does not belong to this machine', async t => {
   assert.match(
     await refusal({ directory: temporaryDirectory(t), address: '203.0.113.7:1', args: ['--insecure'] }),
     /cannot listen on 203\.0\.113\.7:1: .*EADDRNOTAVAIL.*\n {2}hint: this address does not belong to this machine/,
   );
 });
 
-test('an address that stands for all is told to be none', async t => {
+test('serve warns that other nodes cannot connect to a wildcard address', async t => {
   const address = `0.0.0.0:${await freePort()}`;
   const node = await serve(t, { directory: temporaryDirectory(t), address, args: ['--insecure'] });
   assert.match(node.child.stderr, /level=warn msg="nobody can dial this address/);
   await node.stop();
 });
 
-test('an address without a port', async t => {
+test('serve warns that an address without a port means port 8080', async t => {
   const args = ['--join', '127.0.0.1'];
   const node = await serve(t, { directory: temporaryDirectory(t), address: '127.0.0.1', bind: '127.0.0.1:0', args });
   assert.match(node.child.stderr, /level=warn msg="--address has no port, so it means port 8080/);
@@ -83,7 +83,7 @@ test('an address without a port', async t => {
   await node.stop();
 });
 
-test('a node that nobody lets into a cluster is stopped at once', async t => {
+test('a node that is waiting to join a cluster stops immediately on request', async t => {
   const args = ['--join', `127.0.0.1:${await freePort()}`];
   const node = await serve(t, { directory: temporaryDirectory(t), id: 5n, args });
   await node.child.line(/asking to become a member/);
@@ -91,7 +91,7 @@ test('a node that nobody lets into a cluster is stopped at once', async t => {
   assert.deepEqual(await node.child.end(2000), { code: 0, signal: null });
 });
 
-test('the directory is in use by a living process, which goes on', async t => {
+test('serve rejects a directory that a running node uses, without disturbing that node', async t => {
   const directory = temporaryDirectory(t);
   const first = await serve(t, { directory });
   const message = messageOf(await serveAndFail(t, { directory }));
@@ -104,7 +104,7 @@ test('the directory is in use by a living process, which goes on', async t => {
   await second.stop();
 });
 
-test('a node whose directory is deleted ends', async t => {
+test('a node exits when its directory is deleted', async t => {
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory });
   rmSync(directory, { recursive: true });
@@ -116,7 +116,7 @@ test('a node whose directory is deleted ends', async t => {
   assert.ok(!existsSync(directory));
 });
 
-test('the lock of a killed process is taken over, also before its parent has noticed', async t => {
+test('serve takes over the lock of a killed process, even before the process is reaped', async t => {
   const directory = temporaryDirectory(t);
   const first = await serve(t, { directory });
   await first.kill();
@@ -139,7 +139,7 @@ test('the lock of a killed process is taken over, also before its parent has not
   await third.stop();
 });
 
-test('many start at once on a directory with the lock of a dead process: one gets it', async t => {
+test('exactly one of many concurrent starts takes over the lock of a dead process', async t => {
   const directory = temporaryDirectory(t);
   await (await serve(t, { directory })).kill();
   const starts = await Promise.allSettled(Array.from({ length: 6 }, () => serve(t, { directory })));
@@ -151,7 +151,7 @@ test('many start at once on a directory with the lock of a dead process: one get
   await winners[0]!.stop();
 });
 
-test('damage: the file and the place, and nothing is changed', async t => {
+test('serve reports the file and offset of damage and changes nothing', async t => {
   const good = await usedDirectory(t, '--snapshot-threshold', '10', '--snapshot-trailing', '4');
   // A slow snapshot can include the last entry, and damage in a segment that is not needed prevents no start.
   const node = await serve(t, { directory: good });
@@ -188,7 +188,7 @@ test('damage: the file and the place, and nothing is changed', async t => {
   }
 });
 
-test('an id or address that contradicts the directory: the hint keeps the data', async t => {
+test('serve rejects an ID or address that contradicts the directory, with a hint that preserves the data', async t => {
   const directory = await usedDirectory(t);
   const otherId = await refusal({ directory, id: 2n });
   assert.match(otherId, /it belongs to node 1 node\.test:1, not 2 node\.test:1\n {2}hint: omit --id \(id\)/);
@@ -206,7 +206,7 @@ test('an id or address that contradicts the directory: the hint keeps the data',
   for (let start = 0; start < 2; start++) await (await serve(t, moved)).stop();
 });
 
-test('an info.yaml that contradicts the command line, or makes no sense', async t => {
+test('serve rejects an info.yaml that is malformed or contradicts the command line', async t => {
   const directory = await usedDirectory(t);
   const file = path.join(directory, 'info.yaml');
   writeFileSync(file, 'Address: node.test:1\nID: 3297041220608546238\nRole: 0\n');
@@ -220,7 +220,7 @@ test('an info.yaml that contradicts the command line, or makes no sense', async 
   await (await serve(t, { directory })).stop();
 });
 
-test('a file where the directory should be', async t => {
+test('serve fails with a hint if the data directory path is a file', async t => {
   const file = path.join(temporaryDirectory(t), 'file');
   writeFileSync(file, '');
   const hint = 'hint: specify a directory, or a path that does not exist yet';

@@ -12,14 +12,14 @@ import { serve, type ServedNode } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection } from '../support/client/connection.ts';
 
-test('import and export', async t => {
+test('import and export copy databases in and out of a cluster', async t => {
   const { dqliteNode } = new CommandLine(t);
   const folder = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const node: ServedNode = await serve(t, { directory: temporaryDirectory(t), address });
   const source = path.join(folder, 'source.db');
 
-  await t.test('what was dumped from a directory goes in, comes out, goes in again and is the same', async () => {
+  await t.test('a database dumped from a directory is unchanged after import, export and a second import', async () => {
     const dumped = await dqliteNode('inspect', '--dump', copyOf(t, 'three-node-clean/node2'), 'demo', source);
     assert.equal(dumped.code, 0, dumped.stderr);
     const first = await dqliteNode('import', '-s', address, 'first', source);
@@ -35,7 +35,7 @@ test('import and export', async t => {
     assert.deepEqual(await readContent(address, 'second'), content);
   });
 
-  await t.test('300 columns, more than a request has parameters', async () => {
+  await t.test('imports a table with 300 columns, more than the parameter limit of a request', async () => {
     const client = await Connection.open(address, 'wide');
     const columns = Array.from({ length: 300 }, (_, column) => `c${column}`).join(', ');
     await client.exec(`CREATE TABLE wide (${columns})`);
@@ -64,7 +64,7 @@ test('import and export', async t => {
     check.close();
   });
 
-  await t.test('--replace changes all or nothing', async () => {
+  await t.test('--replace is atomic', async () => {
     const content = await readContent(address, 'first');
     const cut = path.join(folder, 'cut-off.db');
     const whole = readFileSync(source);
@@ -85,7 +85,7 @@ test('import and export', async t => {
     assert.deepEqual(await readContent(address, 'first'), content);
   });
 
-  await t.test('files that are no databases, and names that are not there', async () => {
+  await t.test('rejects files that are not databases, and database names that do not exist', async () => {
     const cases: readonly (readonly [name: string, content: Buffer | undefined, message: RegExp])[] = [
       [
         'text',

@@ -39,7 +39,7 @@ async function inspect(
   return `exit ${code}\n${printed}`.replaceAll(directory, shownAs);
 }
 
-test('what it shows of directories that C dqlite wrote, whole and damaged', async t => {
+test('inspect describes intact and damaged directories written by C dqlite', async t => {
   await playTranscript('test/cli/inspect.txt', async ([line]) => {
     const [word, fixture = '', ...rest] = line!.split(' ');
     if (word === 'empty') {
@@ -69,7 +69,7 @@ test('what it shows of directories that C dqlite wrote, whole and damaged', asyn
   });
 });
 
-test('a damaged snapshot that an older one and the log make up for', async t => {
+test('inspect reports a damaged snapshot that an older snapshot and the log can replace', async t => {
   const directory = copyOf(t, 'leader-killed-two-snapshots.tar.gz');
   truncateSync(path.join(directory, 'snapshot-1-96-1048063'), 3000);
   const { code, stdout } = await dqliteNode('inspect', directory);
@@ -78,7 +78,7 @@ test('a damaged snapshot that an older one and the log make up for', async t => 
   assert.match(stdout, /The newest snapshot is damaged\. Nothing is lost/);
 });
 
-test('--json says the same', async t => {
+test('inspect --json reports the same information as the text output', async t => {
   const directory = copyOf(t, 'installed-snapshot-node');
   const { code, stdout } = await dqliteNode('inspect', directory, '--json', '--entries');
   assert.equal(code, 0);
@@ -133,7 +133,7 @@ function inRollbackMode(file: Buffer): Buffer {
   return file;
 }
 
-test('a directory in use: it can be looked at and dumped while 4 clients write', async t => {
+test('inspect can read and dump a directory while 4 clients write to it', async t => {
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory, args: ['--snapshot-threshold', '300', '--snapshot-trailing', '20'] });
   const first = await Connection.open(node.address, 'x.db');
@@ -168,7 +168,7 @@ test('a directory in use: it can be looked at and dumped while 4 clients write',
   await node.stop();
 });
 
-test('--dump: what it refuses, and --salvage', async t => {
+test('inspect --dump rejects invalid requests and damaged data, unless --salvage is set', async t => {
   const directory = copyOf(t, 'three-node-clean/node2');
   const target = temporaryDirectory(t);
   const file = path.join(target, 'out.db');

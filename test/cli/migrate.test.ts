@@ -8,7 +8,7 @@ import { MAIN } from '../support/paths.ts';
 
 const { address, database, directory } = workspace();
 
-test('takes over a database: status, baseline, dry run, apply', async t => {
+test('migrate adopts an existing database with status, baseline, dry run and apply', async t => {
   const db = await database('PRAGMA user_version = 1');
   const folder = directory({
     '1.sql': log(1),

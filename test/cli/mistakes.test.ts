@@ -14,7 +14,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 const commandLine = new CommandLine({ after });
 
-test('a secret file that does not exist', async t => {
+test('reports a secret file that does not exist', async t => {
   const directory = temporaryDirectory(t);
   const file = path.join(directory, 'no.secret');
   const { code, stderr } = await commandLine.run(serveArguments({ directory, args: ['--secret-file', file] }));
@@ -22,7 +22,7 @@ test('a secret file that does not exist', async t => {
   assert.equal(code, 1);
 });
 
-test('SQL without the name of a database does not open a database with that name', async () => {
+test('sql does not mistake a statement for the database name when the name is omitted', async () => {
   for (const text of ['SELECT 1', 'vacuum', '.tables', '  WITH x AS (VALUES (1)) SELECT * FROM x']) {
     const { code, stderr } = await commandLine.run(['sql', '-s', '127.0.0.1:1', text]);
     assert.equal(code, 2, text);
@@ -34,7 +34,7 @@ test('SQL without the name of a database does not open a database with that name
   }
 });
 
-test('`found` says which node it waits for', async t => {
+test('bootstrap reports which node it is waiting for', async t => {
   const [address, missing] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const args = ['--join', `${address},${missing}`];
   const node = await serve(t, { directory: temporaryDirectory(t), address, args });
@@ -47,14 +47,14 @@ test('`found` says which node it waits for', async t => {
   assert.doesNotMatch(node.child.stderr, /a client changes the cluster/);
 });
 
-test('`found` says that a node without --join has founded a cluster of its own', async t => {
+test('bootstrap reports that a node without --join has already bootstrapped its own cluster', async t => {
   const { address } = await serve(t, { directory: temporaryDirectory(t) });
   const { code, stdout } = await commandLine.run(['found', '-s', address]);
   assert.equal(code, 0);
   assert.match(stdout, /nothing was changed\n\S+ is the only member of the cluster so far\. .*\n.*--join/);
 });
 
-test('the address of --http and that of --address are taken for each other', async t => {
+test('explains the mistake when the --http and --address ports are confused', async t => {
   const node = await serve(t, { directory: temporaryDirectory(t), args: ['--http', '127.0.0.1:0'] });
   const http = (await node.child.line(/^http /)).slice('http '.length);
 
@@ -85,7 +85,7 @@ test('rejects ATTACH and storage settings, each with its own hint', async t => {
   });
 });
 
-test('a file with SQL or CSV in the wrong place', async t => {
+test('suggests the right command when an SQL or CSV file is passed to the wrong one', async t => {
   const sql = await commandLine.run(['sql', '-s', '127.0.0.1:1', 'app.db', 'dump.sql']);
   assert.match(sql.stderr, /^"dump\.sql" looks like a file name: use < dump\.sql to run the file as a script\n/);
   const file = path.join(temporaryDirectory(t), 'people.csv');
@@ -97,6 +97,6 @@ test('a file with SQL or CSV in the wrong place', async t => {
   );
 });
 
-test('help of a command', async () => {
+test('help COMMAND prints the help of that command', async () => {
   assert.match((await commandLine.run(['help', 'fork'])).stdout, /^dqlite-node fork /);
 });

@@ -197,7 +197,7 @@ test('inspect names damaged pages, and --salvage writes zeros for them', async t
   assert.match(other.stdout, /^other as of entry \d+: 2 pages written to .*\n$/);
 });
 
-test('a damaged table makes all its pages unreadable, and a missing page file is damage', async t => {
+test('a damaged page table makes all its pages unreadable, and a missing page file is reported as damage', async t => {
   const directory = copy(t);
   damagePage(directory, 'app', COLD_PAGE, 'table');
   assert.match((await dqliteNode('inspect', directory)).stdout, /512 pages in .*\n +pages 1 to 512 of "app"\n/);

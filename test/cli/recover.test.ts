@@ -22,7 +22,7 @@ function contents(directory: string): Map<string, string> {
   return new Map(readdirSync(directory).map(name => [name, readFileSync(path.join(directory, name), 'latin1')]));
 }
 
-test('a node of three goes on alone with what it has, and nothing happens without a yes', async t => {
+test('recover turns one of three nodes into a single-node cluster, and only after confirmation', async t => {
   const directory = copyOf(t, 'three-node-clean/node1');
   // It names the address of before.
   rmSync(path.join(directory, 'info.yaml'));
@@ -63,7 +63,7 @@ test('a node of three goes on alone with what it has, and nothing happens withou
   await again.stop();
 });
 
-test('a directory without a log, and one that is damaged', async t => {
+test('recover rejects a directory without a log and a damaged directory', async t => {
   const empty = temporaryDirectory(t);
   const nothing = await dqliteNode('recover', '--dir', empty, '--member', MEMBER, '--yes');
   assert.equal(nothing.code, 1);
@@ -76,7 +76,7 @@ test('a directory without a log, and one that is damaged', async t => {
   assert.match(refused.stderr, /the log does not begin at entry 1/);
 });
 
-test('several members: the others get copies, and are started once with their ids', async t => {
+test('recover restores several members from copies of one directory, each started once with its ID', async t => {
   const first = `127.0.0.1:${await freePort()}`;
   const address = `127.0.0.1:${await freePort()}`;
   const directory = temporaryDirectory(t);

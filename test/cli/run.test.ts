@@ -152,7 +152,7 @@ test('three machines run one instance of an application through moves, kills, a 
     active.start(machines);
   });
 
-  await t.test('a paused supervisor loses its application, its open transaction and its connections', async () => {
+  await t.test("a paused supervisor's application, open transaction and connections are terminated", async () => {
     const [active, other] = await settled();
     const { socket } = await webSocket(other.listen);
     const { pid } = await other.ask('/lock');
@@ -163,7 +163,7 @@ test('three machines run one instance of an application through moves, kills, a 
     active.supervisor.signal('SIGCONT');
   });
 
-  await t.test('a planned stop hands over, and a full restart keeps every write', async () => {
+  await t.test('a planned stop hands the application over, and a full restart keeps every write', async () => {
     const [active, ...others] = await settled();
     active.supervisor.signal('SIGTERM');
     assert.deepEqual(await active.supervisor.end(), { code: 0, signal: null });
@@ -178,7 +178,7 @@ test('three machines run one instance of an application through moves, kills, a 
   });
 
   await t.test(
-    'a changed file withdraws a standby, or suspends the application, and every node keeps running',
+    'a changed database file withdraws a standby or suspends the application, but every node keeps running',
     async () => {
       const [active, other, third] = await settled();
       const replace = ({ directory }: SupervisedMachine): void => {
@@ -212,7 +212,7 @@ async function single(t: TestContext, ...args: string[]): Promise<Child> {
   return new Child(t, process.execPath, [MAIN, 'run', '--address', address, ...args], { cwd: temporaryDirectory(t) });
 }
 
-test('passes on signals, output and the exit code', async t => {
+test('run forwards signals, output and the exit code', async t => {
   const script =
     'trap "echo reloaded" HUP; trap "echo bye >&2; exit 7" TERM; echo "$DQLITE_EPOCH"; while :; do sleep 0.05; done';
   const child = await single(t, '--', 'sh', '-c', script);
@@ -225,7 +225,7 @@ test('passes on signals, output and the exit code', async t => {
   assert.match(child.stderr, /^bye$/m);
 });
 
-test('updates the file at the path after the application has stopped', async t => {
+test('run updates the original database file after the application stops', async t => {
   const file = path.join(temporaryDirectory(t), 'app.db');
   const program = `new (require('better-sqlite3'))(process.argv[1]).exec('CREATE TABLE t AS SELECT 1 AS a');
     console.log('written');
@@ -238,7 +238,7 @@ test('updates the file at the path after the application has stopped', async t =
   assert.deepEqual(valuesIn(file), [1], child.stderr);
 });
 
-test('keeps the hook across a start script, and does not serve a Node.js listener without it', async t => {
+test('run keeps its hook across a start script, and does not forward to a Node.js listener without the hook', async t => {
   const port = await freePort();
   const program = `require('net').createServer().listen(${port}, '127.0.0.1')`;
   const start = (node: string): Promise<Child> =>
@@ -265,7 +265,7 @@ test('keeps the hook across a start script, and does not serve a Node.js listene
   }
 });
 
-test('serves a process that inherits its listening socket', async t => {
+test('run forwards connections to a process that inherits its listening socket', async t => {
   const port = await freePort();
   const child = `require('net').createServer().listen({ fd: 3 })`;
   const parent = `const server = require('net').createServer().listen(${port}, '127.0.0.1', () => {
@@ -280,7 +280,7 @@ test('serves a process that inherits its listening socket', async t => {
   assert.doesNotMatch(supervisor.stderr, /ended unexpectedly/);
 });
 
-test('serves an application that drops its privileges', { skip: process.getuid?.() !== 0 }, async t => {
+test('run supports an application that drops its privileges', { skip: process.getuid?.() !== 0 }, async t => {
   const [directory, port, nobody] = [temporaryDirectory(t), await freePort(), 65_534];
   const data = path.join(directory, 'dqlite-data');
   mkdirSync(data);
@@ -357,14 +357,14 @@ test('exec runs a tool on the databases of the supervisor', async t => {
   assert.match((await exec({ env }, 'true')).stderr, /is down/);
 });
 
-test('kills a process that has left the group of the application', async t => {
+test("run kills a process that has left the application's process group", async t => {
   const child = await single(t, '--', 'sh', '-c', `setsid sh -c 'echo $$; exec sleep 100' & wait`);
   const pid = Number(await child.line(/^\d+$/));
   child.signal('SIGKILL');
   await until(() => !isAlive(pid), 'the guard kills the daemon');
 });
 
-test('kills the children of the command if they ignore a stop', async t => {
+test("run kills the application's child processes if they ignore the stop signal", async t => {
   const script = `sh -c 'trap "" TERM; echo $$; while :; do sleep 0.05; done' & wait`;
   const child = await single(t, '--stop-timeout-seconds', '1', '--', 'sh', '-c', script);
   const pid = Number(await child.line(/^\d+$/));
@@ -374,7 +374,7 @@ test('kills the children of the command if they ignore a stop', async t => {
   assert.equal(isAlive(pid), false);
 });
 
-test('ends with the exit code of an application that keeps failing, or cannot start', async t => {
+test('run exits with the exit code of an application that keeps failing or cannot start', async t => {
   const port = await freePort();
   const stranger = net.createServer().listen(port, '127.0.0.1');
   t.after(() => void stranger.close());

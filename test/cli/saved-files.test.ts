@@ -54,7 +54,7 @@ const LOADED: readonly (readonly [name: string, content: string | Uint8Array, op
 ];
 
 for (const [name, content, options] of LOADED) {
-  test(`loaded: ${name}`, async () => {
+  test(`loads ${name}`, async () => {
     assert.deepEqual(await load(content, options), { stderr: '', rows: RIGHT });
   });
 }
@@ -78,10 +78,11 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
 ];
 
 for (const [name, content, message, schema] of REFUSED) {
-  test(`refused with what helps: ${name}`, async () => assert.match((await load(content, '', schema)).stderr, message));
+  test(`rejects ${name} with a helpful message`, async () =>
+    assert.match((await load(content, '', schema)).stderr, message));
 }
 
-test('decimal commas in columns for numbers', async () => {
+test('.import warns about decimal commas in numeric columns and parses them with --decimal', async () => {
   assert.match(
     (await load(SEMICOLONS, '--separator ;')).stderr,
     /^\(line 2: "2,50" is stored as text in the new table\. .*\)\n$/,
@@ -96,11 +97,11 @@ test('decimal commas in columns for numbers', async () => {
   ]);
 });
 
-test('an empty line is a value in a table of one column', async () => {
+test('.import treats an empty line as a value in a single-column table', async () => {
   assert.deepEqual((await load('name\nAda\n\nGrace\n')).rows, [{ name: 'Ada' }, { name: '' }, { name: 'Grace' }]);
 });
 
-test('texts in columns for numbers are no secret', async () => {
+test('.import warns when it stores text in a numeric column', async () => {
   const schema = 'CREATE TABLE t (id INTEGER, paid REAL, on_day DATE);';
   const { stderr, rows } = await load('id,paid,on_day\n1,€ 3.50,May\n2, 4e1 ,5/5\n3,(12),\n4,,\n', '--header', schema);
   assert.equal(stderr, '(2 values were stored as text in a numeric column; the first is "€ 3.50" on line 2)\n');

@@ -18,7 +18,7 @@ const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
 const LOGFMT =
   /^time=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z level=(debug|info|warn|error|fatal) msg=(?:[\w.:/@+-]+|"(?:[^"\\]|\\.)*")(?: [\w]+=(?:[\w.:/@+-]+|"(?:[^"\\]|\\.)*"))*$/;
 
-test('prints one line, with the bound address, and leads by then', async t => {
+test('serve prints one line with the bound address once the node is the leader', async t => {
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory, id: 7n, address: 'node.test:7', bind: '127.0.0.1:0' });
   // Not a bootstrap id: it waits to be added to a cluster.
@@ -52,7 +52,7 @@ test('the data directory is created with its parents', async t => {
   assert.ok(existsSync(path.join(directory, 'metadata1')));
 });
 
-test('log lines are logfmt on stderr, from the level on that was asked for', async t => {
+test('serve logs in logfmt to stderr, filtered by the requested level', async t => {
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory, args: ['--snapshot-threshold', '1', '--log-level', 'debug'] });
   const client = await Connection.open(node.address, 'a "quoted" name.db');
@@ -70,7 +70,7 @@ test('log lines are logfmt on stderr, from the level on that was asked for', asy
   assert.equal(silent.child.stderr, '');
 });
 
-test('a new node listens beyond this machine with a secret, or by an option, and then warns', async t => {
+test('a new node listens on an external address only with a secret, or with an explicit option and a warning', async t => {
   const directory = temporaryDirectory(t);
   const bind = '0.0.0.0:0';
   const { code, stderr } = await serveAndFail(t, { directory, bind });
@@ -89,7 +89,7 @@ test('a new node listens beyond this machine with a secret, or by an option, and
   assert.doesNotMatch(local.child.stderr, /level=warn/);
 });
 
-test('a node continues when the reader of its log has ended', async t => {
+test('a node keeps running after the reader of its log output exits', async t => {
   const node = await serve(t, { directory: temporaryDirectory(t), args: ['--snapshot-threshold', '2'] });
   node.child.process.stderr.destroy();
   node.child.process.stdout.destroy();
@@ -101,40 +101,51 @@ test('a node continues when the reader of its log has ended', async t => {
   await node.stop();
 });
 
-test('@ alone listens on an abstract socket of any name', { skip: process.platform !== 'linux' }, async t => {
-  const node = await serve(t, { directory: temporaryDirectory(t), bind: '@' });
-  assert.match(node.address, /^@[0-9a-f]+$/);
-  const client = await Connection.open(node.address, 'x.db');
-  await client.exec('CREATE TABLE t (id)');
-  await node.stop();
-  assert.doesNotMatch(node.child.stderr, /level=warn/);
-});
-
-test('@name is an abstract socket of that name', { skip: process.platform !== 'linux' }, async t => {
-  const name = `dqlite-node-test-${process.pid}`;
-  const options = { directory: temporaryDirectory(t), bind: `@${name}` };
-  if (NODE_MAJOR < 22) {
-    // Node pads the name there, so that nobody who knows it would find the socket.
-    const { code, stderr } = await serveAndFail(t, options);
-    assert.equal(code, 1);
-    assert.match(stderr, new RegExp(`dqlite-node: @${name}: Node ${process.versions.node} pads abstract socket names`));
-    assert.match(stderr, /hint: use Node 22 or later, host:port, or "@" alone to generate a full-length name/);
-    assert.ok(!existsSync(path.join(options.directory, 'metadata1')), 'no cluster was founded');
-  } else {
-    const node = await serve(t, options);
-    assert.equal(node.address, `@${name}`);
+test(
+  'the address @ listens on an abstract socket with an automatic name',
+  { skip: process.platform !== 'linux' },
+  async t => {
+    const node = await serve(t, { directory: temporaryDirectory(t), bind: '@' });
+    assert.match(node.address, /^@[0-9a-f]+$/);
     const client = await Connection.open(node.address, 'x.db');
     await client.exec('CREATE TABLE t (id)');
     await node.stop();
-  }
-  const full = `dqlite-node-test-${process.pid}-`.padEnd(107, 'x');
-  const node = await serve(t, { directory: temporaryDirectory(t), bind: `@${full}` });
-  assert.equal(node.address, `@${full}`);
-  await Connection.open(node.address, 'x.db');
-  await node.stop();
-});
+    assert.doesNotMatch(node.child.stderr, /level=warn/);
+  },
+);
 
-test('the only voter that is left of a cluster starts again, after a pause', async t => {
+test(
+  'the address @name listens on the abstract socket with that name',
+  { skip: process.platform !== 'linux' },
+  async t => {
+    const name = `dqlite-node-test-${process.pid}`;
+    const options = { directory: temporaryDirectory(t), bind: `@${name}` };
+    if (NODE_MAJOR < 22) {
+      // Node pads the name there, so that nobody who knows it would find the socket.
+      const { code, stderr } = await serveAndFail(t, options);
+      assert.equal(code, 1);
+      assert.match(
+        stderr,
+        new RegExp(`dqlite-node: @${name}: Node ${process.versions.node} pads abstract socket names`),
+      );
+      assert.match(stderr, /hint: use Node 22 or later, host:port, or "@" alone to generate a full-length name/);
+      assert.ok(!existsSync(path.join(options.directory, 'metadata1')), 'no cluster was founded');
+    } else {
+      const node = await serve(t, options);
+      assert.equal(node.address, `@${name}`);
+      const client = await Connection.open(node.address, 'x.db');
+      await client.exec('CREATE TABLE t (id)');
+      await node.stop();
+    }
+    const full = `dqlite-node-test-${process.pid}-`.padEnd(107, 'x');
+    const node = await serve(t, { directory: temporaryDirectory(t), bind: `@${full}` });
+    assert.equal(node.address, `@${full}`);
+    await Connection.open(node.address, 'x.db');
+    await node.stop();
+  },
+);
+
+test('the last remaining voter of a cluster can restart after a kill', async t => {
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const options = { directory, id: 1n, address, args: ['--latency-ms', '20'] };
@@ -165,7 +176,7 @@ test('a restart keeps id, address and data', async t => {
   await second.stop();
 });
 
-test('a secret is written for its owner only, and a node warns if others can read it', async t => {
+test('a secret file is created readable only by its owner, and a node warns if others can read it', async t => {
   const directory = temporaryDirectory(t);
   const file = path.join(directory, 'cluster.secret');
   const { code, stderr } = await run(t, 'sh', [

@@ -25,7 +25,7 @@ class Terminal extends Writable {
   }
 }
 
-test('statements typed at a terminal', async t => {
+test('the interactive shell produces the expected transcript for typed statements', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), address });
   const terminal = new Terminal();

@@ -28,12 +28,12 @@ shared.catch(() => {});
 
 const ENDLESS = 'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n';
 
-test('statements, commands, modes, errors', async t => {
+test('the SQL shell produces the expected output for statements, commands, modes and errors', async t => {
   const desk = new SqlDesk(t, await shared);
   await playTranscript('test/cli/sql.txt', input => desk.play(input));
 });
 
-test('rows are printed as they come, and Ctrl-C stops the statement on the server', async t => {
+test('rows are printed as they arrive, and Ctrl-C cancels the statement on the server', async t => {
   const address = await shared;
   for (const mode of ['list', 'box', 'json']) {
     const args = [MAIN, 'sql', '-s', address, '--mode', mode, 'x.db', ENDLESS];
@@ -45,7 +45,7 @@ test('rows are printed as they come, and Ctrl-C stops the statement on the serve
   }
 });
 
-test('an output that nobody reads any more ends the statement', async t => {
+test('closing the output pipe cancels the statement', async t => {
   const address = await shared;
   const shell = new Child(t, process.execPath, [MAIN, 'sql', '-s', address, 'x.db', ENDLESS]);
   await shell.line(/^1000$/);
@@ -55,7 +55,7 @@ test('an output that nobody reads any more ends the statement', async t => {
   assert.equal(shell.stderr, '');
 });
 
-test('a server that does not answer is left at the second Ctrl-C', async t => {
+test('a second Ctrl-C abandons an unresponsive server', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const { child } = await serve(t, { directory: temporaryDirectory(t), id: ID, address });
   const shell = new Child(t, process.execPath, [MAIN, 'sql', '-s', address, 'x.db', ENDLESS]);
@@ -69,7 +69,7 @@ test('a server that does not answer is left at the second Ctrl-C', async t => {
   child.signal('SIGCONT');
 });
 
-test('a script ends when the server does, and says so', async t => {
+test('a script stops with an error when the server goes down', async t => {
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const first = await serve(t, { directory, id: ID, address });
@@ -85,7 +85,7 @@ test('a script ends when the server does, and says so', async t => {
   );
 });
 
-test('a server that was started again is found again', async t => {
+test('the shell reconnects to a restarted server', async t => {
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const first = await serve(t, { directory, id: ID, address });
@@ -101,7 +101,7 @@ test('a server that was started again is found again', async t => {
   await second.stop();
 });
 
-test('without a leader it ends with 1 and every answer, with a wrong command line with 2', async t => {
+test("sql exits with 1 and lists each server's response without a leader, and with 2 on a usage error", async t => {
   const port = await freePort();
   // The time counts, but not that of starting a process.
   const { dqliteNode } = new CommandLine(t);
@@ -121,7 +121,7 @@ test('without a leader it ends with 1 and every answer, with a wrong command lin
   assert.match(web.stderr, /no leader found/);
 });
 
-test('input of other bytes than UTF-8', async t => {
+test('sql rejects input that is not UTF-8 unless --encoding is set', async t => {
   const address = await shared;
   const shell = new Child(t, process.execPath, [MAIN, 'sql', '-s', address, 'x.db']);
   shell.process.stdin.write('SELECT 1;\n');

@@ -36,7 +36,7 @@ async function killWhenReady(child: Child): Promise<string> {
   return line;
 }
 
-test('the shell does not load the server', async t => {
+test('the SQL shell does not load the server modules', async t => {
   const hook = `import { writeSync } from 'node:fs';
     export function load(url, context, next) { writeSync(2, url + '\\n'); return next(url, context); }`;
   const asUrl = (source: string): string => `data:text/javascript,${encodeURIComponent(source)}`;
@@ -72,24 +72,28 @@ test("an embedded node uses the compile cache without changing the application's
   assert.ok(entries(cache) > MANY, `${entries(cache)} entries`);
 });
 
-test("commands follow Node's variables, and work where the cache cannot be written", withCache, async t => {
-  const { root, main, cache } = install(t);
-  const start = async (env: NodeJS.ProcessEnv): Promise<void> => {
-    const { code, stderr } = await run(t, process.execPath, [main, '--version'], { env: { ...ENV, ...env } });
-    assert.deepEqual({ code, stderr }, { code: 0, stderr: '' });
-  };
-  const chosen = path.join(root, 'chosen');
-  await start({ NODE_DISABLE_COMPILE_CACHE: '1' });
-  await start({ NODE_COMPILE_CACHE: chosen });
-  assert.equal(existsSync(cache), false);
-  assert.ok(entries(chosen) > 1);
+test(
+  'commands honor the Node.js compile cache variables, and work if the cache is not writable',
+  withCache,
+  async t => {
+    const { root, main, cache } = install(t);
+    const start = async (env: NodeJS.ProcessEnv): Promise<void> => {
+      const { code, stderr } = await run(t, process.execPath, [main, '--version'], { env: { ...ENV, ...env } });
+      assert.deepEqual({ code, stderr }, { code: 0, stderr: '' });
+    };
+    const chosen = path.join(root, 'chosen');
+    await start({ NODE_DISABLE_COMPILE_CACHE: '1' });
+    await start({ NODE_COMPILE_CACHE: chosen });
+    assert.equal(existsSync(cache), false);
+    assert.ok(entries(chosen) > 1);
 
-  writeFileSync(cache, 'not a directory');
-  await start({});
-  rmSync(cache);
+    writeFileSync(cache, 'not a directory');
+    await start({});
+    rmSync(cache);
 
-  if (process.geteuid?.() !== 0) return;
-  chownSync(path.dirname(cache), 1, 1);
-  await start({});
-  assert.equal(existsSync(cache), false, "root wrote into another user's package");
-});
+    if (process.geteuid?.() !== 0) return;
+    chownSync(path.dirname(cache), 1, 1);
+    await start({});
+    assert.equal(existsSync(cache), false, "root wrote into another user's package");
+  },
+);

@@ -19,7 +19,7 @@ function withoutChance(text: string, addresses: readonly string[]): string {
     .replaceAll(/\bterm \d+/g, 'term <n>');
 }
 
-test('the status while nodes are killed and stopped, for people and as exit code', async t => {
+test('status reflects killed and stopped nodes in its text and exit code', async t => {
   // An election timeout of 3 s: the first node goes on to lead on a busy machine.
   const cluster = await ServedCluster.start(t, 3, ['--latency-ms', '200']);
   const db = await cluster.client('x.db');

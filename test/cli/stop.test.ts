@@ -75,7 +75,7 @@ function handles(pid: number, signal: number): boolean {
 }
 
 for (const signal of ['SIGTERM', 'SIGINT'] as const) {
-  test(`${signal} with clients in every state`, async t => {
+  test(`${signal} stops a node cleanly with clients in every state`, async t => {
     const directory = temporaryDirectory(t);
     const port = await freePort();
     const address = `127.0.0.1:${port}`;
@@ -136,7 +136,7 @@ async function interruptStop(t: TestContext): Promise<boolean> {
   return exit.code !== 0;
 }
 
-test('a second signal ends a node that takes its time to stop, and nothing is lost', async t => {
+test('a second signal forces a slowly stopping node to exit without losing data', async t => {
   // On a busy machine, the node can finish before this process sends the second signal.
   for (let attempt = 1; !(await interruptStop(t)); attempt++) assert.ok(attempt < 5, 'the second signal had no effect');
 });

@@ -9,7 +9,7 @@ import { FakeS3, s3Error } from '../support/archive/fake-s3.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-test('undo prints the time as understood, and words its refusals for the command line', async t => {
+test('undo prints the time it parsed, and phrases its errors in terms of command-line options', async t => {
   const { dqliteNode } = new CommandLine(t);
   const cluster = await TestCluster.start(t, 1, { archive: temporaryDirectory(t) });
   const [address] = cluster.servers as [string];
@@ -53,7 +53,7 @@ test('undo prints the time as understood, and words its refusals for the command
   assert.equal(copy.code, 0, copy.stderr);
 });
 
-test('a time that a lagging archive has not reached is not taken for its last entry', async t => {
+test('a time that a lagging archive has not reached does not resolve to its last entry', async t => {
   const s3 = await FakeS3.start(t);
   const archive = { to: 's3://bucket', endpoint: s3.endpoint, keys: { id: 'id', secret: 'secret' } };
   const cluster = await TestCluster.start(t, 1, { archive });

@@ -28,7 +28,7 @@ test('usage errors name the option and exit with 2, help exits with 0', async t 
   });
 });
 
-test('an old Node is told that it is', async t => {
+test('the CLI reports that the Node.js version is too old', async t => {
   const pretence = "Object.defineProperty(process.versions, 'node', { value: '18.20.8' })";
   const args = ['--import', `data:text/javascript,${encodeURIComponent(pretence)}`, MAIN, '--help'];
   const { code, stdout, stderr } = await run(t, process.execPath, args);

@@ -24,7 +24,7 @@ async function hidden(count: number): Promise<SimulatedServers> {
   return servers;
 }
 
-test('a server that leads is used, whatever it calls itself', async () => {
+test('the client uses the leader even if the leader advertises a different address', async () => {
   const servers = await SimulatedServers.start(1);
   const [server] = servers.list as [FakeServer];
   server.name = server.leader = '1';
@@ -60,7 +60,7 @@ test('the client follows the leader from one tunnel to the next', async t => {
   await servers.run(db.close());
 });
 
-test('a leader that cannot be reached: the error names it and says what to do', async () => {
+test('the error for an unreachable leader names it and suggests a fix', async () => {
   const servers = await hidden(2);
   const [leader, follower] = servers.list as [FakeServer, FakeServer];
   const options = { servers: [follower.address], acquireTimeoutMs: 100 };
@@ -73,7 +73,7 @@ test('a leader that cannot be reached: the error names it and says what to do', 
   await servers.run(db.close());
 });
 
-test('a server that is elected while it is asked is known by its own name', async () => {
+test('a server elected during leader discovery is identified by its advertised address', async () => {
   const servers = await hidden(2);
   const [old, next] = servers.list as [FakeServer, FakeServer];
   old.react = () => 'hang up';

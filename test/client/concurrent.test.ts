@@ -31,7 +31,7 @@ async function add(id: number, options: { retries?: number; mode?: 'concurrent' 
   }, options);
 }
 
-test('a transaction with retries waits for no other, and begins again if others change what it has read', async () => {
+test('a transaction with retries does not wait for others, and reruns if they change data that it read', async () => {
   let release!: () => void;
   const released = new Promise<void>(resolve => (release = resolve));
   let runs = 0;
@@ -52,7 +52,7 @@ test('a transaction with retries waits for no other, and begins again if others 
   assert.equal(runs, 2);
 });
 
-test('every increment of a row that all callers change counts once', async () => {
+test('concurrent increments of one row each take effect exactly once', async () => {
   await Promise.all(Array.from({ length: 60 }, () => add(2, { retries: 3 })));
   assert.deepEqual(await db.query('SELECT n FROM account WHERE id = 2'), [{ n: 60 }]);
   // Without retries the caller learns of the conflict.
@@ -63,7 +63,7 @@ test('every increment of a row that all callers change counts once', async () =>
   assert.equal(n, 62 - failed.length);
 });
 
-test('rowids rise in commit order, and those that nobody has read cause no conflict', async () => {
+test('rowids increase in commit order, and unread rowids cause no conflict', async () => {
   await db.exec('CREATE TABLE outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, event)');
   const results = await db.transaction(
     async tx => {
@@ -83,7 +83,7 @@ test('rowids rise in commit order, and those that nobody has read cause no confl
   assert.equal(results[1].lastInsertId, 3n);
 });
 
-test('a rowid that the function has read never changes, and its conflict is retried with the lock', async () => {
+test('a rowid that the callback has read never changes, and a conflict on it is retried with the write lock', async () => {
   await db.exec('CREATE TABLE parent (id INTEGER PRIMARY KEY, name); CREATE TABLE child (parent, name)');
   let runs = 0;
   const add = (name: number): Promise<void> =>
@@ -101,7 +101,7 @@ test('a rowid that the function has read never changes, and its conflict is retr
   assert.ok(runs > 20 && runs <= 40, `${runs} runs`);
 });
 
-test('the rowid of a statement that the function did not await is kept', async () => {
+test('the rowid of a statement that the callback did not await is preserved', async () => {
   await db.exec('CREATE TABLE late (name)');
   let other: Promise<unknown> | undefined;
   let inserted: Promise<ExecResult> | undefined;
@@ -119,7 +119,7 @@ test('the rowid of a statement that the function did not await is kept', async (
   assert.equal((await inserted!).lastInsertId, 2n);
 });
 
-test('a function that hides a conflict behind its own error runs again', async () => {
+test('a callback that masks a conflict with its own error is retried', async () => {
   let runs = 0;
   await db.transaction(
     async tx => {
@@ -137,7 +137,7 @@ test('a function that hides a conflict behind its own error runs again', async (
 const SLOW_UPDATE = `UPDATE log SET n = n + iif(n = 1, 10,
   (WITH RECURSIVE c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 600000) SELECT min(i) FROM c))`;
 
-test('a transaction stays whole if a long write does not get the lock and the function continues', async () => {
+test('a transaction stays atomic if a long write fails to get the lock and the callback continues', async () => {
   await using impatient = await node.connect('concurrent.db', { lockTimeoutMs: 0 });
   await db.exec('CREATE TABLE log (n); INSERT INTO log VALUES (1), (2)');
   const numbers = async (on: Client | Transaction): Promise<unknown[]> =>
@@ -177,7 +177,7 @@ test('a search followed by a long write conflicts only if another client has wri
   assert.deepEqual(await client.query('SELECT n FROM log'), [{ n: 11 }, { n: 3 }]);
 });
 
-test('an unread rowid is reassigned after a statement with many parameters, and a result can be changed', async () => {
+test('an unread rowid is reassigned after a statement with many parameters, and result objects are mutable', async () => {
   await using client = await node.connect('parameters.db');
   await client.exec('CREATE TABLE log (n)');
   const values = Array.from({ length: 300 }, (_, i) => i);

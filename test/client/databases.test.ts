@@ -62,7 +62,7 @@ test('queries, locks, live queries and subscriptions of many databases share one
   assert.equal(openSockets(), 1);
 });
 
-test('databases take turns within maxTotalConnections', async t => {
+test('clients of different databases share the maxTotalConnections limit', async t => {
   const { node, tenants } = await start(t, 10, { maxTotalConnections: 2 });
   let [isOver, running, most] = [false, 0, 0];
   const read = (name: string): Promise<void> =>
@@ -196,7 +196,7 @@ test('migrate continues after failures, lists them, and resumes after an abort',
   assert.equal((await tenants.get('other').query('PRAGMA table_info(t)')).length, 1);
 });
 
-test('each skips a database that is deleted before its turn', async t => {
+test('each() skips a database that is deleted before its turn', async t => {
   const { tenants } = await start(t, 3);
   const results = await tenants.each({ ...MATCH, concurrency: 1 }, async (db, name) => {
     if (name === 'tenant-0') await tenants.get('tenant-1').exec(DELETE);
@@ -205,7 +205,7 @@ test('each skips a database that is deleted before its turn', async t => {
   assert.deepEqual([...results.keys()], ['tenant-0', 'tenant-2']);
 });
 
-test('rejects invalid options', async t => {
+test('the multi-database client rejects invalid options', async t => {
   const { servers, tenants } = await start(t, 0);
   for (const options of [{ database: 'a' }, { maxTotalConnections: 0 }, { create: 'no' }, { reads: 'local' }])
     await assert.rejects(connectMany({ servers, ...options } as ConnectManyOptions), { code: 'USAGE' });

@@ -153,7 +153,7 @@ function checkOutcome({ commits }: Disorder, sql: string, error: unknown): void 
 const ONLY = process.env['SEED'];
 const COUNT = Number(process.env['DISORDERS'] ?? 30);
 
-test('calls and connections survive any disorder', async () => {
+test('every call settles and no connection leaks under random faults', async () => {
   const seeds = ONLY === undefined ? Array.from({ length: COUNT }, (_, i) => i + 1) : [Number(ONLY)];
   for (const seed of seeds) {
     try {

@@ -49,7 +49,7 @@ function events(t: TestContext, name: string): Record<string, unknown>[] {
   return list;
 }
 
-test('a follower names the leader, also one that nobody configured', async t => {
+test("the client follows a follower's redirect, even to a leader that is not in its server list", async t => {
   const [follower, leader] = (await servers(t, 2)) as [FakeServer, FakeServer];
   follower.leader = leader.address;
   const db = await client(t, [follower]);
@@ -61,7 +61,7 @@ test('a follower names the leader, also one that nobody configured', async t => 
 });
 
 for (const isIdle of [false, true]) {
-  test(`a client of one server learns of those that join later: ${isIdle ? 'idle' : 'busy'}`, async t => {
+  test(`a client configured with one server discovers members that join later (${isIdle ? 'idle' : 'busy'})`, async t => {
     const [first, second] = (await servers(t, 2)) as [FakeServer, FakeServer];
     const db = await client(t, [first], { checkIntervalMs: isIdle ? 20 : 1 });
     await db.exec('INSERT INTO t VALUES (1)');
@@ -87,7 +87,7 @@ for (const isIdle of [false, true]) {
   });
 }
 
-test('servers that are down, hang or know nothing do not matter if one leads', async t => {
+test('the client finds the leader despite servers that are down, hung or unaware of the leader', async t => {
   const [down, hanging, lost, leader] = (await servers(t, 4)) as [FakeServer, FakeServer, FakeServer, FakeServer];
   await down.stop();
   t.mock.method(down, 'stop', () => Promise.resolve());
@@ -97,14 +97,14 @@ test('servers that are down, hang or know nothing do not matter if one leads', a
   assert.deepEqual(await db.sql`SELECT 1 AS x`, [{ x: 1 }]);
 });
 
-test('a server that answers OPEN with something else has not opened anything', async t => {
+test('an unexpected response to OPEN is not treated as an opened database', async t => {
   const [server] = (await servers(t, 1)) as [FakeServer];
   server.react = ({ kind }) => (kind === 'open' ? { kind: 'empty' } : 'default');
   await rejects(connect({ servers: [server.address], database: 'x' }), { code: 'PROTOCOL' });
   await until(() => server.connections === 0, 'the connection is closed', DEADLINE_MS);
 });
 
-test('a server that was added but cannot vote: the error says that it is a member now', async t => {
+test('if promoting a newly added server fails, the error states that it is already a member', async t => {
   const [server] = (await servers(t, 1)) as [FakeServer];
   server.react = ({ kind }) =>
     kind === 'assign' ? { kind: 'failure', code: 1, message: 'no connection to remote server available' } : 'default';
@@ -120,7 +120,7 @@ test('a server that was added but cannot vote: the error says that it is a membe
   );
 });
 
-test('a stream that the server does not stop ends with its connection, in transactions too', async () => {
+test('the client closes the connection if the server does not stop a stream, even in a transaction', async () => {
   const simulated = await SimulatedServers.start(1);
   const [server] = simulated.list as [FakeServer];
   // As C dqlite, which sends all rows before it answers an INTERRUPT.
@@ -154,7 +154,7 @@ test('a stream that the server does not stop ends with its connection, in transa
   assert.equal(server.connections, 0);
 });
 
-test('no leader: every server and its answer', async () => {
+test('the no-leader error lists every server and its response', async () => {
   const simulated = await SimulatedServers.start(4);
   const [down, lost, naming, broken] = simulated.list as [FakeServer, FakeServer, FakeServer, FakeServer];
   await simulated.run(down.stop());
@@ -171,7 +171,7 @@ test('no leader: every server and its answer', async () => {
   await rejects(administer({ servers: ['127.0.0.1:1'], acquireTimeoutMs: 1 }).leader(), { code: 'NO_LEADER' });
 });
 
-test('the leader changes: what had no effect goes to the new one, and observers are told', async t => {
+test('after a leader change, requests that had no effect are retried on the new leader and observers are notified', async t => {
   const [a, b] = (await servers(t, 2)) as [FakeServer, FakeServer];
   b.leader = a.address;
   const db = await client(t, [a, b]);
@@ -198,7 +198,7 @@ test('the leader changes: what had no effect goes to the new one, and observers 
   assert.equal(db.server, a.address);
 });
 
-test('a connection that was in use when the leader changed is not used again', async t => {
+test('a connection that was in use during a leader change is not reused', async t => {
   const [a, b] = (await servers(t, 2)) as [FakeServer, FakeServer];
   b.leader = a.address;
   const db = await client(t, [a, b], { checkIntervalMs: 3_600_000 });
@@ -216,7 +216,7 @@ test('a connection that was in use when the leader changed is not used again', a
   await until(() => a.connections === 0, 'the old leader is left', DEADLINE_MS);
 });
 
-test('rows that nobody takes stay with the server', async t => {
+test('unconsumed rows apply backpressure to the server', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   const db = await client(t, [a], { maxConnections: 1 });
   a.react = ({ kind }) => (kind === 'querySql' ? 'endless' : 'default');
@@ -241,7 +241,7 @@ test('rows that nobody takes stay with the server', async t => {
   assert.equal(a.requests.filter(({ kind }) => kind === 'open').length, 1);
 });
 
-test('members are learned: the configured server may go', async t => {
+test('the client discovers other members and keeps working when its configured server stops', async t => {
   const [a, b] = (await servers(t, 2)) as [FakeServer, FakeServer];
   a.members = [a.address, b.address];
   const db = await client(t, [a]);
@@ -254,7 +254,7 @@ test('members are learned: the configured server may go', async t => {
   assert.equal(db.server, b.address);
 });
 
-test('a server that forgot the database is asked again on a new connection', async t => {
+test('the client retries on a new connection if the server has lost its open database', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   const db = await client(t, [a]);
   let times = 0;
@@ -264,7 +264,7 @@ test('a server that forgot the database is asked again on a new connection', asy
   assert.equal(times, 2);
 });
 
-test('an answer that is lost: a write is not repeated, a read is', async t => {
+test('after a lost response, the client retries a read but not a write', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   const db = await client(t, [a]);
   let times = 0;
@@ -285,7 +285,7 @@ test('an answer that is lost: a write is not repeated, a read is', async t => {
   await rejects(db.exec('DELETE FROM t'), { code: 'PROTOCOL', committed: 'unknown' });
 });
 
-test('transactions: what is known about their effect, and when they are run again', async t => {
+test('a failed transaction reports whether it committed, and is retried only when that is safe', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   // With a second connection in the pool, a discarded one would not have to be replaced.
   const db = await client(t, [a], { maxConnections: 1 });
@@ -330,7 +330,7 @@ test('transactions: what is known about their effect, and when they are run agai
   assert.ok(a.requests.filter(({ kind }) => kind === 'open').length > before);
 });
 
-test('busy: tried again until the time is over', async t => {
+test('SQLITE_BUSY is retried until the busy timeout expires', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   const patient = await client(t, [a], { busyTimeoutMs: DEADLINE_MS });
   let times = 0;
@@ -342,7 +342,7 @@ test('busy: tried again until the time is over', async t => {
   await rejects(db.exec('DELETE FROM t'), { code: 'SQLITE', sqliteName: 'SQLITE_BUSY', committed: false });
 });
 
-test('busy: the time that the server has waited counts', async t => {
+test('time spent waiting on the server counts toward the busy timeout', async t => {
   const engine = { busyTimeoutMs: 100 };
   const options = { address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t), engine };
   const node = await Node.start(options);
@@ -358,7 +358,7 @@ test('busy: the time that the server has waited counts', async t => {
   assert.deepEqual(retries, []);
 });
 
-test('a server that does not answer a cancelled call loses its connection', async t => {
+test('the client closes the connection if the server does not respond to a canceled call', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   const db = await client(t, [a], { maxConnections: 1, cancelGraceMs: 20 });
   a.react = ({ kind }) => (/Sql$|interrupt/.test(kind) ? 'silence' : 'default');
@@ -369,7 +369,7 @@ test('a server that does not answer a cancelled call loses its connection', asyn
   assert.deepEqual(await db.sql`SELECT 1 AS x`, [{ x: 1 }]);
 });
 
-test('a server that stops what is interrupted sends one EMPTY for both; others answer first', async t => {
+test('the client keeps its connection when the server answers a request and its INTERRUPT with a single EMPTY', async t => {
   const [a] = (await servers(t, 1)) as [FakeServer];
   const db = await client(t, [a], { maxConnections: 1 });
   a.react = ({ kind }) => (kind === 'execSql' ? 'silence' : 'default');
@@ -378,7 +378,7 @@ test('a server that stops what is interrupted sends one EMPTY for both; others a
   assert.deepEqual(await db.sql`SELECT 1 AS x`, [{ x: 1 }]);
 });
 
-test('options with wrong names or values are refused', async () => {
+test('the client rejects unknown options and invalid option values', async () => {
   const good = { servers: ['127.0.0.1:1'], database: 'x' };
   const wrong: readonly [object, RegExp][] = [
     [{ maxConnection: 1 }, /unknown option "maxConnection"/],
@@ -399,7 +399,7 @@ test('options with wrong names or values are refused', async () => {
   });
 });
 
-test('calls with wrong arguments are refused', async t => {
+test('the client rejects calls with invalid arguments', async t => {
   const db = await client(t, await servers(t, 1));
   const template = 'SELECT 1' as unknown as TemplateStringsArray;
   const statement = db.prepare('SELECT ?');
@@ -432,7 +432,7 @@ test('options of other calls are accepted, and a query that was not sent can be 
   assert.equal(JSON.stringify(db.sql`SELECT ${1}`), '{"sql":"SELECT ?","parameters":[1]}');
 });
 
-test('a leader that hangs does not stand between the client and the next one, elected while it is asked', async t => {
+test('a hung leader does not keep the client from finding a leader elected during discovery', async t => {
   const [hanging, next] = (await servers(t, 2)) as [FakeServer, FakeServer];
   next.leader = hanging.address;
   const db = await client(t, [hanging, next], { connectTimeoutMs: DEADLINE_MS * 2 });
@@ -448,7 +448,7 @@ test('a leader that hangs does not stand between the client and the next one, el
   assert.deepEqual(next.statements(), ['INSERT INTO t VALUES (1)']);
 });
 
-test('who waits for a server that was cut off is told once another one leads', async t => {
+test('a call waiting on a partitioned server fails once another server becomes the leader', async t => {
   const [cut, next] = (await servers(t, 2)) as [FakeServer, FakeServer];
   next.leader = '';
   const db = await client(t, [cut, next], { checkIntervalMs: 20 });
@@ -464,7 +464,7 @@ test('who waits for a server that was cut off is told once another one leads', a
   assert.deepEqual(await within(read, 'the rows'), [{ x: 1 }]);
 });
 
-test('calls that were sent into a network outage end soon after it, also if the same server leads', async () => {
+test('calls sent during a network outage settle soon after it ends, even if the leader is unchanged', async () => {
   const simulated = await SimulatedServers.start(1);
   const [server] = simulated.list as [FakeServer];
   const db = await simulated.run(simulated.connect({ minConnections: 2 }));
@@ -482,7 +482,7 @@ test('calls that were sent into a network outage end soon after it, also if the 
   assert.ok(ms < 10_000, `${ms} ms`);
 });
 
-test('a statement that takes long is waited for as long as its server leads', async t => {
+test('the client waits for a slow statement as long as its server remains the leader', async t => {
   const [slow, other] = (await servers(t, 2)) as [FakeServer, FakeServer];
   other.leader = slow.address;
   const db = await client(t, [slow, other], { checkIntervalMs: 20 });
@@ -501,7 +501,7 @@ test('a statement that takes long is waited for as long as its server leads', as
 const LOST_ANSWERS = ['changes', 'execSql'] as const;
 
 for (const kind of LOST_ANSWERS) {
-  test(`only the answer to COMMIT says whether it took effect: ${kind} gets none`, async t => {
+  test(`only a lost COMMIT response makes the outcome unknown (${kind} gets no response)`, async t => {
     const [server] = (await servers(t, 1)) as [FakeServer];
     server.features = feature.changes;
     const db = await client(t, [server]);

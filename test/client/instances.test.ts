@@ -21,7 +21,7 @@ after(() => node.close());
 const instances = (database: string, count: number): Promise<Client[]> =>
   Promise.all(Array.from({ length: count }, () => node.connect(database)));
 
-test('what runs once for its key takes effect once, and everybody has its result', async () => {
+test('once() takes effect once per key and returns the same result to every caller', async () => {
   const clients = await instances('once.db', 4);
   const [db] = clients as [Client];
   await db.exec('CREATE TABLE orders (id INTEGER PRIMARY KEY, item)');
@@ -57,7 +57,7 @@ test('what runs once for its key takes effect once, and everybody has its result
   );
 });
 
-test('keys of once are forgotten after their time', async () => {
+test('idempotency keys expire after their retention period', async () => {
   const [db] = (await instances('forget.db', 1)) as [Client];
   assert.equal(await db.once('old', async () => 1, { keepMs: -1000 }), 1);
   assert.equal(await db.once('new', async () => 2), 2);
@@ -69,7 +69,7 @@ test('keys of once are forgotten after their time', async () => {
   assert.equal(await db.once('quiet', async () => 6), 5);
 });
 
-test('one instance at a time has a lock, and a dead one loses it', async () => {
+test('only one instance holds a lock at a time, and a dead instance loses it', async () => {
   const clients = await instances('lock.db', 3);
   let inside = 0;
   let count = 0;
@@ -96,7 +96,7 @@ test('one instance at a time has a lock, and a dead one loses it', async () => {
   }
 });
 
-test('a write that takes longer than the lease costs its owner no lock', async () => {
+test('a write that outlasts the lease does not make its owner lose the lock', async () => {
   const [db, other] = (await instances('long.db', 2)) as [Client, Client];
   await db.exec('CREATE TABLE t (a)');
   // During a long write the owner survives a stall of 0.4 leases, and a busy machine can stall it for a second.
@@ -123,7 +123,7 @@ test('a write that takes longer than the lease costs its owner no lock', async (
   assert.deepEqual(order, ['first', 'second', 'the other']);
 });
 
-test('an owner learns that its lock is lost, and that its own signal was aborted', async () => {
+test('a lock owner is notified when it loses the lock or its own signal is aborted', async () => {
   const [db, other] = (await instances('lost.db', 2)) as [Client, Client];
   const lost = db.lock(
     'job',
@@ -141,7 +141,7 @@ test('an owner learns that its lock is lost, and that its own signal was aborted
   await assert.rejects(waiting, { code: 'ABORTED' });
 });
 
-test('a client that is closed frees its locks at once', async () => {
+test('closing a client releases its locks immediately', async () => {
   const [db, other] = (await instances('closed.db', 2)) as [Client, Client];
   let reason: unknown;
   let hasBegun = false;

@@ -53,7 +53,7 @@ test('the first statement takes the lock, and sees all earlier writes', async t 
   assert.deepEqual(await numbers(db), []);
 });
 
-test('a transaction without statements does not need the lock', async t => {
+test('an empty transaction does not take the write lock', async t => {
   const { db, other } = await setUp(t, NO_WAIT);
   await other.transaction(async () => {
     assert.equal(await db.transaction(async () => 7, LAZY), 7);
@@ -80,7 +80,7 @@ test('no statement runs after the first one has failed to get the lock', async t
   assert.deepEqual(await numbers(db), []);
 });
 
-test('a first statement that rolls the transaction back ends it', async t => {
+test('a rollback caused by the first statement ends the transaction', async t => {
   const { db } = await setUp(t);
   const work = async (tx: Transaction): Promise<void> => {
     await assert.rejects(tx.exec('INSERT OR ROLLBACK INTO t VALUES (2), (2)'), /UNIQUE/);
@@ -112,7 +112,7 @@ test('concurrent increments are not lost, with and without waiting on the server
   assert.deepEqual(await numbers(db), [40]);
 });
 
-test('a leader change before the first statement is invisible', async t => {
+test('a leader change before the first statement is transparent to the caller', async t => {
   const { cluster, db } = await setUp(t, {}, 3);
   const kinds = Object.entries(FIRST_STATEMENTS);
   let runs = 0;
@@ -143,7 +143,7 @@ test('an older server gets a separate BEGIN, which is retried with the statement
   assert.deepEqual(server.statements(), ['BEGIN IMMEDIATE', INSERT, 'BEGIN IMMEDIATE', INSERT, 'COMMIT']);
 });
 
-test('the ORM drivers pass the mode on', async t => {
+test('the ORM drivers pass the lazy transaction mode to the client', async t => {
   const { db, other } = await setUp(t);
   const isLazy = async (first: () => PromiseLike<unknown>): Promise<void> => {
     await other.exec('DELETE FROM t');

@@ -10,7 +10,7 @@ import { rejects } from '../support/client/suite.ts';
 import { FakeServer } from '../support/client/fake-server.ts';
 import { until } from '../support/wait.ts';
 
-test('servers that name a new one each time are followed to the tenth', async () => {
+test('leader discovery follows at most ten redirects', async () => {
   const { clock } = nodeHost();
   const asked = new Set<string>();
   const search = searchLeader(clock, ['0'], address => {
@@ -24,7 +24,7 @@ test('servers that name a new one each time are followed to the tenth', async ()
   );
 });
 
-test('at most a hundred of the members that a server names are asked', async t => {
+test('leader discovery queries at most 100 of the members that a server lists', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());
   server.members = Array.from({ length: 1000 }, (_, i) => `127.0.0.1:${i + 1}`);

@@ -40,7 +40,7 @@ async function runsHere(db: Client, sql: string, parameters: readonly Parameter[
   return ranHere;
 }
 
-test('a read in this thread returns what the leader returns', async () => {
+test('an in-process read returns the same result as the leader', async () => {
   const { near, far } = await connect('same.db');
   await near.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, yes BOOLEAN, day DATETIME, text TEXT, bytes BLOB, number REAL);
     INSERT INTO t VALUES (1, 1, '2026-05-05 12:00:00', 'é', x'00ff', 1.5), (2, NULL, NULL, NULL, NULL, NULL),
@@ -74,7 +74,7 @@ test('a read in this thread returns what the leader returns', async () => {
   assert.ok(!(await runsHere(far, 'SELECT * FROM t WHERE id = ?', [1])));
 });
 
-test('a client sees what it has written, and a program that only reads leaves time for others', async () => {
+test("in-process reads see the client's own writes and do not starve the event loop", async () => {
   const { near } = await connect('written.db');
   await near.exec('CREATE TABLE t (a)');
   for (let i = 1; i <= 100; i++) {
@@ -92,7 +92,7 @@ test('a client sees what it has written, and a program that only reads leaves ti
   assert.deepEqual(await near.query(long), [{ n: 1_000_000 }]);
 });
 
-test('a name that is refused leaves no database behind', async t => {
+test('a rejected database name creates no database', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const local = await Node.start({ address, directory: temporaryDirectory(t), thread: false });
   t.after(() => local.close());
@@ -102,7 +102,7 @@ test('a name that is refused leaves no database behind', async t => {
   assert.equal(local.metrics().databases, databases);
 });
 
-test('the sum of all accounts is the same in each read while others move money', async () => {
+test('every read sees the same account total during concurrent transfers', async () => {
   const { near, far } = await connect('bank.db');
   await far.exec('CREATE TABLE account (id INTEGER PRIMARY KEY, cents INTEGER, pad TEXT)');
   await far.exec('CREATE INDEX by_cents ON account (cents)');

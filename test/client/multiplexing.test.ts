@@ -89,7 +89,7 @@ test('large requests and responses arrive intact next to small ones', async t =>
   for (const connection of reserved) await connection.release();
 });
 
-test('closing a channel releases its lock, its place in the queue and its stream', async t => {
+test('closing a channel releases its lock, its lock queue position and its stream', async t => {
   const { node, channel } = await start(t);
   const other = await channel();
   const [owner, waiter, reader] = Array.from({ length: 3 }, () => other.socket.openChannel()!);
@@ -113,7 +113,7 @@ test('closing a channel releases its lock, its place in the queue and its stream
   await node.connectionCount(1);
 });
 
-test('channels count against maxConnections, and so does a socket without any', async t => {
+test('each channel counts toward maxConnections, as does a socket without channels', async t => {
   const { node, channel } = await start(t, { maxConnections: 2 });
   const first = await channel();
   const [second, third] = [first.socket.openChannel()!, first.socket.openChannel()!];
@@ -139,7 +139,7 @@ test('calls that share a leader search wait for a connection if the node rejects
   await Promise.all(Array.from({ length: 4 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));
 });
 
-test('a flood of channels is closed at once, and the accepted one continues', async t => {
+test('excess channels are closed immediately, and the accepted channel keeps working', async t => {
   const { node, channel } = await start(t, { maxConnections: 1 });
   const first = await channel();
   const flood = Array.from({ length: 1000 }, () => first.socket.openChannel()!);

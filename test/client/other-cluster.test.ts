@@ -15,7 +15,7 @@ const OTHER = 'b'.repeat(32);
 /** Until a client has noticed that its connections are closed. */
 const NOTICED_MS = 10;
 
-test('a node of another cluster at the address of the old one is refused', async t => {
+test('the client rejects a node of another cluster at a known address', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const found = (): Promise<Node> => Node.start({ id: 1n, address, directory: temporaryDirectory(t) });
   const first = await found();
@@ -33,7 +33,7 @@ test('a node of another cluster at the address of the old one is refused', async
   await other.close();
 });
 
-test('a member whose address was given to another cluster leads no client there', async () => {
+test('the client does not follow a member address that now belongs to another cluster', async () => {
   const servers = await SimulatedServers.start(3);
   const [a, b, c] = servers.list as [FakeServer, FakeServer, FakeServer];
   for (const server of servers.list) server.clusterId = MINE;
@@ -51,7 +51,7 @@ test('a member whose address was given to another cluster leads no client there'
   await servers.run(db.close());
 });
 
-test('a cluster that gets an identity while the client runs, and members that state none, are no other cluster', async () => {
+test('the client accepts a cluster that gains an identity later, and members that report none', async () => {
   const servers = await SimulatedServers.start(2);
   const [a, b] = servers.list as [FakeServer, FakeServer];
   const db = await servers.run(servers.connect({ checkIntervalMs: 20 }));

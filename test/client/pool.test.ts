@@ -19,7 +19,7 @@ function count(server: FakeServer, kind: string): number {
   return server.requests.filter(request => request.kind === kind).length;
 }
 
-test('the pool: at most so many, at least so many, and a call that waits too long gets an error', async () => {
+test('the pool enforces its minimum and maximum size and its acquire timeout', async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const options = {
@@ -72,7 +72,7 @@ test('a connection that returns to the pool in a transaction is rolled back befo
   await servers.run(db.close(), PROMPT_MS);
 });
 
-test('close() waits for calls under way, but only for its time', async () => {
+test('close() waits for pending calls, but only until its timeout', async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(servers.connect({ maxConnections: 1 }));
@@ -89,7 +89,7 @@ test('close() waits for calls under way, but only for its time', async () => {
   await servers.run(hanging, PROMPT_MS);
 });
 
-test('a new leader: every connection to the old one is closed, and none counts as busy', async () => {
+test('a leader change closes all connections to the old leader and leaves none marked busy', async () => {
   const servers = await SimulatedServers.start(2);
   const [a, b] = servers.list as [FakeServer, FakeServer];
   const db = await servers.run(servers.connect());
@@ -103,7 +103,7 @@ test('a new leader: every connection to the old one is closed, and none counts a
   await servers.run(db.close(), PROMPT_MS);
 });
 
-test('a server that accepts and never answers: connect() and close() keep their time', async () => {
+test('connect() and close() time out on a server that accepts connections but never responds', async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const options = { connectTimeoutMs: 60_000, acquireTimeoutMs: 100 };
@@ -122,7 +122,7 @@ test('a server that accepts and never answers: connect() and close() keep their 
   await servers.run(db.close(), PROMPT_MS);
 });
 
-test('a read that its server does not survive is repeated once', async () => {
+test('a read is retried once if its server dies', async () => {
   const servers = await SimulatedServers.start(5);
   const db = await servers.run(servers.connect());
   const { list } = servers;
@@ -138,7 +138,7 @@ test('a read that its server does not survive is repeated once', async () => {
   await servers.run(db.close());
 });
 
-test('a statement that was ended by a limit is not repeated', async () => {
+test('a statement aborted by a server limit is not retried', async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(servers.connect());
@@ -151,7 +151,7 @@ test('a statement that was ended by a limit is not repeated', async () => {
   await servers.run(db.close());
 });
 
-test('a call that waits for the server to answer an earlier question keeps its connection', async () => {
+test('a call queued behind an unanswered health check times out instead of losing its connection', async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(
@@ -165,7 +165,7 @@ test('a call that waits for the server to answer an earlier question keeps its c
   await servers.run(db.close());
 });
 
-test('calls about the cluster end with their signal and their time, also while no server leads', async () => {
+test('cluster calls honor their abort signal and timeout, even without a leader', async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(servers.connect({ acquireTimeoutMs: 60_000 }));
@@ -182,7 +182,7 @@ test('calls about the cluster end with their signal and their time, also while n
   await servers.run(db.close(), PROMPT_MS);
 });
 
-test('all attempts of a call together wait for a leader only as long as acquireTimeoutMs says', async () => {
+test('acquireTimeoutMs limits the total wait for a leader across all attempts of a call', async () => {
   const servers = await SimulatedServers.start(2);
   const db = await servers.run(servers.connect({ acquireTimeoutMs: 1000 }));
   const [a] = servers.list as [FakeServer];
@@ -209,7 +209,7 @@ test('all attempts of a call together wait for a leader only as long as acquireT
   await servers.run(db.close());
 });
 
-test('the time of a transaction counts for its COMMIT too', async () => {
+test("a transaction's timeout also covers its COMMIT", async () => {
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(servers.connect({ cancelGraceMs: 20 }));

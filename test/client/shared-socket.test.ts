@@ -22,7 +22,7 @@ async function start() {
   return { servers, db, read, timed, first: servers.list[0]!, second: servers.list[1]! };
 }
 
-test('connections that open together share one socket, also after a failover', async () => {
+test('connections opened together share one socket, even after a failover', async () => {
   const { servers, read, first, second } = await start();
   await servers.run(read());
   assert.deepEqual([first.sockets.length, first.connections], [1, CALLERS]);
@@ -32,7 +32,7 @@ test('connections that open together share one socket, also after a failover', a
   assert.deepEqual([second.sockets.length, second.connections], [1, CALLERS]);
 });
 
-test('a server without the feature gets one socket per connection', async () => {
+test('a server without multiplexing gets one socket per connection', async () => {
   const { servers, read, first, second } = await start();
   first.features = 0;
   await servers.run(read());
@@ -51,7 +51,7 @@ test('connections to a node in the same thread are not multiplexed', async () =>
   assert.deepEqual([first.sockets.length, first.connections], [0, 1]);
 });
 
-test('new connections avoid a silent socket', async () => {
+test('new connections avoid an unresponsive socket', async () => {
   const { servers, db, timed, first } = await start();
   await servers.run(db.reserve());
   first.sockets[0]!.pause();

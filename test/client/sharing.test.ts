@@ -28,7 +28,7 @@ async function start(count: number, features: number = feature.readsAhead, maxCo
   return { servers, db, read, all, first: servers.list[0]! };
 }
 
-test('reads that were quick before share one connection, if the server reads ahead', async () => {
+test('previously fast reads are pipelined on one connection if the server supports read-ahead', async () => {
   for (const [features, busy] of [
     [feature.readsAhead, 1],
     [0, CALLERS],
@@ -43,7 +43,7 @@ test('reads that were quick before share one connection, if the server reads ahe
   }
 });
 
-test('with one connection, others have their turn between reads that share it', async () => {
+test('with a single connection, other calls are not starved by pipelined reads', async () => {
   const { servers, db, read } = await start(1, feature.readsAhead, 1);
   let isOver = false;
   const reading = Array.from({ length: CALLERS }, async (_, i) => {
@@ -55,7 +55,7 @@ test('with one connection, others have their turn between reads that share it', 
   await servers.run(db.close());
 });
 
-test('reads do not wait for a slow one on their connection', async () => {
+test('reads do not queue behind a slow read on a shared connection', async () => {
   const { servers, db, read, first } = await start(1);
   const usual = first.react;
   let stuck: Connection | undefined;
@@ -72,7 +72,7 @@ test('reads do not wait for a slow one on their connection', async () => {
   await servers.run(db.close());
 });
 
-test('when the leader changes, reads behind the one that learns of it go to the next leader too', async () => {
+test('after a leader change, all reads pipelined on the old connection go to the new leader', async () => {
   const { servers, db, all } = await start(2);
   const [first, second] = servers.list as [FakeServer, FakeServer];
   const usual = first.react;

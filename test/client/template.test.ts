@@ -39,7 +39,7 @@ const { template } = fc.letrec<{ template: Fragment }>(tie => ({
 /** All values, from left to right. */
 const marks = (text: string): number => scanSql(text).statements[0]?.parameterCount ?? 0;
 
-test('each value has one place in the text and one parameter, in order', () => {
+test('each template value becomes one placeholder and one parameter, in order', () => {
   fc.assert(
     fc.property(
       template.filter(({ parameters }) => parameters.length > 0),
@@ -56,7 +56,7 @@ test('each value has one place in the text and one parameter, in order', () => {
   );
 });
 
-test('a value never changes the text', () => {
+test('a template value never changes the SQL string', () => {
   fc.assert(
     fc.property(value, value, (a, b) => {
       assert.equal(sql`SELECT ${a}, ${b}`.sql, 'SELECT ?, ?');
@@ -66,7 +66,7 @@ test('a value never changes the text', () => {
   );
 });
 
-test('names stay names', () => {
+test('sql.identifier quotes any name as a single identifier', () => {
   fc.assert(
     fc.property(
       fc
@@ -87,7 +87,7 @@ test('names stay names', () => {
   assert.throws(() => sql.identifier(''), { code: 'USAGE' });
 });
 
-test('the same template has the same plan, unless a fragment is in it', () => {
+test('a template reuses its plan unless it contains a fragment', () => {
   const plans = new Plans();
   const bind = (strings: TemplateStringsArray, ...values: TemplateValue[]) => plans.ofTemplate(strings, values);
   const of = (one: TemplateValue) => bind`SELECT ${one}`;

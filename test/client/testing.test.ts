@@ -29,7 +29,7 @@ function unlinkedFiles(): number {
 }
 
 // This comes first, because the node of the test databases keeps its files open.
-test('a cluster keeps its rows when leaders are killed and restarted, and frees its descriptors', async t => {
+test('a test cluster keeps its rows across leader kills and restarts, and frees its file descriptors', async t => {
   const cluster = await createTestCluster(t);
   const db = await cluster.connect('app', { acquireTimeoutMs: 60_000 });
   assert.deepEqual(
@@ -52,10 +52,10 @@ test('a cluster keeps its rows when leaders are killed and restarted, and frees 
   assert.equal(unlinkedFiles(), 0);
 });
 
-test('each database is separate, and is deleted with its port when its test ends', async t => {
+test('each test database is isolated, and is deleted and frees its port when its test ends', async t => {
   const observer = await createTestDatabase(t);
   let db!: TestDatabase;
-  await t.test('inner', async inner => {
+  await t.test('a subtest gets a separate database', async inner => {
     db = await createTestDatabase(inner, { integers: 'bigint' });
     await db.exec('CREATE TABLE t AS SELECT 1 AS a');
     assert.deepEqual(await db.sql`SELECT a FROM t`, [{ a: 1n }]);
@@ -71,7 +71,7 @@ test('each database is separate, and is deleted with its port when its test ends
   await assert.rejects(connect({ servers: db.servers, database: db.database, acquireTimeoutMs: 50 }));
 });
 
-test('a fork starts with the rows of its template, and does not change it', async t => {
+test('a fork starts with the rows of its template and does not modify the template', async t => {
   const template = await createTestDatabase(t);
   assert.deepEqual(await (await createTestDatabase(t, { template })).sql`SELECT * FROM sqlite_schema`, []);
   await template.exec('CREATE TABLE t AS SELECT 1 AS a');
@@ -93,7 +93,7 @@ test('migrations run once, and again after their files change', async t => {
   assert.deepEqual(await valueAfter(), [7]);
 });
 
-test('rejects wrong arguments', async t => {
+test('the test helpers reject invalid arguments', async t => {
   const closed = await createTestDatabase();
   await closeTestDatabases();
   const wrong: [unknown[], RegExp][] = [

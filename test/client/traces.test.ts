@@ -53,7 +53,7 @@ async function startNode(t: TestContext): Promise<{ readonly db: Client; readonl
   return { db, port };
 }
 
-test('each call has a trace, with the names of OpenTelemetry', async t => {
+test('each call produces a trace with OpenTelemetry attribute names', async t => {
   const { db, port } = await startNode(t);
   const seen = record(t);
   const server = { 'server.address': '127.0.0.1', 'server.port': port };
@@ -85,7 +85,7 @@ test('each call has a trace, with the names of OpenTelemetry', async t => {
   );
 });
 
-test('traces know what they are in', async t => {
+test('traces record their parent transaction or call', async t => {
   const { db } = await startNode(t);
   const seen = record(t);
   await db.transaction(async tx => {
@@ -106,7 +106,7 @@ test('traces know what they are in', async t => {
   assert.ok(seen.every(({ attributes }) => attributes?.['server.port'] !== undefined));
 });
 
-test('a call that is repeated on another server has one trace, which names that server', async t => {
+test('a call retried on another server has one trace, which names that server', async t => {
   const [first, second] = [await FakeServer.start(), await FakeServer.start()];
   t.after(() => Promise.all([first.stop(), second.stop()]));
   const db = await connect({ servers: [first.address, second.address], database: 'x' });

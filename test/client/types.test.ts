@@ -236,6 +236,6 @@ const compiled = {
   },
 };
 
-test('the public types are as this file says', () => {
+test('the public types match their expected definitions', () => {
   void compiled;
 });

@@ -49,7 +49,7 @@ function timesTaken({ file, witness, threadOf }: ExecutionPath, threads: readonl
 }
 
 for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
-  test(`route ${route} has the answers of SQLite (SEED=${firstSeed})`, async t => {
+  test(`execution path ${route} returns the same results as SQLite (SEED=${firstSeed})`, async t => {
     let missing = checksPaths ? Object.entries(PATHS).filter(([, one]) => one.route === route) : [];
     // A few seeds can miss a rare path. Further ones follow until the route has taken all of its paths.
     for (let round = 0; round === 0 || (missing.length > 0 && round < MAX_ROUNDS); round++) {
@@ -70,7 +70,7 @@ for (const route of ROUTE === undefined ? Object.keys(ROUTES) : [ROUTE]) {
   });
 }
 
-test('every file that executes statements belongs to a listed path', () => {
+test('every source file that executes statements is covered by a listed execution path', () => {
   const source = path.join(ROOT, 'src');
   const listed = new Set([...Object.values(PATHS).map(({ file }) => file), ...SHARED]);
   const unlisted = readdirSync(source, { recursive: true, encoding: 'utf8' })

@@ -12,7 +12,7 @@ const documents = readdirSync(path.join(ROOT, 'docs'), { recursive: true, encodi
   .map(name => path.join('docs', name));
 const CODE = /^```(?:sh|console)\n([^]*?)^```$|^```[^]*?^```$|`((?:npx )?dqlite-node [^`\n]+)`/gm;
 
-test('commands in all documents have the options that they are given', async t => {
+test('every command in the documentation uses only existing options', async t => {
   /** Options by command, each with where it was found. */
   const used = new Map<string, Map<string, string>>();
   for (const document of ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', ...documents]) {

@@ -14,7 +14,7 @@ const COMMAND = /\bserve((?:(?:\s|\\\n|- |#.*\n)+--\S+)+)/g;
 
 const FILES = { 'dqlite-node.service': 1, 'compose.yaml': 3, 'kubernetes.yaml': 1 };
 
-test('the commands in deploy/', async t => {
+test('the serve commands in deploy/ use valid options and include the required ones', async t => {
   const help = await run(t, process.execPath, [MAIN, 'serve', '--help']);
   for (const [file, count] of Object.entries(FILES)) {
     const text = readFileSync(path.join(ROOT, 'deploy', file), 'utf8');
@@ -30,7 +30,7 @@ test('the commands in deploy/', async t => {
   }
 });
 
-test('a node has an hour to load its databases before it counts as hung', () => {
+test('the deployment files give a node an hour to load its databases before treating it as hung', () => {
   const text = readFileSync(path.join(ROOT, 'deploy/kubernetes.yaml'), 'utf8');
   const [, probe = ''] = /^ +startupProbe:\n((?: {12}.*\n)+)/m.exec(text) ?? [];
   const number = (name: string): number => Number(new RegExp(`${name}: (\\d+)`).exec(probe)?.[1]);
@@ -38,7 +38,7 @@ test('a node has an hour to load its databases before it counts as hung', () => 
   assert.match(readFileSync(path.join(ROOT, 'deploy/compose.yaml'), 'utf8'), /^ +start_period: 1h$/m);
 });
 
-test('all files name the same minimum of memory, which has room for the page cache', () => {
+test('all deployment files specify the same minimum memory, with room for the page cache', () => {
   const read = (file: string): string => readFileSync(path.join(ROOT, file), 'utf8');
   const minimumIn = (file: string): number => {
     const [, amount, unit] = /(?:node|--memory` to|MemoryMax to) at least (\d+) ?([MG])/.exec(read(file))!;
@@ -52,7 +52,7 @@ test('all files name the same minimum of memory, which has room for the page cac
   assert.deepEqual([Math.round(cacheBytes / MIB), Math.round(maxMemoryBytes / MIB)], [16, 410]);
 });
 
-test('the Compose files for applications have only options that `run` has', async t => {
+test('the application Compose files use only options that `run` supports', async t => {
   const { stdout: help } = await run(t, process.execPath, [MAIN, 'run', '--help']);
   for (const file of ['deploy/compose-run.yaml', 'deploy/compose-two-machines.yaml']) {
     const options = [...readFileSync(path.join(ROOT, file), 'utf8').matchAll(/^ +- (--[a-z-]+)=/gm)];

@@ -154,7 +154,7 @@ function checkRequests(stream: Uint8Array, where: string): void {
   }
 }
 
-test('the messages in docs/internals/wire-protocol.md', () => {
+test('the example messages in docs/internals/wire-protocol.md decode and re-encode correctly', () => {
   const all = examples('internals/wire-protocol.md');
   assert.ok(all.length >= 25, `${all.length} examples`);
   for (const example of all) {
@@ -184,7 +184,7 @@ function withoutPadding(bytes: Uint8Array, size: number): string {
   return Buffer.from(bytes).fill(0, size).toString('hex');
 }
 
-test('the files in docs/internals/raft-and-disk-format.md', () => {
+test('the example files in docs/internals/raft-and-disk-format.md match the implementation', () => {
   const all = examples('internals/raft-and-disk-format.md');
   assert.deepEqual(
     all.map(({ kind }) => kind),
@@ -228,7 +228,7 @@ function headingsOf(document: string, pattern: RegExp): Set<string> {
   return new Set([...text.matchAll(pattern)].map(([, heading]) => heading!));
 }
 
-test('comments cite the design rules, each rule somewhere', () => {
+test('every design rule is cited by at least one comment', () => {
   const parts = readdirSync(path.join(ROOT, 'docs/internals/design-rules'));
   const headings = new Set(parts.flatMap(part => [...headingsOf(`internals/design-rules/${part}`, /^## (.+)$/gm)]));
   const cited = new Set<string>();
@@ -246,7 +246,7 @@ test('comments cite the design rules, each rule somewhere', () => {
   );
 });
 
-test('sections of the specifications that comments cite exist', () => {
+test('every specification section cited in a comment exists', () => {
   const sections = {
     wire: headingsOf('internals/wire-protocol.md', /^#+ ([\d.]*\d)/gm),
     'raft and disk': headingsOf('internals/raft-and-disk-format.md', /^#+ ([\d.]*\d)/gm),

@@ -45,7 +45,7 @@ function program(t: TestContext, name: string, replacements: Readonly<Record<str
   return file;
 }
 
-test('two members behind HTTPS servers of their own', async t => {
+test('the example with two members behind their own HTTPS servers works', async t => {
   const folders = [temporaryDirectory(t), temporaryDirectory(t)];
   const addresses = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const file = program(t, 'member.mjs');
@@ -61,7 +61,7 @@ test('two members behind HTTPS servers of their own', async t => {
 
 const isVoter = ({ role }: Server): boolean => role === 'voter';
 
-test('a service with three embedded nodes founds its cluster, and restarts one after the other', async t => {
+test('the example service with three embedded nodes bootstraps and survives a rolling restart', async t => {
   const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
   const ports = [await freePort(), await freePort(), await freePort()];
   const replaced = { "'10.0.0.1:9001', '10.0.0.2:9001', '10.0.0.3:9001'": addresses.map(to => `'${to}'`).join(', ') };
@@ -130,7 +130,7 @@ async function serveAsLxd(t: Scope, cluster: KeyPair, member: KeyPair, database:
   return `127.0.0.1:${(server.address() as net.AddressInfo).port}`;
 }
 
-test('the database of a running LXD is read', async t => {
+test('the LXD example reads the database of a running LXD', async t => {
   const cluster = selfSigned(new Uint8Array(32).fill(1), 'lxd-cluster');
   const member = selfSigned(new Uint8Array(32).fill(2), 'lxd-member');
   const state = temporaryDirectory(t);

@@ -59,7 +59,7 @@ function optionsOf(words: readonly string[]): string[] {
   return words.filter(word => /^--?[a-z]/.test(word));
 }
 
-test('commands and options exist', async t => {
+test('all documented commands and options exist', async t => {
   const { scripts } = JSON.parse(readFileSync(path.join(ROOT, 'package.json'), 'utf8')) as { scripts: object };
   const helps = new Map<string, Promise<string>>();
   const helpOf = (name: string): Promise<string> => {
@@ -103,7 +103,7 @@ test('commands and options exist', async t => {
   assert.ok(checked > 10, `${checked} commands were found`);
 });
 
-test('commands with parts of file names find tests', () => {
+test('every documented test filter matches a test file', () => {
   const files = ['src', 'test']
     .flatMap(folder =>
       readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map(file => path.join(folder, file)),
@@ -128,7 +128,7 @@ test('commands with parts of file names find tests', () => {
   assert.ok(count > 10, `${count} parts were found`);
 });
 
-test('limits are as they say', () => {
+test('the documented limits match the defaults in the code', () => {
   const { sqlite, ...engine } = defaultEngineOptions;
   const limits = { ...engine, ...Object.fromEntries(Object.entries(sqlite).map(([k, v]) => [`sqlite.${k}`, v])) };
   const told = [...read('docs/reference/limits.md').matchAll(/^\| `([a-zA-Z.]+)` \| (\d+)( MiB)? \|/gm)];
@@ -139,7 +139,7 @@ test('limits are as they say', () => {
   }
 });
 
-test('links between documents lead somewhere', () => {
+test('all links between documents resolve', () => {
   const documents = readdirSync(path.join(ROOT, 'docs'), { recursive: true, encoding: 'utf8' }).filter(name =>
     name.endsWith('.md'),
   );
@@ -173,7 +173,7 @@ function anchorOf(heading: string): string {
     .replaceAll(' ', '-');
 }
 
-test('commands and programs do what it says', t =>
+test("the README's commands and programs work as described", t =>
   play(t, {
     name: 'readme',
     files: MIGRATIONS,

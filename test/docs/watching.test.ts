@@ -22,7 +22,7 @@ const sources = readdirSync(path.join(ROOT, 'src'), { recursive: true, encoding:
   .map(file => readFileSync(path.join(ROOT, 'src', file), 'utf8'))
   .join('\n');
 
-test('messages are those of the code', () => {
+test('the documented log messages exist in the code', () => {
   const messages = [...quotedIn('message | level'), ...quotedIn('message | cause and solution')];
   assert.ok(messages.length > 15, `${messages.length} messages were found`);
   for (const message of messages) assert.ok(sources.includes(message), message);
@@ -31,7 +31,7 @@ test('messages are those of the code', () => {
 const exposition = readFileSync(path.join(ROOT, 'src/node/report/exposition.ts'), 'utf8');
 const exposed = [...exposition.matchAll(/'((?:dqlite|process)_\w+)'/g)].map(([, name]) => name!);
 
-test('metrics are those of the code', () => {
+test('the documented metrics match the code', () => {
   assert.ok(exposed.length > 20, `${exposed.length} metrics were found`);
   assert.deepEqual(quotedIn('metric').toSorted(), exposed.toSorted());
 
@@ -42,7 +42,7 @@ test('metrics are those of the code', () => {
   assert.deepEqual(quotedIn('metric', 1).toSorted(), names.toSorted());
 });
 
-test('alerts and dashboard use metrics that exist, and the document names all alerts', () => {
+test('alerts and the dashboard use only existing metrics, and every alert is documented', () => {
   const read = (name: string): string => readFileSync(path.join(ROOT, 'deploy', name), 'utf8');
   const alerts = read('alerts.yaml');
   for (const [file, text] of Object.entries({ alerts, dashboard: read('grafana.json') })) {

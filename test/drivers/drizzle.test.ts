@@ -72,7 +72,7 @@ const failure = async (query: PromiseLike<unknown>): Promise<DqliteError> => {
   return error.cause;
 };
 
-test('columns of all kinds, relations, counts, errors', async () => {
+test('Drizzle supports all column types, relations, row counts and errors', async () => {
   const notes = {
     title: 'Notes',
     price: 2,
@@ -100,7 +100,7 @@ test('columns of all kinds, relations, counts, errors', async () => {
   assert.equal((await failure(db.insert(author).values({ name: 'Ada' }))).sqliteName, 'SQLITE_CONSTRAINT_UNIQUE');
 });
 
-test('a batch is one transaction', async () => {
+test('a Drizzle batch runs as one transaction', async () => {
   const [inserted, totals, first, raw] = await db.batch([
     db.insert(author).values([{ name: 'Grace' }, { name: 'Jean' }]),
     db.select({ authors: count() }).from(author),
@@ -112,7 +112,7 @@ test('a batch is one transaction', async () => {
   assert.equal(await db.$count(book), 1);
 });
 
-test('transactions, with savepoints', async () => {
+test('Drizzle supports transactions with savepoints', async () => {
   await db.transaction(async tx => {
     await tx.insert(author).values({ name: 'kept' });
     const inner = tx.transaction(async inner => {
@@ -134,7 +134,7 @@ test('transactions, with savepoints', async () => {
   assert.equal(await db.$count(book), 1);
 });
 
-test('a transaction whose connection is lost says that it had no effect, and runs again if it may', async () => {
+test('a transaction that loses its connection reports that it had no effect, and is retried if allowed', async () => {
   let runs = 0;
   const loseOne = (retries: number): Promise<void> =>
     db.transaction(
@@ -153,7 +153,7 @@ test('a transaction whose connection is lost says that it had no effect, and run
   assert.ok((await names()).includes('lost 3'));
 });
 
-test('once retries a transaction in which a query of Drizzle lost its connection', async () => {
+test('once() retries a transaction in which a Drizzle query lost its connection', async () => {
   let runs = 0;
   await db.$client.once('lost', async tx => {
     if (++runs === 1) await restart();

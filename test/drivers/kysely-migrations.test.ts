@@ -35,7 +35,7 @@ const toCents = {
   up: async (db: Kysely<unknown>) => void (await sql`UPDATE item SET cents = cents * 100`.execute(db)),
 };
 
-test('instances that start together apply a migration once, also with one connection each', async () => {
+test('instances that start together apply a migration once, even with one connection each', async () => {
   const db = await open('together.db');
   await sql`CREATE TABLE item (cents INTEGER)`.execute(db);
   await sql`INSERT INTO item VALUES (350)`.execute(db);
@@ -63,7 +63,7 @@ test('an instance that has lost the lock runs no more statements', async () => {
   assert.equal(isOver, false);
 });
 
-test('a statement that waits, and a transaction that is open, do not take effect after the lock is lost', async () => {
+test('a waiting statement and an open transaction do not take effect after the lock is lost', async () => {
   await using other = await node.connect('waiting.db');
   await other.exec('CREATE TABLE item (cents INTEGER); INSERT INTO item VALUES (350)');
   // Closing the client aborts the signal of its lock at once.
@@ -82,7 +82,7 @@ test('a statement that waits, and a transaction that is open, do not take effect
   }
 });
 
-test('a query beside a transaction returns, and others run at the same time', async () => {
+test('a query outside an open transaction does not block or see its writes', async () => {
   const db = await open('beside.db');
   await sql`CREATE TABLE t (a)`.execute(db);
   await db.transaction().execute(async tx => {

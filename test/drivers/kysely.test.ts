@@ -46,7 +46,7 @@ const names = async (from: Kysely<Schema> = db): Promise<string[]> =>
       .execute()
   ).map(({ name }) => name);
 
-test('queries, counts, errors, introspection', async () => {
+test('Kysely supports queries, row counts, errors and introspection', async () => {
   const inserted = await db
     .insertInto('pet')
     .values([
@@ -69,7 +69,7 @@ test('queries, counts, errors, introspection', async () => {
   assert.deepEqual([table?.name, table?.columns.map(({ name }) => name)], ['pet', ['id', 'name', 'age']]);
 });
 
-test('a transaction is committed or rolled back as a whole, and others do not see it before', async () => {
+test('a Kysely transaction is atomic, and its writes are invisible until it commits', async () => {
   await db.transaction().execute(async tx => {
     await tx.insertInto('pet').values({ name: 'Ada' }).execute();
     assert.deepEqual(await names(tx), ['Rex', 'Ada']);
@@ -84,7 +84,7 @@ test('a transaction is committed or rolled back as a whole, and others do not se
   assert.equal(client.pool.busy, 0, 'connections are back');
 });
 
-test('a transaction that only reads sees one state, and lets others write', async () => {
+test('a read-only transaction sees one snapshot and does not block writers', async () => {
   await db
     .transaction()
     .setAccessMode('read only')
@@ -102,7 +102,7 @@ test('a transaction that only reads sees one state, and lets others write', asyn
   await db.deleteFrom('pet').where('name', '=', 'Zoe').execute();
 });
 
-test('savepoints: one is rolled back to twice, and the others are released', async () => {
+test('a savepoint can be rolled back to twice, and other savepoints can be released', async () => {
   const outer = await db.startTransaction().execute();
   const add = (name: string): Promise<unknown> => outer.insertInto('pet').values({ name }).execute();
   const first = await outer.savepoint('first').execute();
@@ -120,7 +120,7 @@ test('savepoints: one is rolled back to twice, and the others are released', asy
   assert.equal(client.pool.busy, 0, 'connections are back');
 });
 
-test('streams have their chunks, and leaving one frees its connection', async () => {
+test('a stream yields rows in chunks, and abandoning it releases its connection', async () => {
   const seen: string[] = [];
   for await (const { name } of db.selectFrom('pet').select('name').orderBy('id').stream(2)) seen.push(name);
   assert.deepEqual(seen, ['Rex', 'Ada', 'Eve']);
@@ -131,7 +131,7 @@ test('streams have their chunks, and leaving one frees its connection', async ()
   assert.equal(client.pool.busy, 0);
 });
 
-test('one connection keeps its temporary tables and a transaction begun by hand, and no other call sees them', async () => {
+test('a dedicated connection keeps its temporary tables and manual transaction hidden from other calls', async () => {
   await db.connection().execute(async one => {
     await sql`CREATE TEMP TABLE mine (x)`.execute(one);
     await sql`BEGIN`.execute(one);
@@ -143,14 +143,14 @@ test('one connection keeps its temporary tables and a transaction begun by hand,
   assert.deepEqual(await names(), ['Rex', 'Ada', 'Eve'], 'a transaction that was not committed is rolled back');
 });
 
-test('rejects a transaction begun by hand outside a connection', async () => {
+test('rejects a manual BEGIN outside a dedicated connection', async () => {
   for (const text of ['BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT s']) {
     await assert.rejects(sql.raw(text).execute(db), { code: 'USAGE', message: /its connection was released/ });
   }
   assert.equal(client.pool.busy, 0);
 });
 
-test('settings of a connection hold in its transactions, also with one connection', async () => {
+test('connection settings apply inside its transactions, even with a pool of one connection', async () => {
   const single = new Kysely<Schema>({
     dialect: new DqliteDialect(await node.connect('keys.db', { maxConnections: 1 })),
   });
@@ -193,7 +193,7 @@ test('settings of a connection hold in its transactions, also with one connectio
   await single.destroy();
 });
 
-test('statements that the client may repeat survive the end of their connection', async () => {
+test('retryable statements succeed after their connection is lost', async () => {
   await names();
   await node.close();
   node = await Node.start({ address: node.address, directory });

@@ -40,7 +40,7 @@ const query = (sql: string, ...args: [value: unknown, type: ArgScalarType][]): S
 const names = async (): Promise<unknown[]> =>
   (await adapter.queryRaw(query('SELECT name FROM team ORDER BY id'))).rows.flat();
 
-test('errors of statements have the kind that Prisma knows, with what they are about', async () => {
+test('maps SQLite errors to Prisma error kinds with their details', async () => {
   const kinds: Record<string, object> = {
     "INSERT INTO member (team, name) VALUES (1, 'Ada')": {
       kind: 'UniqueConstraintViolation',
@@ -72,7 +72,7 @@ test('errors of statements have the kind that Prisma knows, with what they are a
   });
 });
 
-test('a lost connection says whether a transaction can run again', () => {
+test('the error for a lost connection indicates whether the transaction can be retried', () => {
   const kindOf = (error: unknown, inTransaction: boolean): unknown =>
     (prismaError(error, inTransaction) as { cause: { kind: string } }).cause.kind;
   const unknown = new DqliteError('CONNECTION', 'lost', { committed: 'unknown' });
@@ -84,7 +84,7 @@ test('a lost connection says whether a transaction can run again', () => {
   assert.equal(prismaError(usage, false), usage);
 });
 
-test('savepoints, and a transaction that others wait for', async () => {
+test('the Prisma adapter supports savepoints, and other writes wait for an open transaction', async () => {
   const insert = (name: string): SqlQuery => query('INSERT INTO team (name) VALUES (?)', [name, 'string']);
   const transaction = await adapter.startTransaction();
   const after = adapter.executeRaw(insert('after'));
@@ -105,7 +105,7 @@ test('savepoints, and a transaction that others wait for', async () => {
   assert.deepEqual((await adapter.queryRaw(query('SELECT count(*) FROM member'))).rows, [[1]]);
 });
 
-test('DateTime as a number, for tables that Prisma wrote before version 7', async () => {
+test('stores DateTime as a number for tables written by Prisma before version 7', async () => {
   const old = await new PrismaDqlite(() => node.connect('prisma.db'), { timestampFormat: 'unixepoch-ms' }).connect();
   const at = '2026-02-03T04:05:06.789Z';
   await old.executeRaw(query('UPDATE member SET since = ?, rate = ?', [at, 'datetime'], ['1.5', 'decimal']));

@@ -41,7 +41,7 @@ async function assertWorks(objects: Objects): Promise<void> {
 }
 
 async function checkServer(t: TestContext, server: S3Server, folder: string): Promise<void> {
-  await t.test('paths with special characters', async () => {
+  await t.test('supports object paths with special characters', async () => {
     for (const path of ['old(1)', 'a b+c&ü', "it's*!~=,@$", '<a>'])
       await assertWorks(await open(server, `${BUCKET}/${folder}/${path}`));
   });
@@ -68,7 +68,7 @@ async function request(server: S3Server, url: string, what: S3Request, host?: st
   return [status, String(body)];
 }
 
-test('SeaweedFS', async t => {
+test('archiving works with SeaweedFS', async t => {
   const server = await startSeaweedFs(t);
   await checkServer(t, server, 'direct');
   await tryArchive(t, `s3://${BUCKET}/team`, { args: ['--s3-endpoint', server.endpoint], env: environmentOf(server) });
@@ -86,7 +86,7 @@ test('SeaweedFS', async t => {
     assert.deepEqual([versions.match(/<Version>/g)?.length, versions.match(/<DeleteMarker>/g)?.length], [3, 3]);
   });
 
-  await t.test('wrong keys and a wrong bucket are named', async () => {
+  await t.test('errors identify wrong keys and a wrong bucket', async () => {
     const list = async (path: string, keys = {}): Promise<unknown> =>
       (await open({ ...server, keys: { ...server.keys, ...keys } }, path)).list('');
     await assert.rejects(list(BUCKET, { secret: 'no' }), {
@@ -101,7 +101,7 @@ test('SeaweedFS', async t => {
   });
 });
 
-test('Garage', async t => {
+test('archiving works with Garage', async t => {
   const server = await startGarage(t);
   await checkServer(t, server, 'direct');
 
@@ -112,7 +112,7 @@ test('Garage', async t => {
     assert.match((await request(server, `s3://${BUCKET}`, list, GARAGE_DOMAIN))[1], /<Key>virtual\/old\(1\).x</);
   });
 
-  await t.test('behind Traefik, with the endpoint in the URL', async t => {
+  await t.test('archiving works behind Traefik, with the endpoint in the URL', async t => {
     const proxy = await behindTraefik(t, server);
     await checkServer(t, proxy, 'proxied');
     // If the URL were ignored, requests would go to this endpoint, which has no server.

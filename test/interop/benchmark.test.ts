@@ -19,7 +19,7 @@ before(() => needPrograms('dqlite-benchmark'));
 const SECONDS = 2;
 const WORKERS = 4;
 
-test('kvreadwrite with four workers: no error, and every row is there', async t => {
+test('the kvreadwrite benchmark with four workers has no errors and stores every row', async t => {
   const base = temporaryDirectory(t);
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;

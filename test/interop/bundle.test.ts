@@ -82,7 +82,7 @@ async function bundled(t: TestContext, program: string): Promise<string> {
 
 const program = [path.join('dist', 'service.js')];
 
-test('esbuild finds the program of the thread and the WebAssembly', async t => {
+test('esbuild bundles the worker thread script and the WebAssembly module', async t => {
   const project = await bundled(t, PROGRAM);
   const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
   assert.equal(stdout, '{ count: 1000000 }\n', stderr);
@@ -98,7 +98,7 @@ test('a bundled program serves the console', async t => {
   assert.equal(stdout, '200\n200\n', stderr);
 });
 
-test('a bundled program has the synchronous driver', async t => {
+test('a bundled program can use the synchronous driver', async t => {
   const project = await bundled(t, SYNC_PROGRAM);
   const { stdout, stderr } = await run(t, process.execPath, program, { cwd: project, deadlineMs: DEADLINE_MS });
   assert.equal(stdout, "{ page: 'home' } 1\n", stderr);

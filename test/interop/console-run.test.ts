@@ -13,7 +13,7 @@ function idleInstance(): Instance {
   return { serving: Promise.resolve(), ended, stop, kill: stop, killAfter() {} };
 }
 
-test('the console shows where the application runs, and moves it', { skip: withoutBrowser }, async t => {
+test('the console shows where the application runs and can move it', { skip: withoutBrowser }, async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   for (const { node, address } of cluster.members) {
     const supervisor = new Supervisor({

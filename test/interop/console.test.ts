@@ -9,7 +9,7 @@ import { httpNode, PATIENT } from '../support/http/http.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-test('the console moves the lead, and shows a failover and why nobody leads', options, async t => {
+test('the console transfers leadership, shows a failover and explains why there is no leader', options, async t => {
   const cluster = await TestCluster.start(t, 3, HTTP);
   const page = await Page.open(t);
   const watched = await cluster.follower();
@@ -63,7 +63,7 @@ test('the console moves the lead, and shows a failover and why nobody leads', op
   await page.shows(/This node is not responding/);
 });
 
-test('the console shows who keeps others from writing, and ends it by keyboard', options, async t => {
+test('the console shows which client blocks writes, and can cancel it by keyboard', options, async t => {
   const cluster = await TestCluster.start(t, 1, { ...HTTP, ...PATIENT });
   const page = await Page.open(t);
   const db = await cluster.client('shop');
@@ -96,55 +96,51 @@ test('the console shows who keeps others from writing, and ends it by keyboard',
   await db.close({ timeoutMs: 0 });
 });
 
-test(
-  'the console runs SQL, changes nothing unless it is told to, and never takes values for markup',
-  options,
-  async t => {
-    const cluster = await TestCluster.start(t, 1, HTTP);
-    const page = await Page.open(t);
-    const db = await cluster.client('shop');
-    const markup = '<img src=x onerror="document.title=1">';
-    await db.exec(
-      `CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT, cents INT, picture BLOB); CREATE TABLE "${markup.replaceAll('"', '""')}" (a)`,
-    );
-    await db.query("INSERT INTO item (name, cents, picture) VALUES (?, 350, x'0102'), ('tea', NULL, NULL)", [markup]);
-    await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#sql`);
-    await page.shows(/item[^]*Read-only mode/);
-    await choose(page, 'item');
-    await page.shows(/name text[^]*cents int/);
-    await page.press('Tab');
-    await page.press('Enter');
-    await page.shows(/2 rows in [^]*<img src=x onerror="document.title=1">\s+350\s+BLOB of 2 bytes[^]*NULL/);
-    await fits(page, 'sql');
+test('the console runs SQL, writes only when allowed, and never renders values as markup', options, async t => {
+  const cluster = await TestCluster.start(t, 1, HTTP);
+  const page = await Page.open(t);
+  const db = await cluster.client('shop');
+  const markup = '<img src=x onerror="document.title=1">';
+  await db.exec(
+    `CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT, cents INT, picture BLOB); CREATE TABLE "${markup.replaceAll('"', '""')}" (a)`,
+  );
+  await db.query("INSERT INTO item (name, cents, picture) VALUES (?, 350, x'0102'), ('tea', NULL, NULL)", [markup]);
+  await page.visit(`http://${cluster.members[0]!.node.httpAddress}/#sql`);
+  await page.shows(/item[^]*Read-only mode/);
+  await choose(page, 'item');
+  await page.shows(/name text[^]*cents int/);
+  await page.press('Tab');
+  await page.press('Enter');
+  await page.shows(/2 rows in [^]*<img src=x onerror="document.title=1">\s+350\s+BLOB of 2 bytes[^]*NULL/);
+  await fits(page, 'sql');
 
-    const run = (text: string): Promise<void> => runSql(page, text);
-    await run('DELETE FROM item');
-    await page.shows(/This statement would modify the database/);
-    await choose(page, 'Plan');
-    await page.shows(/SCAN item|has no query plan/);
-    await page.evaluate('document.querySelector("#changes").click()');
-    await run('DELETE FROM item');
-    await page.shows(/Delete every row\?\s+This DELETE in shop has no WHERE clause/);
-    await fits(page, 'sql-question');
-    await page.press('Escape');
-    assert.deepEqual(await db.query('SELECT count(*) AS count FROM item'), [{ count: 2 }]);
-    await run('DELETE FROM item');
-    await choose(page, 'Delete all rows');
-    await page.shows(/2 rows changed in/);
-    const endless = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT';
-    await run(`${endless} n FROM s`);
-    await page.shows(/The first 1,000 rows in/);
-    await run(`${endless} sum(n) FROM s`);
-    await page.shows(/Running …/);
-    await choose(page, 'Cancel');
-    await page.shows(/Canceled/);
-    assert.equal(await page.evaluate('document.querySelectorAll("main img").length'), 0);
-    assert.deepEqual(page.complaints, []);
-  },
-);
+  const run = (text: string): Promise<void> => runSql(page, text);
+  await run('DELETE FROM item');
+  await page.shows(/This statement would modify the database/);
+  await choose(page, 'Plan');
+  await page.shows(/SCAN item|has no query plan/);
+  await page.evaluate('document.querySelector("#changes").click()');
+  await run('DELETE FROM item');
+  await page.shows(/Delete every row\?\s+This DELETE in shop has no WHERE clause/);
+  await fits(page, 'sql-question');
+  await page.press('Escape');
+  assert.deepEqual(await db.query('SELECT count(*) AS count FROM item'), [{ count: 2 }]);
+  await run('DELETE FROM item');
+  await choose(page, 'Delete all rows');
+  await page.shows(/2 rows changed in/);
+  const endless = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT';
+  await run(`${endless} n FROM s`);
+  await page.shows(/The first 1,000 rows in/);
+  await run(`${endless} sum(n) FROM s`);
+  await page.shows(/Running …/);
+  await choose(page, 'Cancel');
+  await page.shows(/Canceled/);
+  assert.equal(await page.evaluate('document.querySelectorAll("main img").length'), 0);
+  assert.deepEqual(page.complaints, []);
+});
 
 test(
-  'the console shows what has changed since a moment, what a table was like, and brings rows back',
+  "the console shows the changes since a restore point and a table's past state, and restores rows",
   options,
   async t => {
     const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
@@ -223,7 +219,7 @@ test('the console previews an undo with its notes, and restores related tables t
   assert.deepEqual(page.complaints, []);
 });
 
-test('the console asks for a token, and goes on by keyboard alone', options, async t => {
+test('the console prompts for a token and can be operated by keyboard alone', options, async t => {
   const page = await Page.open(t);
   await page.visit(`http://${await httpNode(t, ['a-token-of-this-test'])}/`);
   await page.shows(/Sign in/);

@@ -67,7 +67,7 @@ for (const [name, args] of [
   ['with snapshots of ours', SNAPSHOTS],
   ['from the log alone', []],
 ] as const) {
-  test(`there and back, four times, ${name}`, async t => {
+  test(`dqlite-node and C dqlite alternate on one data directory four times, ${name}`, async t => {
     const where = await place(t);
     const turn = newTurn();
     for (const [endOfOurs, endOfTheirs] of [
@@ -85,7 +85,7 @@ for (const [name, args] of [
   });
 }
 
-test('the directory of a running C node is refused, also of a version without a lock', async t => {
+test('rejects the directory of a running C node, even of a version without a lock', async t => {
   const where = await place(t);
   const node = await CNode.start(t, where.base, where.address);
   const options = { directory: where.directory, id: FOUNDER_ID, address: where.address, bind: '127.0.0.1:0' };
@@ -96,7 +96,7 @@ test('the directory of a running C node is refused, also of a version without a 
   await (await serve(t, options)).stop();
 });
 
-test('a snapshot of theirs, with what came after', async t => {
+test('loads a C dqlite snapshot and the log entries after it', async t => {
   const where = await place(t);
   const rows = 1150; // they take a snapshot every 1024 entries
   await theirs(t, where, 'kill', async address => {
@@ -125,7 +125,7 @@ test('a snapshot of theirs, with what came after', async t => {
   await theirs(t, where, 'stop', async address => assert.deepEqual(await readAll(address), contents));
 });
 
-test('a database that VACUUM has made smaller', async t => {
+test('dqlite-node and C dqlite both read a database that VACUUM has shrunk', async t => {
   // C 1.11.1 keeps the larger file, and says so nowhere (raft and disk spec section 4.4): reading it must be right.
   const where = await place(t);
   let contents: Map<string, Content> | undefined;

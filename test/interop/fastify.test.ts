@@ -70,7 +70,7 @@ class Instance {
   }
 }
 
-test('the Fastify service restarts without an error for its users, and loses nothing', async t => {
+test('the Fastify service restarts without user-visible errors or data loss', async t => {
   const project = temporaryDirectory(t);
   const modules = path.join(project, 'node_modules');
   mkdirSync(modules);

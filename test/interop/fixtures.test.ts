@@ -73,7 +73,7 @@ async function sqlite3(scope: Scope, file: string, sql: string): Promise<string>
 const withoutBlanks = (sql: string): string => sql.replaceAll(/\s+/g, '').toLowerCase();
 
 for (const [fixture, { database, schema, queries }] of Object.entries(FIXTURES)) {
-  test(`${fixture}: replayed`, async (t: TestContext) => {
+  test(`${fixture} replays to an intact database`, async (t: TestContext) => {
     const target = temporaryDirectory(t);
     const directory = copyOf(t, fixture);
     assert.deepEqual(await replay(directory, target), [database]);
@@ -92,7 +92,7 @@ for (const [fixture, keys] of [
   ['snapshot-1203-clean.tar.gz', 1203],
   ['snapshot-1200-crash.tar.gz', 1200],
 ] as const) {
-  test(`${fixture}: opened by our node, which goes on with it`, async t => {
+  test(`a node opens ${fixture} and continues to write to it`, async t => {
     const directory = copyOf(t, fixture);
     const options = { directory, id: FOUNDER_ID, address: '127.0.0.1:29007', bind: '127.0.0.1:0' };
     const first = await serve(t, { ...options, args: ['--snapshot-threshold', '8', '--snapshot-trailing', '4'] });
@@ -116,7 +116,7 @@ for (const [fixture, keys] of [
   });
 }
 
-test('a directory of a cluster does not elect a lone node', async t => {
+test("a single node started on a multi-node cluster's directory does not elect itself", async t => {
   const directory = copyOf(t, 'three-node-clean/node1');
   const node = await serve(t, { directory, id: FOUNDER_ID, address: '127.0.0.1:29001', bind: '127.0.0.1:0' });
   const client = await Connection.connect(node.address);

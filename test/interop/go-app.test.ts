@@ -106,8 +106,8 @@ async function play(t: Scope, mode: Mode, kinds: readonly [Kind, Kind, Kind]): P
   assert.deepEqual((await notes(db)).slice(byGo.length), ['the first leads', 'the second is dead', 'the second leads']);
 }
 
-describe('members in Go and of ours', { concurrency: true }, () => {
-  test('beside a Go program, rights cannot be switched on, and the status says why', async t => {
+describe('clusters with go-dqlite and dqlite-node members', { concurrency: true }, () => {
+  test('permissions cannot be enabled with a go-dqlite member, and status explains why', async t => {
     const folder = temporaryDirectory(t);
     const [ours, go] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
     // Without --tls-member-ca, every accepted certificate is a member's.
@@ -130,8 +130,10 @@ describe('members in Go and of ours', { concurrency: true }, () => {
     const { stdout } = await run(t, process.execPath, [MAIN, 'status', ...options]);
     assert.match(stdout, new RegExp(`^permissions +unavailable: ${reason.source}`, 'm'));
   });
-  test('over TLS, a Go program joins and leads', t => play(t, 'tls', ['ours', 'go', 'ours']));
-  test('over TLS, a node of ours joins Go programs and leads', t => play(t, 'tls', ['go', 'ours', 'go']));
-  test('behind HTTPS servers, a Go program joins and leads', t => play(t, 'https', ['ours', 'go', 'ours']));
-  test('behind HTTPS servers, a node of ours joins Go programs and leads', t => play(t, 'https', ['go', 'ours', 'go']));
+  test('a go-dqlite member joins over TLS and becomes the leader', t => play(t, 'tls', ['ours', 'go', 'ours']));
+  test('a node joins a go-dqlite cluster over TLS and becomes the leader', t => play(t, 'tls', ['go', 'ours', 'go']));
+  test('a go-dqlite member joins behind HTTPS servers and becomes the leader', t =>
+    play(t, 'https', ['ours', 'go', 'ours']));
+  test('a node joins a go-dqlite cluster behind HTTPS servers and becomes the leader', t =>
+    play(t, 'https', ['go', 'ours', 'go']));
 });

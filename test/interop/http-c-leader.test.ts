@@ -26,7 +26,7 @@ const POSTS: Readonly<Record<string, object>> = {
   '/cluster': { transfer: '0' },
 };
 
-test('requests that need the leader fail with the reason, and work once a node of ours leads', async t => {
+test('HTTP requests that need the leader fail with the reason under a C leader, and work once dqlite-node leads', async t => {
   needPrograms('dqlite-demo');
   const http = await freeAddress();
   const cluster = await MixedCluster.start(t, ['c', 'ours'], ['--http', http]);

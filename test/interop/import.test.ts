@@ -62,7 +62,7 @@ function ok({ code, stdout, stderr }: Finished): string {
 }
 
 for (const kind of ['ours', 'theirs'] as const) {
-  test(`everything that SQLite stores, into a node of ${kind} and out again`, async t => {
+  test(`every kind of SQLite content survives import and export (server: ${kind})`, async t => {
     const address = await node(t, kind);
     const folder = temporaryDirectory(t);
     const source = path.join(folder, 'source.db');
@@ -108,7 +108,7 @@ for (const kind of ['ours', 'theirs'] as const) {
     );
   });
 
-  test(`a write-ahead log beside the file, still in use: into a node of ${kind}`, async t => {
+  test(`imports a file whose write-ahead log is still in use (server: ${kind})`, async t => {
     const address = await node(t, kind);
     const folder = temporaryDirectory(t);
     const live = path.join(folder, 'live.db');
@@ -136,7 +136,7 @@ for (const kind of ['ours', 'theirs'] as const) {
   });
 }
 
-test('a file of more than one transaction by SQL; interrupted it leaves nothing, killed it says so', async t => {
+test('a multi-transaction SQL import leaves nothing if interrupted, and is reported as incomplete if killed', async t => {
   const { address } = await serveAny(t);
   const folder = temporaryDirectory(t);
   const source = path.join(folder, 'source.db');
@@ -186,7 +186,7 @@ test('a file of more than one transaction by SQL; interrupted it leaves nothing,
   );
 });
 
-test('a server that goes away in the middle and comes back: what was loaded is removed', async t => {
+test('a partial import is removed after the server restarts in the middle of it', async t => {
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const node = await serve(t, { directory, address });
@@ -233,7 +233,7 @@ test('a C leader gets a partial FTS5 index through SQL and dumps it, and a conte
   assert.match(stderr, /"c" is contentless.*nothing was imported/);
 });
 
-test('what cannot be imported is refused before anything is written', async t => {
+test('an unsupported file is rejected before anything is written', async t => {
   const { address } = await serveAny(t);
   const folder = temporaryDirectory(t);
   const file = path.join(folder, 'source.db');

@@ -14,7 +14,7 @@ const PROGRAM = 'kysely-dialect.mjs';
 const OPTIMISTIC = 'kysely-optimistic.mjs';
 
 for (const installed of ['kysely', 'kysely-next']) {
-  void test(`DqliteDialect on ${installed}`, async t => {
+  void test(`DqliteDialect works with ${installed}`, async t => {
     const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
     t.after(() => node.close());
     const project = projectWith(t, { kysely: installed }, [PROGRAM, OPTIMISTIC]);

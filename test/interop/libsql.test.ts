@@ -64,7 +64,7 @@ async function useEverything(db: LibsqlClient): Promise<void> {
 }
 
 describe('@libsql/client on three nodes', { timeout: 120_000 }, () => {
-  test('everything works through each node, over HTTP and WebSocket', async t => {
+  test('all client features work through each node, over HTTP and WebSocket', async t => {
     const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
     for (const address of await httpAddresses(cluster)) {
       for (const url of [`http://${address}/app.db/`, `ws://${address}/app.db`]) {
@@ -78,7 +78,7 @@ describe('@libsql/client on three nodes', { timeout: 120_000 }, () => {
     await assert.rejects(wrong.execute('SELECT 1'), /start the path with the name and a trailing slash/);
   });
 
-  test('behind a balancer a killed leader costs a transaction one error, and leaves no lock', async t => {
+  test('behind a load balancer, killing the leader fails a transaction once and leaves no lock', async t => {
     const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
     const db = await balanced(t, cluster);
     await db.execute('CREATE TABLE t (a)');
@@ -99,7 +99,7 @@ describe('@libsql/client on three nodes', { timeout: 120_000 }, () => {
   });
 });
 
-test('a client in Go reads BLOBs and infinity', { timeout: 240_000 }, async t => {
+test('the Go client reads BLOBs and infinity', { timeout: 240_000 }, async t => {
   needPrograms('go');
   const cluster = await ServedCluster.start(t, 1, ['--http', '127.0.0.1:0']);
   const [address] = await httpAddresses(cluster);
@@ -108,7 +108,7 @@ test('a client in Go reads BLOBs and infinity', { timeout: 240_000 }, async t =>
   assert.equal(code, 0, stderr);
 });
 
-test('by its fetch, a client reads the copy of any node, and sees what it has written', async t => {
+test("a custom fetch lets a client read from any node's replica with read-your-writes consistency", async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const leader = await cluster.leader();
   const followers = cluster.members.filter(member => member !== leader).map(({ node }) => node.httpAddress!);

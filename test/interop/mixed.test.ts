@@ -37,7 +37,7 @@ const JOIN_MS = 60_000;
 const SNAPSHOTS = ['--snapshot-threshold', '32', '--snapshot-trailing', '16'];
 const NOTE = 'CREATE TABLE note (id INTEGER PRIMARY KEY, text TEXT)';
 
-test('two C nodes and one of ours: leadership there and back, by transfer and by kill -9', async t => {
+test('with two C nodes and one dqlite-node, leadership moves both ways by transfer and by kill -9', async t => {
   const cluster = await MixedCluster.start(t, ['c', 'c', 'ours']);
   const [first, second, ours] = cluster.members;
   assert.ok(first !== undefined && second !== undefined && ours !== undefined);
@@ -59,7 +59,7 @@ test('two C nodes and one of ours: leadership there and back, by transfer and by
   await cluster.sameEverywhere('x.db');
 });
 
-test('one C node and two of ours: only ours get page deltas, and all hold the same rows', async t => {
+test('in a mixed cluster, only dqlite-node members get page deltas, and all members hold the same rows', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const [first, c, second] = cluster.members;
   assert.ok(first !== undefined && c !== undefined && second !== undefined);
@@ -84,7 +84,7 @@ test('one C node and two of ours: only ours get page deltas, and all hold the sa
   await cluster.sameEverywhere('x.db');
 });
 
-test('a client multiplexes its connections only while one of our nodes leads', async t => {
+test('a client multiplexes its connections only while a dqlite-node member leads', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c']);
   const [ours, c] = cluster.members;
   const sockets: net.Socket[] = [];
@@ -105,7 +105,7 @@ test('a client multiplexes its connections only while one of our nodes leads', a
   }
 });
 
-test('one C node and two of ours: leadership there and back, by transfer and by kill -9', async t => {
+test('with one C node and two dqlite-node members, leadership moves both ways by transfer and by kill -9', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const [first, c, second] = cluster.members;
   assert.ok(first !== undefined && c !== undefined && second !== undefined);
@@ -122,7 +122,7 @@ test('one C node and two of ours: leadership there and back, by transfer and by 
   await cluster.sameEverywhere('x.db');
 });
 
-test('what runs by once takes effect once, also when a C leader is killed', async t => {
+test('once() takes effect exactly once, even when a C leader is killed', async t => {
   const cluster = await MixedCluster.start(t, ['c', 'ours', 'ours']);
   const [c] = cluster.members;
   const counter = new OnceCounter(await cluster.client('x.db'), async () => {});
@@ -133,7 +133,7 @@ test('what runs by once takes effect once, also when a C leader is killed', asyn
   await counter.verify();
 });
 
-test('a C cluster is replaced by nodes of ours, one by one, while clients write', async t => {
+test('C nodes are replaced one by one with dqlite-node members while clients write', async t => {
   const cluster = await MixedCluster.start(t, ['c', 'c', 'c']);
   const old = [...cluster.members];
   const addresses = [await freeAddress(), await freeAddress(), await freeAddress()];
@@ -165,7 +165,7 @@ test('a C cluster is replaced by nodes of ours, one by one, while clients write'
   for (const database of databases) await cluster.sameEverywhere(database);
 });
 
-test('beside a C node nothing is made smaller, without it VACUUM does', async t => {
+test('VACUUM shrinks a database only when the cluster has no C node', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const c = cluster.members[1]!;
   const db = await cluster.client('x.db');
@@ -187,7 +187,7 @@ test('beside a C node nothing is made smaller, without it VACUUM does', async t 
   await cluster.sameEverywhere('x.db');
 });
 
-test('a C node that joins after databases were made smaller is whole, and goes on to take snapshots', async t => {
+test('a C node that joins after databases have shrunk gets intact data and keeps taking snapshots', async t => {
   const cluster = await MixedCluster.start(t, ['ours']);
   const leader = cluster.members[0]!;
   const db = await cluster.client('x.db');
@@ -219,7 +219,7 @@ test('a C node that joins after databases were made smaller is whole, and goes o
   assert.match(late.process.child.stderr, /installed a snapshot from another node/);
 });
 
-test('a leader that was deposed without knowing it does not answer reads', async t => {
+test('a leader that is unaware it was deposed does not answer reads', async t => {
   const cluster = new MixedCluster(t);
   const { member: ours, proxy } = await cluster.foundBehindProxy();
   await cluster.join('c');
@@ -256,7 +256,7 @@ test('a leader that was deposed without knowing it does not answer reads', async
   await cluster.sameEverywhere('x.db');
 });
 
-test('beside C nodes there are no leases: a leader that cannot reach them does not answer reads', async t => {
+test('leases are disabled with C nodes, so a leader that cannot reach them does not answer reads', async t => {
   const cluster = new MixedCluster(t);
   const { member: ours, proxy } = await cluster.foundBehindProxy();
   await cluster.join('c');
@@ -279,7 +279,7 @@ test('beside C nodes there are no leases: a leader that cannot reach them does n
   for (const client of [reader, watcher]) client.close();
 });
 
-test('snapshots are installed, C -> ours and ours -> C', async t => {
+test('snapshots install from C dqlite to dqlite-node and in the other direction', async t => {
   const theirs = await MixedCluster.start(t, ['c']);
   const db = await theirs.client('x.db');
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, v)');
@@ -301,7 +301,7 @@ test('snapshots are installed, C -> ours and ours -> C', async t => {
   assert.match(leader.process.child.stderr, /a snapshot is being sent/);
 });
 
-test('in a cluster, a C node goes on with a directory of ours, and ours with one of C', async t => {
+test("in a cluster, C dqlite and dqlite-node can each take over the other's data directory", async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours'], SNAPSHOTS);
   const [, c, second] = cluster.members;
   const db = await cluster.client('x.db');
@@ -322,7 +322,7 @@ test('in a cluster, a C node goes on with a directory of ours, and ours with one
   await cluster.sameEverywhere('x.db');
 });
 
-test("Debian's shell administrates a cluster of ours", async t => {
+test("Debian's dqlite shell can administer a dqlite-node cluster", async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'ours', 'c']);
   const [first, second, c] = cluster.members;
   const db = await cluster.client('x.db');
@@ -357,7 +357,7 @@ test("Debian's shell administrates a cluster of ours", async t => {
   await cluster.sameEverywhere('x.db');
 });
 
-test('a node of ours joins under a C leader with --join, and comes back by the same command without its disk', async t => {
+test('a node joins under a C leader with --join, and rejoins with the same command after losing its disk', async t => {
   const cluster = await MixedCluster.start(t, ['c', 'c']);
   const db = await cluster.client('x.db');
   await db.exec(NOTE);

@@ -14,12 +14,12 @@ const DEADLINE_MS = 120_000;
 const SILENCE_MS = 11_000;
 
 describe('ORMs on three nodes', { timeout: 300_000 }, () => {
-  test('each works through a follower, and goes on after a pause in which the leader is restarted', async t => {
+  test('each ORM works through a follower and continues after the leader restarts during a pause', async t => {
     const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
     const leader = await cluster.leader();
     const follower = (await httpAddresses(cluster)).find((_, i) => cluster.members[i] !== leader);
     const cwd = temporaryDirectory(t); // TypeORM and MikroORM make a folder `http:`
-    await t.test('the example in docs/guides/orms.md', async () => {
+    await t.test('the example in docs/guides/orms.md works', async () => {
       const { text } = blocksOf('docs/guides/orms.md').find(
         ({ language, text }) => language === 'js' && text.includes('drizzle-orm'),
       )!;
@@ -42,7 +42,7 @@ describe('ORMs on three nodes', { timeout: 300_000 }, () => {
     await cluster.restart(leader);
     await silence;
     for (const [name, child] of children) {
-      await t.test(`${name} after the pause`, async () => {
+      await t.test(`${name} works after the pause`, async () => {
         child.input('go on\n');
         assert.equal((await child.end(DEADLINE_MS)).code, 0, child.stderr);
       });

@@ -15,7 +15,7 @@ const DEADLINE_MS = 120_000;
 const PROGRAM = 'prisma-adapter.mjs';
 const OPTIMISTIC = 'prisma-optimistic.mjs';
 
-void test('PrismaDqlite', async t => {
+void test('the Prisma adapter works with a generated client and survives a killed leader', async t => {
   const project = projectWith(t, { '@prisma': '@prisma' }, [PROGRAM, OPTIMISTIC, 'prisma-work.mjs', 'pause.mjs']);
   const schema = path.join(project, 'schema.prisma');
   const text = readFileSync(path.join(CLIENTS, 'schema.prisma'), 'utf8');

@@ -15,7 +15,7 @@ import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 60_000;
 
-test('promtool check metrics is clean', async t => {
+test('the metrics pass promtool check metrics', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const { node } = await cluster.leader();
   await results(node.httpAddress!, execute('CREATE TABLE t (a)'));
@@ -24,7 +24,7 @@ test('promtool check metrics is clean', async t => {
   assert.deepEqual([status, stdout, stderr], [0, '', '']);
 });
 
-test('each alert comes when it should', () => {
+test('each alert fires under its intended conditions', () => {
   const cases = path.join(ROOT, 'test/fixtures/alerts.yaml');
   const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', cases], { encoding: 'utf8' });
   assert.equal(status, 0, stdout + stderr);
@@ -37,7 +37,7 @@ interface Dashboard {
   readonly panels: readonly { readonly title: string; readonly targets?: readonly { readonly expr: string }[] }[];
 }
 
-test('each panel of the dashboard has something to show', async t => {
+test('each dashboard panel returns data', async t => {
   const archive = temporaryDirectory(t);
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' }, archive });
   const { node } = await cluster.leader();

@@ -13,7 +13,7 @@ import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('dqlite-demo'));
 
-test('one of three C nodes goes on alone, as a C node and then as one of ours', async t => {
+test('one of three C nodes is recovered as a single-node cluster, under C dqlite and then under dqlite-node', async t => {
   const base = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
   const directory = dataFolder(base, address);

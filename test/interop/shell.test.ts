@@ -47,7 +47,7 @@ function shellArguments(words: readonly string[]): string[] {
   return [...words.slice(0, database + 1), ...(command === '' ? [] : [command])];
 }
 
-test('the shell, on our node and on a C node', async t => {
+test('the dqlite shell produces the same output against dqlite-node and C dqlite', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), id: FOUNDER_ID, address });
   const other = `127.0.0.1:${await freePort()}`;
@@ -64,7 +64,7 @@ test('the shell, on our node and on a C node', async t => {
   });
 });
 
-test('.reconfigure gives a directory of ours another address', async t => {
+test('.reconfigure changes the address in a dqlite-node data directory', async t => {
   const base = temporaryDirectory(t);
   const before = `127.0.0.1:${await freePort()}`;
   const after = `127.0.0.1:${await freePort()}`;

@@ -67,7 +67,7 @@ async function mayReturn(t: TestContext, directory: string): Promise<boolean> {
   return !stdout.includes('Do not start C dqlite');
 }
 
-test('C dqlite goes on with databases that were made smaller here, through two restarts', async t => {
+test('C dqlite runs on databases that dqlite-node has shrunk, across two restarts', async t => {
   const program = await compileCNode(t, temporaryDirectory(t));
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
@@ -90,7 +90,7 @@ test('C dqlite goes on with databases that were made smaller here, through two r
   }
 });
 
-test('C dqlite goes on with a directory after a large transaction, which the log had in parts', async t => {
+test('C dqlite runs on a directory after dqlite-node logged a multi-part transaction', async t => {
   const program = await compileCNode(t, temporaryDirectory(t));
   const directory = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;

@@ -17,7 +17,7 @@ import { playTranscript } from '../support/cli/transcript.ts';
 
 before(() => needPrograms('dqlite-demo', 'sqlite3', 'script'));
 
-test('our shell on a C node, and on ours', async t => {
+test('the SQL shell produces the same output against C dqlite and dqlite-node', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), id: FOUNDER_ID, address });
   const other = `127.0.0.1:${await freePort()}`;
@@ -64,7 +64,7 @@ class Terminal {
   }
 }
 
-test('at a terminal: prompts, a statement of two lines, Ctrl-C, history, Ctrl-D', async t => {
+test('the interactive shell supports prompts, multi-line statements, history, Ctrl-C and Ctrl-D', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory, id: FOUNDER_ID, address });
@@ -131,7 +131,7 @@ test('at a terminal: prompts, a statement of two lines, Ctrl-C, history, Ctrl-D'
   await second.ends();
 });
 
-test('at a terminal: SQL in an argument reports changed rows, and prompts accept y', async t => {
+test('on a terminal, SQL passed as an argument reports changed rows, and prompts accept y', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(t, { directory: temporaryDirectory(t), id: FOUNDER_ID, address });
   const history = path.join(temporaryDirectory(t), 'history');

@@ -9,7 +9,7 @@ import { needPrograms } from '../support/cluster/peers.ts';
 
 before(() => needPrograms('dqlite-demo'));
 
-test('a C node follows, leads, and is killed', async t => {
+test('status tracks a C node as it follows, leads and is killed', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const [first, c, second] = cluster.members;
   assert.ok(first !== undefined && c !== undefined && second !== undefined);

@@ -15,7 +15,7 @@ const RUNNERS = {
 
 for (const [name, [program, ...args]] of Object.entries(RUNNERS)) {
   for (const early of ['', 'yes']) {
-    test(`${name} with fake timers ${early ? 'before' : 'after'} the package loads`, async t => {
+    test(`${name} works with fake timers installed ${early ? 'before' : 'after'} the package loads`, async t => {
       const cwd = projectFrom(t, 'test-runners');
       writeExamples(cwd, GUIDE);
       const options = { cwd, env: { ...process.env, EARLY: early, NO_COLOR: '1' }, deadlineMs: 300_000 };
@@ -27,7 +27,7 @@ for (const [name, [program, ...args]] of Object.entries(RUNNERS)) {
   }
 }
 
-test('the node:test examples of the guide', async t => {
+test('the node:test examples in the testing guide pass', async t => {
   const cwd = projectFrom(t, 'test-runners');
   writeExamples(cwd, GUIDE);
   const args = ['--test', '--test-reporter=tap', 'first.test.mjs', 'seed.test.mjs', 'failover.test.mjs'];

@@ -11,7 +11,7 @@ import { ROOT } from '../support/paths.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
-test('spans have the right parents, names and texts', async t => {
+test('spans have the correct parents, names and SQL text', async t => {
   const address = `127.0.0.1:${await freePort()}`;
   const node = await Node.start({ address, directory: temporaryDirectory(t) });
   t.after(() => node.close());

@@ -22,7 +22,7 @@ const LOCATION = `s3://${BUCKET}/witness`;
 /** The nodes have no witness option, so they reach the witness with the settings of their archive. */
 const withArchive = (server: S3Server): MemberOptions => ({ archive: { ...server, to: `s3://${BUCKET}` } });
 
-test('SeaweedFS has one winner in each race, and holds a witness inside an archive', async t => {
+test('SeaweedFS picks one winner in each write race, and can store a witness inside an archive', async t => {
   const server = await startSeaweedFs(t);
   await checkCreate(await nodeHost().objectsAt({ ...server, url: `s3://${BUCKET}/races` }), 20);
   const cluster = await TestCluster.start(t, 2, withArchive(server));
@@ -31,7 +31,7 @@ test('SeaweedFS has one winner in each race, and holds a witness inside an archi
   for (const member of cluster.members) await member.stop();
 });
 
-test('Garage ignores If-None-Match, and is refused', async t => {
+test('Garage is rejected as a witness because it ignores If-None-Match', async t => {
   const cluster = await TestCluster.start(t, 2, withArchive(await startGarage(t)));
   await assert.rejects(cluster.admin.setWitness(LOCATION), /overwrites an object that must be created only once/);
   for (const member of cluster.members) await member.stop();

@@ -25,7 +25,7 @@ async function fresh(count = 2): Promise<[Connection, Connection, ...Connection[
 
 const rows = (connection: Connection): Promise<unknown[][]> => connection.query('SELECT id, a, n FROM t ORDER BY id');
 
-test('two transactions change different rows at the same time, and a third writes meanwhile', async () => {
+test('two optimistic transactions change different rows concurrently while a third client writes', async () => {
   const [one, two, three] = (await fresh(3)) as [Connection, Connection, Connection];
   await one.exec('BEGIN CONCURRENT');
   await two.exec('begin concurrent transaction;');
@@ -47,7 +47,7 @@ test('two transactions change different rows at the same time, and a third write
   ]);
 });
 
-test('a transaction whose reads are out of date changes nothing, and must be rolled back', async () => {
+test('an optimistic transaction with stale reads changes nothing and must be rolled back', async () => {
   const [one, two] = await fresh();
   for (const read of ['SELECT n FROM t WHERE id = 2', 'SELECT count(*) FROM t', "SELECT 1 FROM t WHERE a = 'new'"]) {
     await one.exec('BEGIN CONCURRENT');
@@ -63,7 +63,7 @@ test('a transaction whose reads are out of date changes nothing, and must be rol
   assert.deepEqual((await rows(two))[0], [1, 1, 0]);
 });
 
-test('a transaction that only reads holds nobody up, and always commits', async () => {
+test('a read-only optimistic transaction blocks no writer and always commits', async () => {
   const [one, two] = await fresh();
   await one.exec('BEGIN CONCURRENT');
   const before = await rows(one);
@@ -73,7 +73,7 @@ test('a transaction that only reads holds nobody up, and always commits', async 
   assert.deepEqual(await rows(one), []);
 });
 
-test('counters, time and chance are the same when the record runs again', async () => {
+test('counters, timestamps and random values are the same when a transaction is replayed', async () => {
   const [one, two] = await fresh();
   await one.exec("INSERT INTO t (id, a) VALUES (5, 'five')");
   await one.exec('BEGIN CONCURRENT');
@@ -91,7 +91,7 @@ test('counters, time and chance are the same when the record runs again', async 
   assert.deepEqual(await two.query('SELECT a FROM t WHERE id = 102'), [['101 1 5']]);
 });
 
-test('errors are answers: a transaction that has seen one commits only if it would see it again', async () => {
+test('a transaction that has seen an error commits only if the replay produces the same error', async () => {
   const [one, two] = await fresh();
   for (const [change, isSame] of [
     ['UPDATE t SET n = n + 1', true],
@@ -108,7 +108,7 @@ test('errors are answers: a transaction that has seen one commits only if it wou
   }
 });
 
-test('a write that fails half-way leaves nothing, whether others have written meanwhile or not', async () => {
+test('a write that fails midway leaves no changes, with or without concurrent writes', async () => {
   const [one, two] = await fresh();
   await one.exec('CREATE TABLE typed (id INTEGER PRIMARY KEY, n INT) STRICT');
   await one.exec('INSERT INTO typed VALUES (1, 0), (2, 0)');
@@ -122,7 +122,7 @@ test('a write that fails half-way leaves nothing, whether others have written me
   assert.deepEqual(await two.query('SELECT n FROM typed'), [[2], [2]]);
 });
 
-test('savepoints, RETURNING, changes of the schema and pragmas work, some of them under the lock', async () => {
+test('optimistic transactions support savepoints, RETURNING, schema changes and pragmas, some under the write lock', async () => {
   const [one, two] = await fresh();
   await one.exec('BEGIN CONCURRENT');
   await one.exec('SAVEPOINT a');
@@ -142,7 +142,7 @@ test('savepoints, RETURNING, changes of the schema and pragmas work, some of the
   assert.deepEqual(await two.query('SELECT * FROM u'), [[1]]);
 });
 
-test('a text may have the whole transaction, and the rest of a transaction', async () => {
+test('a script can contain a whole optimistic transaction or the remainder of one', async () => {
   const [one, two] = await fresh();
   await one.exec(
     'BEGIN CONCURRENT; UPDATE t SET n = 1 WHERE id = 1; UPDATE t SET n = 2 WHERE id = 2; COMMIT; DELETE FROM t WHERE id = 1',
@@ -156,7 +156,7 @@ test('a text may have the whole transaction, and the rest of a transaction', asy
   ]);
 });
 
-test('a rowid that the client was told is a conflict if another client commits it first', async () => {
+test('a rowid returned to the client causes a conflict if another client commits it first', async () => {
   const [one, two] = await fresh();
   await one.exec('CREATE TABLE counted (id INTEGER PRIMARY KEY AUTOINCREMENT, n)');
   for (const table of ['t', 'counted']) {
@@ -207,7 +207,7 @@ test('a result that is too large to record arrives whole', async () => {
   await one.exec('COMMIT');
 });
 
-test('a temporary table stays, and hides a table with the same name', async () => {
+test('a temporary table persists and shadows a table with the same name', async () => {
   const [one, two] = await fresh();
   await one.exec('BEGIN CONCURRENT');
   await one.exec('CREATE TEMP TABLE t AS SELECT * FROM main.t');
@@ -262,7 +262,7 @@ test('if BEGIN CONCURRENT fails, statements that were sent with it change nothin
   assert.deepEqual(await rows(one), [[2, 2, 0]]);
 });
 
-test('AUTOINCREMENT gives no rowid twice, also if another client has chosen it meanwhile', async () => {
+test('AUTOINCREMENT never assigns a rowid twice, even if another client has taken it meanwhile', async () => {
   const [one, two] = await fresh();
   await one.exec('CREATE TABLE c (id INTEGER PRIMARY KEY AUTOINCREMENT, v)');
   await one.exec('BEGIN CONCURRENT');

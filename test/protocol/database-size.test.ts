@@ -9,7 +9,7 @@ import { TestNode } from '../support/cluster/node.ts';
 const MIB = 1024 * 1024;
 const FULL = /would exceed 4194304 bytes \(maxDatabaseBytes\)/;
 
-test('writes that need more than maxDatabaseBytes are refused, and deletes make room', async t => {
+test('writes that exceed maxDatabaseBytes are rejected, and deletes free space', async t => {
   const server = await TestNode.start({ engine: { maxDatabaseBytes: 4 * MIB }, http: { address: '127.0.0.1:0' } });
   t.after(() => server.close());
   const client = await server.connect('app');

@@ -30,7 +30,7 @@ async function fresh(sql: string, node = server): Promise<{ strict: Connection; 
 
 const NO_COLUMN = /^no such column: "expired_at" - should this be a string literal in single-quotes\?$/;
 
-test('each client has its own answer for the same text, wherever it runs', async () => {
+test('the double-quoted string setting applies per client, even for the same cached SQL', async () => {
   const { strict, usual } = await fresh(
     'CREATE TABLE drift (id INTEGER PRIMARY KEY); INSERT INTO drift VALUES (1), (2)',
   );
@@ -94,7 +94,7 @@ test('a column that is dropped while a write waits for the lock does not become 
   }
 });
 
-test('a write compiled for a column that another write has just dropped', async () => {
+test('a quoted column that a concurrent write has just dropped does not become a string', async () => {
   const { strict, usual } = await fresh('CREATE TABLE drift (id); INSERT INTO drift VALUES (1)');
   for (let round = 0; round < 10; round++) {
     await usual.exec('ALTER TABLE drift ADD COLUMN expired_at');
@@ -105,7 +105,7 @@ test('a write compiled for a column that another write has just dropped', async 
   }
 });
 
-test('another attached database takes the place of the one with the column', async () => {
+test('a quoted column does not become a string when its table resolves to another attached database', async () => {
   const { strict } = await fresh('CREATE TABLE t (a)');
   await strict.exec(`ATTACH '' AS a; ATTACH '' AS b; CREATE TABLE a.drift (id, expired_at); CREATE TABLE b.drift (id)`);
   await strict.exec('INSERT INTO b.drift VALUES (1)');
@@ -116,7 +116,7 @@ test('another attached database takes the place of the one with the column', asy
   assert.equal(await strict.value('SELECT count(*) FROM b.drift'), 1);
 });
 
-test('what was defined with strings in double quotes before goes on working', async () => {
+test('existing schema objects that use double-quoted strings keep working', async () => {
   const { strict, usual } = await fresh(
     `CREATE TABLE t (a CHECK (a <> "bad"), b AS (a || "-"), c DEFAULT "none"); CREATE TABLE log (x);
      CREATE INDEX i ON t (a) WHERE a <> "few"; CREATE VIEW v AS SELECT a, "view" AS w FROM t;
@@ -134,7 +134,7 @@ test('what was defined with strings in double quotes before goes on working', as
   assert.equal(await strict.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('names with quotes, strings and comments with quotes in them', async () => {
+test('strict quoting handles quotes inside identifiers, strings and comments', async () => {
   const { strict } = await fresh('CREATE TABLE t ("a""b", "c`d", [e"f]); CREATE VIEW v AS SELECT "one" AS one FROM t');
   await strict.exec(`INSERT INTO t VALUES ('"x"', 2, 3) -- "nothing"`);
   const sql = `SELECT "a""b", "c\`d", [e"f], \`e"f\`, '"y"' /* "z" */ FROM "t", "v"`;
@@ -142,7 +142,7 @@ test('names with quotes, strings and comments with quotes in them', async () => 
   await fails(strict.query('SELECT "a""c" FROM "t", "v"'), 1, /^no such column/);
 });
 
-test('a node can refuse such strings to all clients that do not say what they want', async () => {
+test('a node can reject double-quoted strings by default for clients that state no preference', async () => {
   const node = await TestNode.start({ doubleQuotedStrings: false });
   const { strict, usual } = await fresh('CREATE TABLE drift (id)', node);
   for (const client of [strict, usual]) await fails(client.query('SELECT "expired_at" FROM drift'), 1, NO_COLUMN);

@@ -53,7 +53,7 @@ async function queryFile(content: Uint8Array, sql: string): Promise<unknown[]> {
   }
 }
 
-test('the main file is complete, the write-ahead log is empty', async () => {
+test('a dump has a complete main file and an empty write-ahead log', async () => {
   const connection = await server.connect('dump');
   await connection.exec(`CREATE TABLE t (a INTEGER PRIMARY KEY, b); CREATE INDEX i ON t (b);
     WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 3000) INSERT INTO t SELECT x, 'row ' || x FROM c;
@@ -71,7 +71,7 @@ test('the main file is complete, the write-ahead log is empty', async () => {
   assert.deepEqual(await queryFile(content, 'SELECT count(*), max(b) FROM t'), [[2000, 'row 998']]);
 });
 
-test('a dump holds what is committed, not more', async () => {
+test('a dump contains only committed data', async () => {
   const connection = await server.connect('committed');
   await connection.exec('CREATE TABLE t (a)');
   await connection.exec('BEGIN; INSERT INTO t VALUES (1)');
@@ -87,7 +87,7 @@ test('a dump holds what is committed, not more', async () => {
   assert.deepEqual(await queryFile((await files(other, 'committed'))[0]!.content, 'SELECT * FROM t'), [[1], [2]]);
 });
 
-test('a database without content, and names', async () => {
+test('dumps an empty database and unusual names, and rejects unknown names', async () => {
   const connection = await server.raw();
   await fails(files(connection, 'unknown'), 1002, 'database does not exists');
   await fails(files(connection, ''), 1002, 'database does not exists');
@@ -124,7 +124,7 @@ async function startDump(name: string): Promise<Connection> {
   return reader;
 }
 
-test('a slow reader gets the state of the beginning, whatever is written meanwhile', async () => {
+test('a slow reader gets the state from the start of the dump, despite later writes', async () => {
   const connection = await large('slow');
   const reader = await startDump('slow');
   await connection.exec('DELETE FROM t; INSERT INTO t VALUES (1)');
@@ -136,7 +136,7 @@ test('a slow reader gets the state of the beginning, whatever is written meanwhi
   await until(() => store.retainedImages === 0, 'old versions recycled');
 });
 
-test('an INTERRUPT cannot stop a dump: it is one message', async () => {
+test('an INTERRUPT cannot stop a dump, because a dump is a single message', async () => {
   await large('interrupted');
   const reader = await startDump('interrupted');
   reader.send(requests.interrupt);
@@ -147,7 +147,7 @@ test('an INTERRUPT cannot stop a dump: it is one message', async () => {
   await reader.empty();
 });
 
-test('a reader that goes away lets go of the pages', async () => {
+test('a dump releases its pages when the reader disconnects', async () => {
   const connection = await large('gone');
   const reader = await startDump('gone');
   await connection.exec('DELETE FROM t; VACUUM');
@@ -157,7 +157,7 @@ test('a reader that goes away lets go of the pages', async () => {
   await until(() => store.retainedImages === 0, 'old versions recycled');
 });
 
-test('a dump that is not read ends when old versions take too much memory', async t => {
+test('an unread dump is aborted when old versions use too much memory', async t => {
   const maxOldVersionBytes = 4 * 1024 * 1024;
   const own = await TestNode.start({ engine: { maxOldVersionBytes }, http: { address: '127.0.0.1:0' } });
   t.after(() => own.close());
@@ -181,7 +181,7 @@ test('a dump that is not read ends when old versions take too much memory', asyn
   }, /aborted/);
 });
 
-test('a database that is deleted and left while it is dumped stays readable to the dump', async () => {
+test('a dump completes even if its database is deleted and closed meanwhile', async () => {
   const connection = await large('deleted');
   const { used } = server.engine.pool.slabs;
   const reader = await startDump('deleted');

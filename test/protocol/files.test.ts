@@ -70,7 +70,7 @@ function damaged(page: number): Buffer {
 }
 
 for (const send of [put, upload]) {
-  test(`a file that cannot take the place of the content changes nothing: ${send.name}`, async () => {
+  test(`an invalid replacement file changes nothing: ${send.name}`, async () => {
     const cases: readonly (readonly [what: string, body: Buffer, message: RegExp])[] = [
       ['damaged', damaged(1050), /the file is damaged: /],
       ['truncated', file.subarray(0, -4096), /the file size does not match its header/],
@@ -91,7 +91,7 @@ for (const send of [put, upload]) {
     await until(() => slabs.used === before, 'the pages of refused files are free again');
   });
 
-  test(`a damaged file does not become the content of an empty database, and takes no room: ${send.name}`, async () => {
+  test(`a damaged file is not loaded into an empty database and uses no space: ${send.name}`, async () => {
     for (const page of [2, 1050]) assert.match(await send('damaged', damaged(page), false), /the file is damaged/);
     const left = (): number => node.engine.databases.get('damaged')?.committedBytes ?? 0;
     await until(() => left() === 0, 'the room is free again');
@@ -105,7 +105,7 @@ function withSize(bytes: number): Buffer {
   return page;
 }
 
-test('a new content comes in one step, for clients that have the database open too', async () => {
+test('content is replaced atomically, even for clients that have the database open', async () => {
   const other = await node.connect('app');
   await other.exec('BEGIN');
   assert.deepEqual(await other.query('SELECT v FROM old'), [['kept']]);
@@ -123,7 +123,7 @@ test('a new content comes in one step, for clients that have the database open t
   assert.equal(node.database('app').committedBytes, small.body.length);
 });
 
-test('UPLOAD is for clients that ask for it, and one that leaves has changed nothing', async () => {
+test('UPLOAD must be negotiated, and a client that disconnects during one changes nothing', async () => {
   const connection = await node.raw();
   const welcome = await connection.call(requests.client(EXTENSION_ID, feature.uploads));
   assert.ok(welcome.kind === 'welcome' && welcome.features === feature.uploads);
@@ -155,7 +155,7 @@ test('UPLOAD is for clients that ask for it, and one that leaves has changed not
   );
 });
 
-test('the answer for a file in WAL mode says what may be missing', async () => {
+test('the response for a WAL-mode file warns that data may be missing', async () => {
   const wal = Buffer.from(file);
   wal.fill(2, 18, 20);
   assert.match(

@@ -60,7 +60,7 @@ class Copy {
 const follow = (copy: Copy, maxBytes = 2 ** 30, database = 'app'): Promise<CopyStream> =>
   CopyStream.open(nodeHost().net, node.address, { database, maxBytes }, copy);
 
-test('a copy follows its database, however it changes, and says how far it is', async () => {
+test('a mirror tracks every kind of change to its database and reports its position', async () => {
   const copy = new Copy();
   const stream = await follow(copy);
   await until(() => copy.isSame(), 'the whole database has arrived');
@@ -77,7 +77,7 @@ test('a copy follows its database, however it changes, and says how far it is', 
   assert.ok(!copy.isRefused);
 });
 
-test('a copy is refused if the database is too large or has an impossible name', async () => {
+test('a mirror is rejected if the database is too large or its name is invalid', async () => {
   for (const [maxBytes, database] of [
     [4096, 'app'],
     [2 ** 30, 'app-wal'],
@@ -123,7 +123,7 @@ test('a partial mirror gets the numbers of changed pages, and only the pages tha
   stream.close();
 });
 
-test('a copy whose process does not read costs the node no memory', async () => {
+test("a stalled mirror does not increase the node's memory use", async () => {
   const connection = await node.raw();
   const { slabs } = node.engine.pool;
   await client.exec('INSERT INTO t SELECT zeroblob(2e7)');

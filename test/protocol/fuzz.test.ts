@@ -9,7 +9,7 @@ const ONLY = process.env['SEED'];
 const FIXED = [1, 2];
 const SECONDS = 3;
 
-test('hostile clients hinder nobody and leave nothing', { timeout: 170_000 }, async t => {
+test('fuzzed clients neither block other clients nor leak resources', { timeout: 170_000 }, async t => {
   const fresh = freshSeed();
   if (ONLY === undefined) t.diagnostic(`SEED=${fresh} and following`);
   const report = ONLY === undefined ? await fuzz(FIXED, fresh, SECONDS) : await fuzz([Number(ONLY)], undefined, 0);

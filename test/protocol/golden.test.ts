@@ -52,7 +52,7 @@ async function replay(connection: Connection, name: string, count = Infinity): P
 }
 
 /** One connection lives through the examples as the captured one did; others need a database of their own. */
-test('a session: LEADER, CLIENT, OPEN, PREPARE, EXEC, QUERY, FINALIZE, EXEC_SQL', async () => {
+test('LEADER, CLIENT, OPEN, PREPARE, EXEC, QUERY, FINALIZE and EXEC_SQL match the captured session', async () => {
   const connection = await server.raw();
   await replay(connection, 'leader', 2);
   await replay(connection, 'client');
@@ -67,7 +67,7 @@ test('a session: LEADER, CLIENT, OPEN, PREPARE, EXEC, QUERY, FINALIZE, EXEC_SQL'
   await replay(connection, 'exec-sql');
 });
 
-test('the other forms of SERVER', async () => {
+test('the legacy SERVER response matches the capture', async () => {
   const legacy = await server.raw({ version: 0x86104dd760433fe5n });
   legacy.send(requests.leader);
   await expectShown(legacy, readDumps('leader')[3]!);
@@ -103,7 +103,7 @@ for (const [name, prepare] of Object.entries(setUp)) {
   });
 }
 
-test('schema 1: PREPARE with a tail, parameters with a long count, a write through QUERY_SQL', async () => {
+test('schema 1 PREPARE with a tail, long parameter counts and QUERY_SQL writes match the capture', async () => {
   const connection = await server.connect('schema');
   await connection.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1), (2)');
   const [prepare, stmt, execSql, result, querySql, rows] = readDumps('schema-1');
@@ -121,7 +121,7 @@ test('schema 1: PREPARE with a tail, parameters with a long count, a write throu
   await expectShown(connection, rows!);
 });
 
-test('CLUSTER, ADD and ASSIGN', async () => {
+test('CLUSTER, ADD and ASSIGN match the capture', async () => {
   const own = await TestNode.start();
   try {
     const connection = await own.raw();
@@ -142,7 +142,7 @@ test('CLUSTER, ADD and ASSIGN', async () => {
   }
 });
 
-test('every example is asked, here or elsewhere', () => {
+test('every captured example is covered by a test', () => {
   const here = ['leader', 'client', 'open', 'prepare', 'exec', 'query', 'query-sql', 'finalize', 'exec-sql'];
   const asked = [...here, 'schema-1', 'cluster', 'add-and-assign', ...Object.keys(setUp), ...Object.keys(elsewhere)];
   assert.deepEqual(asked.sort(), dumpNames());

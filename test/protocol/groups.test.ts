@@ -100,7 +100,7 @@ async function apart(clients: readonly Connection[], ...texts: readonly string[]
 const values = async (client: Connection, sql = 'SELECT a FROM t ORDER BY rowid'): Promise<Plain[]> =>
   (await client.query(sql)).map(([value]) => value!);
 
-test('each client has its own answer', async () => {
+test('each client in a commit group gets its own result', async () => {
   const clients = await fresh(9, 'CREATE TABLE t (a UNIQUE, b NOT NULL CHECK (b < 10))');
   const answers = await together(
     clients,
@@ -132,7 +132,7 @@ test('each client has its own answer', async () => {
   ]);
 });
 
-test('conflict clauses, UPSERT, WITH, triggers and other tables act as they do alone', async () => {
+test('conflict clauses, UPSERT, WITH and triggers behave the same in a commit group as alone', async () => {
   const clients = await fresh(
     9,
     `CREATE TABLE t (a UNIQUE, b); CREATE TABLE log (x); CREATE VIEW v AS SELECT a FROM t;
@@ -164,7 +164,7 @@ test('conflict clauses, UPSERT, WITH, triggers and other tables act as they do a
   assert.equal(await clients[0]!.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('a FAIL clause keeps rows, and takes the group apart, because only the commit of the statement shows them', async () => {
+test('a FAIL clause keeps its rows and splits the commit group', async () => {
   const violated = '2067 UNIQUE constraint failed: t.a';
   const cases = [
     ['CREATE TABLE t (a UNIQUE)', 'INSERT OR FAIL INTO t VALUES (2), (0), (3)'],
@@ -178,7 +178,7 @@ test('a FAIL clause keeps rows, and takes the group apart, because only the comm
   }
 });
 
-test('what ends the whole transaction takes the group apart, and only its own statement fails', async () => {
+test('a statement that aborts the transaction splits the commit group, and only that statement fails', async () => {
   const setup = `CREATE TABLE t (a UNIQUE, b);
     CREATE TRIGGER no AFTER INSERT ON t WHEN new.a = 13 BEGIN SELECT RAISE(ROLLBACK, 'unlucky'); END;
     CREATE TABLE p (id INTEGER PRIMARY KEY);
@@ -209,7 +209,7 @@ test('what ends the whole transaction takes the group apart, and only its own st
   }
 });
 
-test('a statement that fails half-way leaves no row changed: in a group, with RETURNING, in a transaction', async () => {
+test('a statement that fails midway changes no row in a group, with RETURNING or in a transaction', async () => {
   const setup = 'CREATE TABLE t (a INTEGER PRIMARY KEY, b INT) STRICT; INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)';
   const clients = await fresh(3, setup);
   const [one, two] = clients as [Connection, Connection, Connection];
@@ -226,7 +226,7 @@ test('a statement that fails half-way leaves no row changed: in a group, with RE
   assert.deepEqual(await values(one, 'SELECT b FROM t'), [10, 2, 3, 4, 5]);
 });
 
-test('a member that is too large fails alone, and one that takes long goes on alone', async () => {
+test('an oversized statement in a commit group fails alone, and a slow one continues alone', async () => {
   const clients = await fresh(3);
   const rows = 'WITH RECURSIVE c(x) AS (SELECT 100 UNION ALL SELECT x + 1 FROM c LIMIT 5000) SELECT x';
   const answers = await apart(
@@ -270,7 +270,7 @@ test('a member that is too large fails alone, and one that takes long goes on al
   assert.equal((await values(first)).length, 5004);
 });
 
-test('members that are too large only together run alone', async () => {
+test('statements that are too large together for one commit group run separately', async () => {
   const clients = await fresh(8);
   const release = await hold();
   // Each changes a good half of what a transaction may; pages stay in SQLite's cache up to a quarter of a megabyte.
@@ -283,7 +283,7 @@ test('members that are too large only together run alone', async () => {
   assert.deepEqual((await values(clients[0]!)).toSorted(), [0, 1, 2, 3, 4, 5, 6, 7]);
 });
 
-test('counters are the client\u2019s own, wherever its statements run', async () => {
+test('change counters are per client, wherever its statements run', async () => {
   const clients = await fresh(
     3,
     `CREATE TABLE t (a UNIQUE, b); CREATE TABLE seen (c, total, id);
@@ -319,7 +319,7 @@ test('counters are the client\u2019s own, wherever its statements run', async ()
   assert.deepEqual(await three.query(counters), [[1, 7, 4]]);
 });
 
-test('counters after statements that change rows on the side, or take them back', async () => {
+test('change counters are correct after statements with side effects or rolled-back changes', async () => {
   const [client, other] = (await fresh(
     2,
     `CREATE TABLE t (a UNIQUE, b); CREATE TABLE p (id INTEGER PRIMARY KEY);
@@ -342,7 +342,7 @@ test('counters after statements that change rows on the side, or take them back'
   assert.deepEqual(await other.exec('DROP TABLE p'), { lastInsertId: 3, changes: 0 });
 });
 
-test('INTERRUPT does not stop what has run: its answer, then EMPTY', async () => {
+test('INTERRUPT after a statement has run returns the result and then EMPTY', async () => {
   const clients = await fresh(3);
   const release = await hold();
   const [one, two, three] = clients as [Connection, Connection, Connection];
@@ -363,7 +363,7 @@ test('INTERRUPT does not stop what has run: its answer, then EMPTY', async () =>
   assert.deepEqual(await values(three), [1, 2]);
 });
 
-test('clients that leave while their statement is in a group do not affect the others', async () => {
+test('clients that disconnect while their statement is in a commit group do not affect the others', async () => {
   const clients = await fresh(4, 'CREATE TABLE t (a UNIQUE, b)');
   const [one, two, three, four] = clients as [Connection, Connection, Connection, Connection];
   const { sessions } = server.database(name);
@@ -385,7 +385,7 @@ test('clients that leave while their statement is in a group do not affect the o
   assert.deepEqual((await values(four)).slice(-2), [2, 3]);
 });
 
-test('a failed write to the disk undoes the group', async () => {
+test('a failed disk write rolls back the commit group', async () => {
   const clients = await fresh(4);
   const [one, two, three, four] = clients as [Connection, Connection, Connection, Connection];
   const { files, clock } = server.host;
@@ -412,7 +412,7 @@ test('a failed write to the disk undoes the group', async () => {
   assert.deepEqual(await four.query('SELECT changes(), total_changes()'), [[0, 0]]);
 });
 
-test('if the SQLite instance breaks, all clients of the open group get an error', async () => {
+test('if the SQLite instance crashes, all clients in the open commit group get an error', async () => {
   const clients = await fresh(4);
   const [one, two, three, reader] = clients as [Connection, Connection, Connection, Connection];
   const release = await hold();
@@ -428,7 +428,7 @@ test('if the SQLite instance breaks, all clients of the open group get an error'
   assert.deepEqual(await values(reader), [4]);
 });
 
-test('an instance that breaks when the group is committed', async () => {
+test('if SQLite crashes while a group commits, its writes fail and later writes succeed', async () => {
   const clients = await fresh(3);
   const [one, two, reader] = clients as [Connection, Connection, Connection];
   const release = await hold();
@@ -443,7 +443,7 @@ test('an instance that breaks when the group is committed', async () => {
   assert.deepEqual(await values(reader), [4]);
 });
 
-test('a schema that changes between groups', async () => {
+test('commit groups pick up schema changes made between them', async () => {
   const clients = await fresh(3);
   const [one, two, three] = clients as [Connection, Connection, Connection];
   assert.deepEqual(await together(clients, 'INSERT INTO t VALUES (1, 1)', 'INSERT INTO t VALUES (2, 2)'), [
@@ -476,7 +476,7 @@ test('a schema that changes between groups', async () => {
   assert.deepEqual(await values(one, 'SELECT id FROM ids'), [3]);
 });
 
-test('a schema that begins anew with the numbers of the old one', async () => {
+test('commit groups pick up a recreated schema that reuses the old schema version numbers', async () => {
   const [one, two, other] = (await fresh(3)) as [Connection, Connection, Connection];
   const reads = 'SELECT a FROM t';
   await one.exec('INSERT INTO t VALUES (1, 1)');
@@ -498,7 +498,7 @@ test('a schema that begins anew with the numbers of the old one', async () => {
   assert.equal(await other.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('a transaction that begins ends the group, and sees what it did', async () => {
+test('beginning a transaction closes the commit group and sees its writes', async () => {
   const [one, two, three] = (await fresh(3)) as [Connection, Connection, Connection];
   const release = await hold();
   one.send(requests.execSql('INSERT INTO t VALUES (1, 1)'));
@@ -515,7 +515,7 @@ test('a transaction that begins ends the group, and sees what it did', async () 
   assert.deepEqual(await values(one), [1, 2, 3]);
 });
 
-test('a read transaction whose snapshot a group has passed cannot write', async () => {
+test('a read transaction cannot write after a commit group has made its snapshot stale', async () => {
   const [one, two] = (await fresh(2)) as [Connection, Connection];
   await two.exec('BEGIN');
   assert.deepEqual(await two.query('SELECT a FROM t'), []);
@@ -530,7 +530,7 @@ test('a read transaction whose snapshot a group has passed cannot write', async 
   assert.deepEqual(await answerOf(one), [1, 1]);
 });
 
-test('a group takes so many members and so much data, then the next one begins', async () => {
+test('a new commit group starts when the statement or size limit is reached', async () => {
   const clients = await fresh(4);
   const { store } = server.database(name);
   const release = await hold();
@@ -546,7 +546,7 @@ test('a group takes so many members and so much data, then the next one begins',
   assert.equal(await clients[0]!.value('SELECT count(*) FROM t'), 16);
 });
 
-test('pipelined requests are answered in order, and all of them', async () => {
+test('all pipelined requests are answered, in order', async () => {
   const [client] = (await fresh(1)) as [Connection];
   // Answers that need no disk come while the group is being closed, and with them the next requests.
   for (let length = 1; length < 8; length++) {

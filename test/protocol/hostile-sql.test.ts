@@ -182,39 +182,43 @@ function processorMs(): number {
   return (user + system) / 1000;
 }
 
-test('each is answered in time, and another client is served meanwhile', { timeout: 120_000 }, async () => {
-  const other = await node.connect('other');
-  await other.exec('CREATE TABLE t (a)');
-  // The first long read starts a thread, which takes processor time of its own.
-  await answerOf(other, `${ENDLESS} SELECT max(i) FROM n`);
-  // Two threads use the processors at the same time: one runs the statement, the other one writes.
-  const limitMs = 2 * (smallLimits.maxStepMs + SLACK_MS);
-  const wrong: string[] = [];
-  let written = 0;
-  for (const [sql, expected] of CASES) {
-    const hostile = await node.connect('hostile');
-    const startMs = processorMs();
-    let over = false;
-    const answered = answerOf(hostile, sql).finally(() => {
-      over = true;
-    });
-    let longestMs = 0;
-    do {
-      const askedMs = processorMs();
-      await other.exec('INSERT INTO t VALUES (1)');
-      written++;
-      longestMs = Math.max(longestMs, processorMs() - askedMs);
-    } while (!over);
-    const message = await answered;
-    const tookMs = processorMs() - startMs;
-    const fits = expected === undefined ? message === undefined : message !== undefined && expected.test(message);
-    const text = sql.length > 150 ? `${sql.slice(0, 150)}...` : sql;
-    if (!fits) wrong.push(`${text}: ${message ?? 'it runs'}`);
-    if (tookMs > limitMs) wrong.push(`${text}: answered after ${Math.round(tookMs)} ms`);
-    if (longestMs > limitMs) wrong.push(`${text}: the other waited ${Math.round(longestMs)} ms`);
-    hostile.close();
-  }
-  assert.deepEqual(wrong, []);
-  assert.equal(await other.value('SELECT count(*) FROM t'), written);
-  assert.deepEqual(await (await node.connect('hostile')).query('PRAGMA integrity_check'), [['ok']]);
-});
+test(
+  'every pathological statement gets a response in time while another client is served',
+  { timeout: 120_000 },
+  async () => {
+    const other = await node.connect('other');
+    await other.exec('CREATE TABLE t (a)');
+    // The first long read starts a thread, which takes processor time of its own.
+    await answerOf(other, `${ENDLESS} SELECT max(i) FROM n`);
+    // Two threads use the processors at the same time: one runs the statement, the other one writes.
+    const limitMs = 2 * (smallLimits.maxStepMs + SLACK_MS);
+    const wrong: string[] = [];
+    let written = 0;
+    for (const [sql, expected] of CASES) {
+      const hostile = await node.connect('hostile');
+      const startMs = processorMs();
+      let over = false;
+      const answered = answerOf(hostile, sql).finally(() => {
+        over = true;
+      });
+      let longestMs = 0;
+      do {
+        const askedMs = processorMs();
+        await other.exec('INSERT INTO t VALUES (1)');
+        written++;
+        longestMs = Math.max(longestMs, processorMs() - askedMs);
+      } while (!over);
+      const message = await answered;
+      const tookMs = processorMs() - startMs;
+      const fits = expected === undefined ? message === undefined : message !== undefined && expected.test(message);
+      const text = sql.length > 150 ? `${sql.slice(0, 150)}...` : sql;
+      if (!fits) wrong.push(`${text}: ${message ?? 'it runs'}`);
+      if (tookMs > limitMs) wrong.push(`${text}: answered after ${Math.round(tookMs)} ms`);
+      if (longestMs > limitMs) wrong.push(`${text}: the other waited ${Math.round(longestMs)} ms`);
+      hostile.close();
+    }
+    assert.deepEqual(wrong, []);
+    assert.equal(await other.value('SELECT count(*) FROM t'), written);
+    assert.deepEqual(await (await node.connect('hostile')).query('PRAGMA integrity_check'), [['ok']]);
+  },
+);

@@ -44,7 +44,7 @@ async function expectUnharmed(node = server): Promise<void> {
   other.close();
 }
 
-test('a request without a body is refused, and the connection goes on', async () => {
+test('a request without a body is rejected, and the connection stays open', async () => {
   const connection = await server.connect('empty');
   for (let type = 0; type < 256; type++) {
     connection.write(message(type, Buffer.alloc(0)));
@@ -53,7 +53,7 @@ test('a request without a body is refused, and the connection goes on', async ()
   assert.equal(await connection.value('SELECT 1'), 1);
 });
 
-test('sizes beyond the limit are refused as soon as they are announced', async () => {
+test('an oversized request is rejected as soon as its header arrives', async () => {
   for (const count of [2 ** 25 + 1, 0x1fffffff, 0x20000000, 0x20000001, 0xffffffff]) {
     const connection = await server.connect('large');
     connection.write(message(requestType.querySql, Buffer.alloc(0), { words: count }));
@@ -63,7 +63,7 @@ test('sizes beyond the limit are refused as soon as they are announced', async (
   await expectUnharmed();
 });
 
-test('the limit of a request is exact, and answers before it are not lost', async () => {
+test('the request size limit is exact, and earlier responses are not lost', async () => {
   const own = await TestNode.start({ maxRequestBytes: 64 * KIB });
   const connection = await own.connect('limit');
   const request = (size: number): Buffer => {
@@ -83,7 +83,7 @@ test('the limit of a request is exact, and answers before it are not lost', asyn
   await own.close();
 });
 
-test('garbage instead of requests', async () => {
+test('garbage input closes its connection without harming the node', async () => {
   const hello = Buffer.from('16030100fa010000f603030102030405060708090a0b0c0d0e0f', 'hex');
   const inputs: readonly Buffer[] = [
     Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n'),
@@ -111,7 +111,7 @@ test('garbage instead of requests', async () => {
   await expectUnharmed();
 });
 
-test('everything that must never be sent to a C server, in one session', async () => {
+test('one connection survives every request that must never be sent to C dqlite', async () => {
   const connection = await server.connect('never');
   const refused = async (request: Request): Promise<void> => {
     await assert.rejects(connection.call(request), Failure);
@@ -154,7 +154,7 @@ test('everything that must never be sent to a C server, in one session', async (
   await connection.exec('INSERT INTO d VALUES (2, 2)');
 });
 
-test('requests that are announced and never finished hold memory, up to a limit, and hurt no small ones', async () => {
+test('unfinished requests use bounded memory and do not block small requests', async () => {
   const own = await TestNode.start({ maxRequestBytes: 2 * MIB, maxBufferedBytes: 3 * MIB });
   const big = Buffer.concat([words(0), text('x'.repeat(2 * MIB - 100))]);
   const partial = message(requestType.execSql, big).subarray(0, 1.9 * MIB);
@@ -177,7 +177,7 @@ test('requests that are announced and never finished hold memory, up to a limit,
   await own.close();
 });
 
-test('large requests hold memory until their answers are read, but a client that reads nothing does not keep it from others', async t => {
+test('large requests hold memory until their responses are read, but a stalled client cannot starve others', async t => {
   const own = await TestNode.start({ maxBufferedBytes: 3 * MIB });
   t.after(() => own.close());
   const padding = `--${'x'.repeat(2 * MIB)}`;
@@ -197,7 +197,7 @@ test('large requests hold memory until their answers are read, but a client that
   }, 'memory for others');
 });
 
-test('more connections than allowed are told so; who leaves makes room', async () => {
+test('connections over the limit get an error, and a disconnect frees a slot', async () => {
   const own = await TestNode.start({ maxConnections: 3 });
   const served = await own.connectMany('limit', 3);
   const refused = await own.raw();
@@ -215,7 +215,7 @@ test('more connections than allowed are told so; who leaves makes room', async (
   await own.close();
 });
 
-test('a flood of connections that say nothing is bounded', async () => {
+test('a flood of silent connections is bounded', async () => {
   const own = await TestNode.start({ maxConnections: 10 });
   const client = await own.connect('flood');
   const flood = await Promise.all(
@@ -230,7 +230,7 @@ test('a flood of connections that say nothing is bounded', async () => {
   await own.close();
 });
 
-test('who does not even greet, or was refused and stays, has to go', async () => {
+test('closes connections that send no handshake or stay open after being rejected', async () => {
   const own = await TestNode.start({ maxConnections: 20 });
   const client = await own.connect('deadline');
   const mute = Array.from({ length: 19 }, () => own.raw({ version: undefined }));
@@ -248,7 +248,7 @@ test('who does not even greet, or was refused and stays, has to go', async () =>
   await own.close();
 });
 
-test('a client that was told everything and does not close has to go; one that has not read it may stay', async () => {
+test('closes a lingering connection once its responses are delivered, but not while they are unread', async () => {
   const own = await TestNode.start({ maxRequestBytes: MIB });
   const [host, port] = own.address.split(':');
   const open = async (bytes: Buffer): Promise<net.Socket> => {
@@ -276,7 +276,7 @@ test('a client that was told everything and does not close has to go; one that h
   await own.close();
 });
 
-test('a peer is taken however many clients there are, and takes the place of none', async () => {
+test('a peer connection is accepted at the client limit without displacing a client', async () => {
   const own = await TestNode.start({ maxConnections: 1 });
   const client = await own.connect('peer');
   const connect = requests.connect({ id: 77n, address: '127.0.0.1:1' });
@@ -302,7 +302,7 @@ test('a peer is taken however many clients there are, and takes the place of non
   await own.close();
 });
 
-test('a client that asks and does not read is not served any further, and memory stays bounded', async () => {
+test('a client that sends requests without reading responses is paused, and memory stays bounded', async () => {
   // On a busy machine a time slice could end before the end of a result, which would then come in a message of its own.
   server.host.clock.freeze();
   const connection = await server.connect('deaf');
@@ -328,7 +328,7 @@ test('a client that asks and does not read is not served any further, and memory
   }
 });
 
-test('a slow reader of a large result costs one piece, and hinders no writer', async () => {
+test('a slow reader of a large result buffers only one chunk and blocks no writer', async () => {
   const name = 'slow';
   const reader = await server.connect(name);
   const writers = await server.connectMany(name, 4);
@@ -359,7 +359,7 @@ test('a slow reader of a large result costs one piece, and hinders no writer', a
   await until(() => store.retainedImages === 0, 'old versions recycled');
 });
 
-test('small pieces to a reader that has stopped: the rest comes when it goes on', async () => {
+test('a stalled reader of small chunks gets the rest when it resumes', async () => {
   const connection = await server.connect('pieces');
   connection.pause();
   // Rows seem to take so long that each piece is a few kilobytes.
@@ -373,7 +373,7 @@ test('small pieces to a reader that has stopped: the rest comes when it goes on'
   assert.equal((await connection.rows()).rows.length, count);
 });
 
-test('requests sent ahead are taken from the socket as they are served', async () => {
+test('pipelined requests are read from the socket only as they are served', async () => {
   const own = await TestNode.start({ maxBufferedBytes: MIB });
   const connection = await own.connect('ahead');
   const count = 150_000;
@@ -388,7 +388,7 @@ test('requests sent ahead are taken from the socket as they are served', async (
   await own.close();
 });
 
-test('requests sent ahead behind one that waits stay in the socket', async () => {
+test('requests pipelined behind a waiting request stay in the socket', async () => {
   const own = await TestNode.start({ maxBufferedBytes: 8 * MIB, engine: { busyTimeoutMs: 1e9 } });
   const [holder, client] = await own.connectMany('behind', 2);
   await holder!.exec('CREATE TABLE t (a); BEGIN IMMEDIATE');
@@ -404,7 +404,7 @@ test('requests sent ahead behind one that waits stay in the socket', async () =>
   await own.close();
 });
 
-test('a connection that was reset at any moment leaves nothing', async () => {
+test('a connection reset at any point leaks nothing', async () => {
   const [host, port] = server.address.split(':');
   const stream = Buffer.concat([
     words(1),

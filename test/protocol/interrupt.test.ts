@@ -79,7 +79,7 @@ test('INTERRUPT removes a write that waits for the lock', async () => {
   assert.deepEqual(await values(client), [4]);
 });
 
-test('a statement that has run is answered, and then the INTERRUPT', async () => {
+test('a statement that has already run gets its response before the INTERRUPT does', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   for (const returning of [false, true]) {
@@ -120,7 +120,7 @@ test('INTERRUPT stops a result between two messages', async () => {
   assert.equal(server.engine.sqlite.connections.size > 0, true);
 });
 
-test('an INTERRUPT that comes with the query stops it early', async () => {
+test('an INTERRUPT sent together with its query stops the query early', async () => {
   const { clients } = await fresh(1);
   const [client] = clients as [Connection];
   client.send(requests.querySql(MANY), requests.interrupt);

@@ -34,7 +34,7 @@ const left = (name: string, count: number): Promise<void> =>
 const MANY =
   'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 20000) SELECT x, zeroblob(1000) FROM c';
 
-test('half closed with an open transaction: rolled back, the lock goes on', async () => {
+test('a half-close rolls back the open transaction and releases the lock', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   client.send(requests.execSql('BEGIN IMMEDIATE'), requests.execSql('INSERT INTO t VALUES (1)'));
@@ -46,7 +46,7 @@ test('half closed with an open transaction: rolled back, the lock goes on', asyn
   assert.deepEqual(await values(other), [2]);
 });
 
-test('half closed while a write waits for the lock: it fails with 5, the rest is answered, then the end', async () => {
+test('a half-close fails a waiting write with SQLITE_BUSY, answers the remaining requests and closes', async () => {
   const { name, clients } = await fresh(2);
   const [holder, client] = clients as [Connection, Connection];
   await holder.exec('BEGIN IMMEDIATE');
@@ -61,7 +61,7 @@ test('half closed while a write waits for the lock: it fails with 5, the rest is
   assert.deepEqual(await values(holder), []);
 });
 
-test('writes that would have to wait after the half close fail too', async () => {
+test('writes that would have to wait for the lock after a half-close also fail', async () => {
   const { name, clients } = await fresh(2);
   const [holder, client] = clients as [Connection, Connection];
   await holder.exec('BEGIN IMMEDIATE');
@@ -79,7 +79,7 @@ test('writes that would have to wait after the half close fail too', async () =>
   await holder.exec('COMMIT');
 });
 
-test('reset while a write waits for the lock: it is taken out', async () => {
+test('a connection reset removes its waiting write from the lock queue', async () => {
   for (const leave of ['reset', 'close'] as const) {
     const { name, clients } = await fresh(3);
     const [holder, client, other] = clients as [Connection, Connection, Connection];
@@ -96,7 +96,7 @@ test('reset while a write waits for the lock: it is taken out', async () => {
   }
 });
 
-test('what has executed is kept, whoever hears of it', async () => {
+test('an executed write is committed even if its client has disconnected', async () => {
   for (const leave of ['half', 'close', 'reset'] as const) {
     for (const sql of ['INSERT INTO t VALUES (1)', 'BEGIN; INSERT INTO t VALUES (1); COMMIT']) {
       const { name, clients } = await fresh(2);
@@ -119,7 +119,7 @@ test('what has executed is kept, whoever hears of it', async () => {
   }
 });
 
-test('half closed while rows are sent: all of them, then the end', async () => {
+test('after a half-close, all remaining rows are sent before the connection closes', async () => {
   const { clients } = await fresh(1);
   const [client] = clients as [Connection];
   client.pause();
@@ -132,7 +132,7 @@ test('half closed while rows are sent: all of them, then the end', async () => {
   await client.ended();
 });
 
-test('reset while rows are sent: the state they were read from is let go', async () => {
+test('a connection reset during a result releases its read snapshot', async () => {
   for (const begin of ['', 'BEGIN', 'BEGIN IMMEDIATE']) {
     const { name, clients } = await fresh(2);
     const [client, other] = clients as [Connection, Connection];
@@ -153,7 +153,7 @@ test('reset while rows are sent: the state they were read from is let go', async
   }
 });
 
-test('a client that leaves in the middle of a sort or with temporary tables leaves no files', async () => {
+test('a client that disconnects during a sort or with temporary tables leaves no files', async () => {
   const { name, clients } = await fresh(1);
   const [client] = clients as [Connection];
   await client.exec(`CREATE TEMP TABLE x AS ${MANY.replace('20000', '5000')}`);
@@ -165,7 +165,7 @@ test('a client that leaves in the middle of a sort or with temporary tables leav
   await left(name, 0);
 });
 
-test('many clients leave at once, in the middle of everything', async () => {
+test('the database stays intact when many clients in different states disconnect at once', async () => {
   const { name, clients } = await fresh(40);
   const [other, ...leaving] = clients as [Connection, ...Connection[]];
   const scripts = [
@@ -188,7 +188,7 @@ test('many clients leave at once, in the middle of everything', async () => {
   assert.equal(await other.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('a client that has gone is not served any further', async () => {
+test('the remaining requests of a disconnected client are not executed', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   // The first request waits for the disk; the others are behind it when the client resets.
@@ -204,7 +204,7 @@ test('a client that has gone is not served any further', async () => {
   assert.deepEqual(await values(other), [0, -1]);
 });
 
-test('the node is closed under its clients: they get the end', async () => {
+test('closing the node closes its client connections', async () => {
   const own = await TestNode.start();
   const [idle, transaction, waiting, stream] = (await own.connectMany('closing', 4)) as [
     Connection,
@@ -230,7 +230,7 @@ test('the node is closed under its clients: they get the end', async () => {
   await rm(own.directory, { recursive: true, force: true });
 });
 
-test('a node that stops refuses the next request of each client in advance: one that is on its way had no effect', async t => {
+test("a stopping node rejects each client's next request in advance, so an in-flight request has no effect", async t => {
   const own = await TestNode.start();
   const idle = await own.connect('farewell');
   await idle.exec('CREATE TABLE t (a)');
@@ -245,7 +245,7 @@ test('a node that stops refuses the next request of each client in advance: one 
   t.after(() => own.close());
 });
 
-test('a client can finish its transaction before the node stops, but begins no other one', async t => {
+test('a client can finish its transaction before the node stops, but cannot begin another', async t => {
   const own = await TestNode.start();
   t.after(() => own.close());
   const writer = await own.connect('last');
@@ -262,7 +262,7 @@ test('a client can finish its transaction before the node stops, but begins no o
   await again.close();
 });
 
-test('half closed before its CONNECT is served: the connection does not stay as that of a peer', async () => {
+test('a connection half-closed before its CONNECT is handled is not kept as a peer connection', async () => {
   const { clients } = await fresh(1);
   const client = clients[0]!;
   const connections = server.node.metrics().connections;

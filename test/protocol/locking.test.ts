@@ -56,7 +56,7 @@ test('sixteen clients with a hundred transactions each never see a busy database
   ]);
 });
 
-test('autocommit writes of many clients all succeed, each with its own answer', async () => {
+test('autocommit writes from many clients all succeed, each with its own result', async () => {
   const { clients } = await fresh(16);
   await clients[0]!.exec('CREATE TABLE u (a INTEGER PRIMARY KEY, b UNIQUE)');
   await Promise.all(
@@ -76,7 +76,7 @@ test('autocommit writes of many clients all succeed, each with its own answer', 
   assert.deepEqual(await clients[0]!.query('SELECT count(*) FROM u WHERE b = -a'), [[640]]);
 });
 
-test('a write that fails among those of others fails alone', async () => {
+test('a failing write does not affect concurrent writes from other clients', async () => {
   const { clients } = await fresh(12);
   const [first] = clients;
   await first!.exec(`CREATE TABLE p (a INTEGER PRIMARY KEY); INSERT INTO p VALUES (1);
@@ -121,7 +121,7 @@ test('a write that fails among those of others fails alone', async () => {
   assert.equal(await first!.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('whoever waits is served in the order of arrival', async () => {
+test('the write lock is granted in order of arrival', async () => {
   const { name, clients } = await fresh(12);
   const [holder, ...others] = clients;
   await holder!.exec('BEGIN IMMEDIATE; INSERT INTO t VALUES (0)');
@@ -135,7 +135,7 @@ test('whoever waits is served in the order of arrival', async () => {
   assert.deepEqual(await values(holder!), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
 });
 
-test('after the busy timeout the answer is 5, for each waiter at its own time', async () => {
+test('each waiting write fails with SQLITE_BUSY after its own busy timeout', async () => {
   const { name, clients } = await fresh(3);
   const [holder, early, late] = clients;
   await holder!.exec('BEGIN IMMEDIATE');
@@ -154,7 +154,7 @@ test('after the busy timeout the answer is 5, for each waiter at its own time', 
   assert.deepEqual(await values(holder!), [2]);
 });
 
-test('a write that never gets the lock counts as a write, and so does the time that it waited', async t => {
+test('the metrics count a write that never gets the lock, and its wait time', async t => {
   const { name, clients } = await fresh(2);
   const [holder, client] = clients as [Connection, Connection];
   const statements: [boolean, number][] = [];
@@ -182,7 +182,7 @@ test('a write that never gets the lock counts as a write, and so does the time t
   ]);
 });
 
-test('every kind of write waits and may time out, no kind of read does', async () => {
+test('every kind of write waits for the lock and can time out, but no read does', async () => {
   const { name, clients } = await fresh(2);
   const [holder, client] = clients as [Connection, Connection];
   await holder.exec('BEGIN IMMEDIATE; INSERT INTO t VALUES (0)');
@@ -247,7 +247,7 @@ test('a statement that timed out leaves nothing behind on its connection', async
   await holder.exec('ROLLBACK');
 });
 
-test('a busy answer inside a transaction leaves it open; the statement may be tried again', async () => {
+test('SQLITE_BUSY inside a transaction leaves it open, and the statement can be retried', async () => {
   const { name, clients } = await fresh(2);
   const [holder, client] = clients as [Connection, Connection];
   await holder.exec('BEGIN IMMEDIATE');
@@ -277,7 +277,7 @@ test('a deferred transaction takes the lock with its first write and keeps it', 
   assert.deepEqual(await values(client), [1, 2, 3]);
 });
 
-test('an upgrade with an old snapshot fails with 517 at once, and only that statement', async () => {
+test('upgrading a stale snapshot to a write fails only that statement, immediately, with SQLITE_BUSY_SNAPSHOT', async () => {
   const { name, clients } = await fresh(3);
   const [client, other, third] = clients as [Connection, Connection, Connection];
   await client.exec('INSERT INTO t VALUES (0); BEGIN');
@@ -296,7 +296,7 @@ test('an upgrade with an old snapshot fails with 517 at once, and only that stat
   assert.equal(server.database(name).lock.owner, undefined);
 });
 
-test('an upgrade of the newest snapshot waits for the lock, and fails once its owner has written', async () => {
+test('upgrading a current snapshot waits for the lock, and fails if the lock holder writes', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec('BEGIN');
@@ -330,7 +330,7 @@ test('an upgrade of the newest snapshot waits for the lock, and fails once its o
   await client.exec('COMMIT');
 });
 
-test('readers are disturbed by nothing: a dropped table stays for who has seen it', async () => {
+test('a read transaction still sees a table that another client has dropped', async () => {
   const { clients } = await fresh(2);
   const [reader, writer] = clients as [Connection, Connection];
   await writer.exec('INSERT INTO t VALUES (1), (2)');
@@ -344,7 +344,7 @@ test('readers are disturbed by nothing: a dropped table stays for who has seen i
   await fails(values(reader), 1, 'no such column: a');
 });
 
-test('databases do not wait for each other', async () => {
+test('each database has its own write lock', async () => {
   const { clients } = await fresh(1);
   const other = await fresh(1);
   await clients[0]!.exec('BEGIN IMMEDIATE');
@@ -352,7 +352,7 @@ test('databases do not wait for each other', async () => {
   await clients[0]!.exec('COMMIT');
 });
 
-test('writes that change nothing, sent ahead, are answered although nothing is ever written', async () => {
+test('pipelined no-op writes are answered although no log entry is written', async () => {
   const connection = await server.connect('nothing changes');
   await connection.exec('CREATE TABLE t (a)');
   const { statement } = await connection.prepare('DELETE FROM t WHERE a = ?');
@@ -361,7 +361,7 @@ test('writes that change nothing, sent ahead, are answered although nothing is e
   assert.equal(server.database('nothing changes').lock.owner, undefined);
 });
 
-test('a lock whose owner goes with the leadership passes to nobody', async () => {
+test('the write lock is not passed to a waiter when leadership is lost', async () => {
   const own = await TestNode.start();
   const [holder, client] = await own.connectMany('deposed', 2);
   await holder!.exec('CREATE TABLE t (a); BEGIN IMMEDIATE');

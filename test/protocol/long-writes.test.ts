@@ -41,7 +41,7 @@ const failureOf = (work: Promise<unknown>): Promise<DqliteError> =>
     },
   );
 
-test('others are served beside a long write, until its client wants no more', async () => {
+test('other clients are served during a long write, until its client cancels it', async () => {
   for (const sql of WRITES) {
     const controller = new AbortController();
     let isOver = false;
@@ -58,7 +58,7 @@ test('others are served beside a long write, until its client wants no more', as
   }
 });
 
-test('a long write ends after maxStatementMs, and has changed nothing', async () => {
+test('a long write is aborted after maxStatementMs and changes nothing', async () => {
   Object.assign(server.engine.options, { maxStatementMs: 300 });
   for (const sql of WRITES) {
     const { message, committed } = await within(failureOf(db.exec(sql)), sql);

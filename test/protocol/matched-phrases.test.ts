@@ -13,7 +13,7 @@ import { membershipFailure } from '../../src/core/server/membership.ts';
 const CERTIFICATE_ERRORS = ['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID', 'INVALID_PURPOSE', 'UNABLE_TO_GET_ISSUER_CERT'];
 const UNKNOWN_REQUEST_TYPE = 255;
 
-test('keeps the phrases that released versions match in messages', () => {
+test('error messages keep the phrases that released versions match on', () => {
   assert.match(lacksRight('', 'admin').message, /administer the cluster/);
   assert.match(lacksRight('app', 'read').message, /right to read/);
   assert.match(keysStayOn().message, /foreign_keys=OFF/);

@@ -54,7 +54,7 @@ async function open(name: string): Promise<Connection> {
   return client;
 }
 
-test('the pages take effect with the COMMIT, for connections that have read the database too', async () => {
+test('shipped pages take effect at COMMIT, even for connections that have already read the database', async () => {
   const [client, other] = [await open('app'), await node.connect('app')];
   assert.deepEqual(await other.query('SELECT v FROM t'), [['old']]);
   await client.exec('BEGIN IMMEDIATE');
@@ -68,7 +68,7 @@ test('the pages take effect with the COMMIT, for connections that have read the 
   assert.deepEqual(await other.query('PRAGMA integrity_check'), [['ok']]);
 });
 
-test('pages are refused without the lock, beside other writes, and if they are no database', async () => {
+test('shipped pages are rejected without the lock, mixed with other writes, or if they are not a valid database', async () => {
   const client = await open('refused');
   const isMisuse = /shipped only in a transaction that began with BEGIN IMMEDIATE/;
   await fails(client.call(changes(pagesOf(file))), 21, isMisuse);
@@ -96,7 +96,7 @@ test('pages are refused without the lock, beside other writes, and if they are n
   assert.deepEqual(await client.query('SELECT v FROM t'), [['old']]);
 });
 
-test('the transaction after one that the server has ended is a new one', async () => {
+test('a transaction that follows one aborted by the server starts fresh', async () => {
   const client = await open('ended');
   await client.exec('BEGIN IMMEDIATE');
   const [session] = node.database('ended').sessions as unknown as Set<Session>;
@@ -110,7 +110,7 @@ test('the transaction after one that the server has ended is a new one', async (
   assert.deepEqual(await client.query('SELECT v FROM t'), [['brought']]);
 });
 
-test('a transaction has its usual limits', async () => {
+test('a transaction with shipped pages is subject to the usual limits', async () => {
   const client = await open('large');
   await client.exec('BEGIN IMMEDIATE');
   const many = Array.from({ length: 257 }, (_, i) => ({ number: i + 10, content: new Uint8Array(4096) }));
@@ -122,7 +122,7 @@ test('a transaction has its usual limits', async () => {
   await fails(connection.call(changes([])), 12, /no database opened/);
 });
 
-test('pages are rejected unless their base has the newest version of the database', async () => {
+test('shipped pages are rejected unless they are based on the newest version of the database', async () => {
   const [client, elsewhere] = [await open('base'), await node.connect('elsewhere')];
   const outdated = changes(pagesOf(file));
   await client.exec("INSERT INTO t VALUES ('acknowledged')");
@@ -143,7 +143,7 @@ test('pages are rejected unless their base has the newest version of the databas
   assert.deepEqual(await client.query('SELECT v FROM t'), [['brought']]);
 });
 
-test('pages are rejected while an earlier write is not committed', async () => {
+test('shipped pages are rejected while an earlier write is uncommitted', async () => {
   const [client, other] = [await open('pending'), await node.connect('pending')];
   node.host.files.hold();
   const written = other.exec("INSERT INTO t VALUES ('pending')");
@@ -155,7 +155,7 @@ test('pages are rejected while an earlier write is not committed', async () => {
   await client.exec('ROLLBACK');
 });
 
-test('pages without a base need a READINDEX in the same transaction', async () => {
+test('shipped pages without a base version require a READINDEX in the same transaction', async () => {
   const client = await open('unstated');
   const request = { ...changes(pagesOf(file)), base: undefined };
   const askIndex = (): Promise<unknown> => client.call({ kind: 'readIndex', id: NODE_ID });

@@ -58,7 +58,7 @@ test('a request that changes nothing gets no receipt', async () => {
   assert.equal(await stateOf(), outcomeState.absent);
 });
 
-test('these requests need an open database', async () => {
+test('a TAG request requires an open database', async () => {
   await fails((await node.raw()).call({ kind: 'tag', writer: 4n, sequence: 1 }), 12, /no database opened/);
 });
 
@@ -68,7 +68,7 @@ test('SESSION continues the counters of an earlier connection', async () => {
   assert.deepEqual(await client.query('SELECT last_insert_rowid(), changes()'), [[42, 3]]);
 });
 
-test('an idle transaction keeps the lock until another writer wants it, if its client asks for that', async () => {
+test('on request, an idle transaction keeps the lock until another writer needs it', async () => {
   const begin = async (name: string, options: number): Promise<Connection> => {
     const client = await node.connect(name);
     await client.call({ kind: 'session', options, lastInsertId: 0n, changes: 0 });

@@ -18,14 +18,14 @@ after(() => server.close());
 
 const WELCOME = { kind: 'welcome', heartbeatTimeoutMs: 15_000, features: undefined, cluster: undefined };
 
-test('CLIENT is welcomed, any number of times', async () => {
+test('CLIENT gets a WELCOME response any number of times', async () => {
   const connection = await server.raw();
   for (const id of [0n, 1n, 2n ** 64n - 1n]) {
     assert.deepEqual(await connection.call(requests.client(id)), WELCOME);
   }
 });
 
-test('CLIENT of this project learns the identity of the cluster, if it asks', async () => {
+test('CLIENT returns the cluster identity to a dqlite-node client that requests it', async () => {
   const connection = await server.raw();
   const answer = await connection.call(requests.client(EXTENSION_ID, feature.clusterId));
   const { clusterId } = server.node;
@@ -33,7 +33,7 @@ test('CLIENT of this project learns the identity of the cluster, if it asks', as
   assert.deepEqual(answer, { ...WELCOME, features: feature.clusterId, cluster: clusterId });
 });
 
-test('REPORT tells what the node knows, to a client that asks whether it may', async () => {
+test("REPORT returns the node's state to a client that has negotiated the feature", async () => {
   const connection = await server.raw();
   const welcome = await connection.call(requests.client(EXTENSION_ID, feature.report));
   assert.deepEqual(welcome, { ...WELCOME, features: feature.report });
@@ -44,7 +44,7 @@ test('REPORT tells what the node knows, to a client that asks whether it may', a
   assert.deepEqual(members, [{ id: String(NODE_ID), address: NODE_ADDRESS, role: 'voter' }]);
 });
 
-test('OPEN takes any flags and vfs, once per connection', async () => {
+test('OPEN accepts any flags and VFS name, once per connection', async () => {
   const connection = await server.raw();
   connection.write(message(requestType.open, Buffer.concat([text('open'), words(-1), text('anything')])));
   assert.deepEqual(await connection.response(), { kind: 'db', database: 0 });
@@ -55,7 +55,7 @@ test('OPEN takes any flags and vfs, once per connection', async () => {
   assert.equal(server.engine.databases.has('other'), false);
 });
 
-test('a database that was only read is not there', async () => {
+test('reading from a database does not create it', async () => {
   const connection = await server.connect('misspelt');
   await connection.query('SELECT * FROM sqlite_schema');
   assert.equal(server.engine.databases.get('misspelt')!.committedBytes, 0);
@@ -63,7 +63,7 @@ test('a database that was only read is not there', async () => {
   await until(() => !server.engine.databases.has('misspelt'), 'nothing left of it');
 });
 
-test('database names: any bytes, up to 511 of them', async () => {
+test('a database name can be any bytes, up to 511', async () => {
   const good = [
     'a',
     'prefix',
@@ -105,7 +105,7 @@ test('database names: any bytes, up to 511 of them', async () => {
   await connection.open('after refusals');
 });
 
-test('requests about a database need one that is open, by the number 0', async () => {
+test('database requests require an open database with ID 0', async () => {
   const all: readonly Request[] = [
     requests.prepare('SELECT 1'),
     requests.exec(0),
@@ -128,7 +128,7 @@ test('requests about a database need one that is open, by the number 0', async (
   await fails(connection.response(), 12, 'no database opened');
 });
 
-test('CLUSTER in both formats, and in no other', async () => {
+test('CLUSTER supports both formats and rejects others', async () => {
   const connection = await server.raw();
   assert.deepEqual(await connection.call({ kind: 'cluster', format: 0 }, 'serversV0'), {
     kind: 'serversV0',
@@ -143,7 +143,7 @@ test('CLUSTER in both formats, and in no other', async () => {
   }
 });
 
-test('WEIGHT is what DESCRIBE tells; other formats of DESCRIBE fail and harm nothing', async () => {
+test('DESCRIBE returns the value set by WEIGHT and rejects unknown formats', async () => {
   const connection = await server.raw();
   assert.deepEqual(await connection.call({ kind: 'describe', format: 0 }), {
     kind: 'metadata',
@@ -159,7 +159,7 @@ test('WEIGHT is what DESCRIBE tells; other formats of DESCRIBE fail and harm not
   assert.deepEqual(await other.call({ kind: 'describe', format: 0 }), { kind: 'metadata', failureDomain: 42n, weight });
 });
 
-test('errors of membership requests', async () => {
+test('invalid membership requests return the expected errors and change nothing', async () => {
   const connection = await server.raw();
   const cases: readonly (readonly [Request, number, string | RegExp])[] = [
     [{ kind: 'add', id: NODE_ID, address: 'new:1' }, 1, 'server ID already in use'],
@@ -189,7 +189,7 @@ test('errors of membership requests', async () => {
   await connection.exec('CREATE TABLE t (a)');
 });
 
-test('ADD and REMOVE; one change at a time', async () => {
+test('ADD and REMOVE change the membership, one change at a time', async () => {
   const own = await TestNode.start();
   const [first, second] = [await own.raw(), await own.raw()];
   own.host.files.hold();
@@ -220,7 +220,7 @@ test('ADD and REMOVE; one change at a time', async () => {
   await restarted.close();
 });
 
-test('after CONNECT nothing is ever answered, and what is no raft message ends the connection', async () => {
+test('after CONNECT the node sends no responses, and a non-Raft message closes the connection', async () => {
   const connection = await server.raw();
   const heartbeat = Buffer.concat([words(1, 48), Buffer.alloc(48)]);
   connection.write(Buffer.concat([encoded(requests.connect({ id: 5n, address: '127.0.0.1:1' })), heartbeat]));
@@ -230,7 +230,7 @@ test('after CONNECT nothing is ever answered, and what is no raft message ends t
   assert.equal(await other.value('SELECT 1'), 1);
 });
 
-test('a member whose address is none is one that nobody reaches, and can be removed', async () => {
+test('a member with an invalid address is treated as unreachable and can be removed', async () => {
   const connection = await server.connect('unreachable');
   await connection.call({ kind: 'add', id: 5n, address: '' });
   await connection.call({ kind: 'assign', id: 5n, role: 1 });

@@ -58,7 +58,7 @@ function sizesInC(count: number, preambleSize: number, rowSize: number): number[
   }
 }
 
-test('sizes of parts are those of the C server', async () => {
+test('results are split into parts of the same size as in C dqlite', async () => {
   // Rows of 16, 24 and 32 bytes; names of one and two words.
   const shapes: readonly (readonly [string, number, number])[] = [
     ['x', 16, 16],
@@ -79,7 +79,7 @@ test('sizes of parts are those of the C server', async () => {
   }
 });
 
-test('a part that is full after the last row is followed by one without rows', async () => {
+test('a part that the last row fills is followed by an empty part', async () => {
   // 24 + 255 x 16 = 4104.
   const messages = await parts(counting(255, 'x'));
   check(messages);
@@ -97,7 +97,7 @@ test('a result without rows is one message', async () => {
   assert.deepEqual(only!.body, Buffer.from(`0100000000000000${'6100000000000000'}ffffffffffffffff`, 'hex'));
 });
 
-test('a row larger than a message is sent in one message', async () => {
+test('a row larger than the usual part size is sent in one message', async () => {
   const messages = await parts("SELECT 1, printf('%.*c', 100000, 'x') AS s, zeroblob(50001)");
   check(messages);
   assert.equal(messages.length, 2, 'the full part, and the end');
@@ -107,7 +107,7 @@ test('a row larger than a message is sent in one message', async () => {
   assert.equal(many.length, 6);
 });
 
-test('names of columns that fill a part alone still leave room for a row in it', async () => {
+test('a part holds at least one row even if the column names alone fill it', async () => {
   // C servers send parts without rows for ever.
   const name = 'n'.repeat(4200);
   const messages = await parts(counting(3, `x AS "${name}"`));
@@ -124,7 +124,7 @@ test('names of columns that fill a part alone still leave room for a row in it',
   );
 });
 
-test('headers of rows: a nibble per column, sixteen columns per word', async () => {
+test('a row header uses four bits per column and sixteen columns per word', async () => {
   for (const count of [1, 2, 15, 16, 17, 31, 32, 33, 100]) {
     const columns = Array.from({ length: count }, (_, index) => (index % 3 === 0 ? 'NULL' : index)).join(', ');
     const { rows } = await connection.queryTyped(`SELECT ${columns}`);
@@ -135,7 +135,7 @@ test('headers of rows: a nibble per column, sixteen columns per word', async () 
   }
 });
 
-test('all rows of a long result arrive, in order, also to a reader that stops now and then', async () => {
+test('all rows of a long result arrive in order, even if the reader pauses', async () => {
   const count = 100_000;
   const slow = await server.connect('rows');
   slow.send(requests.querySql(counting(count, "x, 'row ' || x AS s")));

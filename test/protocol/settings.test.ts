@@ -20,7 +20,7 @@ async function fresh(sql = ''): Promise<Connection> {
 }
 const again = (): Promise<Connection> => server.connect(`settings ${names - 1}`);
 
-test('settings are those of dqlite', async () => {
+test('the default PRAGMA settings match C dqlite', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const reported: Readonly<Record<string, Plain>> = {
     page_size: 4096,
@@ -49,14 +49,14 @@ test('settings are those of dqlite', async () => {
   assert.deepEqual((await connection.rows()).rows, [[{ type: 3, value: 'wal' }]]);
 });
 
-test('what is stored says write-ahead log, as C nodes have it', async () => {
+test('the stored database header declares WAL mode, as in C dqlite', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const dump = await connection.call({ kind: 'dump', name: new TextEncoder().encode(`settings ${names - 1}`) });
   assert.ok(dump.kind === 'files');
   assert.deepEqual([...dump.files[0]!.content.subarray(18, 20)], [2, 2]);
 });
 
-test('pragmas that are refused', async () => {
+test('rejects forbidden pragmas', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const denied = [
     'journal_mode=wal',
@@ -102,7 +102,7 @@ test('pragmas that are refused', async () => {
   await connection.exec('INSERT INTO t VALUES (1)');
 });
 
-test('pragmas that a client may set are its own', async () => {
+test('a permitted pragma affects only the client that sets it', async () => {
   const connection = await fresh(
     'CREATE TABLE p (a PRIMARY KEY); CREATE TABLE c (a REFERENCES p); CREATE TABLE t (a); INSERT INTO t VALUES (1)',
   );
@@ -123,7 +123,7 @@ test('pragmas that a client may set are its own', async () => {
   assert.equal(await other.value('PRAGMA user_version'), 17);
 });
 
-test('databases: only the temporary one can be attached, files cannot be reached', async () => {
+test('ATTACH accepts only a temporary database and cannot access files', async () => {
   const connection = await fresh('CREATE TABLE t (a); INSERT INTO t VALUES (1)');
   for (const file of ["'other.db'", "'/tmp/x'", "':memory:'", "'file:x?mode=memory'", "'dqlite'"]) {
     await fails(connection.exec(`ATTACH ${file} AS x`), 23, /not authorized|authorization denied/);
@@ -141,7 +141,7 @@ test('databases: only the temporary one can be attached, files cannot be reached
   await fails(connection.query('SELECT * FROM s'), 1, 'no such table: s');
 });
 
-test('temporary tables are private, and do not keep anybody from writing', async () => {
+test('temporary tables are private and do not block other writers', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const other = await again();
   const before = server.node.metrics().commitIndex;
@@ -192,7 +192,7 @@ test('writes to temporary tables need no lock, as in SQLite', async () => {
   assert.deepEqual(await other.query('SELECT a FROM t'), [[1], [2], [11]]);
 });
 
-test('VACUUM works, and is refused before it starts if it would copy much', async () => {
+test('VACUUM works, but is rejected up front if it would copy too much data', async () => {
   const connection = await fresh('CREATE TABLE t (a); CREATE TABLE u (b)');
   await connection.exec(`WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 500)
     INSERT INTO t SELECT zeroblob(2000) FROM c; DELETE FROM t WHERE rowid % 2`);
@@ -216,7 +216,7 @@ test('VACUUM works, and is refused before it starts if it would copy much', asyn
   assert.equal(await connection.value('PRAGMA page_count'), fewer);
 });
 
-test('auto_vacuum and incremental_vacuum', async () => {
+test('auto_vacuum and incremental_vacuum shrink the database', async () => {
   const connection = await fresh();
   await connection.exec('PRAGMA auto_vacuum=2; VACUUM');
   await connection.exec(`CREATE TABLE t (a); WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 200)

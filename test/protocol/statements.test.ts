@@ -34,7 +34,7 @@ async function tailOf(connection: Connection, sql: string): Promise<number> {
   return Number(body.readBigUInt64LE(16));
 }
 
-test('PREPARE gives the lowest free id and the number of parameters', async () => {
+test('PREPARE returns the lowest free ID and the number of parameters', async () => {
   const connection = await fresh();
   const ids = async (sql: string): Promise<[number, number]> => {
     const { statement, parameterCount } = await connection.prepare(sql);
@@ -68,7 +68,7 @@ test('requests with the id of a finalized or unknown statement are refused', asy
   await fails(other.call(requests.query(2)), 12, NO_STATEMENT);
 });
 
-test('errors of PREPARE leave no statement behind', async () => {
+test('a failed PREPARE leaves no statement behind', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   await fails(connection.prepare('SELEC 1'), 1, 'near "SELEC": syntax error');
   await fails(connection.prepare('SELECT * FROM absent'), 1, 'no such table: absent');
@@ -80,7 +80,7 @@ test('errors of PREPARE leave no statement behind', async () => {
   assert.equal(await connection.value('SELECT count(*) FROM t'), 0);
 });
 
-test('a text without a statement is refused with code 0', async () => {
+test('an SQL string without a statement is rejected with code 0', async () => {
   const connection = await fresh();
   for (const sql of ['', ' ', '\t\r\n\f', ';', ' ; ;; ', '-- nothing', '/* nothing */', '/* unfinished', ';-- x\n;']) {
     await fails(connection.prepare(sql), 0, 'empty statement');
@@ -148,7 +148,7 @@ test('in schema 1, a prepared statement ends where the next one begins', async (
   assert.deepEqual(await connection.query('SELECT a FROM t'), [[1]]);
 });
 
-test('EXEC_SQL runs all statements of the text up to the first error', async () => {
+test('EXEC_SQL runs all statements of a script up to the first error', async () => {
   const connection = await fresh('CREATE TABLE t (a UNIQUE)');
   assert.deepEqual(await connection.exec('INSERT INTO t VALUES (1), (2);\nINSERT INTO t VALUES (3); -- end'), {
     lastInsertId: 3,
@@ -163,7 +163,7 @@ test('EXEC_SQL runs all statements of the text up to the first error', async () 
   assert.deepEqual(await connection.query('SELECT b, c FROM u'), [[1, 7]]);
 });
 
-test('EXEC_SQL spreads its parameters over the statements', async () => {
+test('EXEC_SQL distributes its parameters across the statements', async () => {
   const connection = await fresh('CREATE TABLE t (a, b)');
   await connection.exec(
     'INSERT INTO t VALUES (?, ?); INSERT INTO t VALUES (?1, 0); INSERT INTO t VALUES (?, ?)',
@@ -185,7 +185,7 @@ test('EXEC_SQL spreads its parameters over the statements', async () => {
   assert.deepEqual(await connection.query('SELECT count(*), max(b) FROM t WHERE rowid > 4'), [[200, 399]]);
 });
 
-test('EXEC refuses a statement that returns rows, but not one without any', async () => {
+test('EXEC rejects a query that returns rows, but accepts one with an empty result', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   await connection.exec('SELECT 1 WHERE 0');
   await fails(connection.exec('SELECT 1'), 1, ROWS_FROM_EXEC);
@@ -199,7 +199,7 @@ test('EXEC refuses a statement that returns rows, but not one without any', asyn
   assert.deepEqual(await connection.query('SELECT * FROM t'), [[1]]);
 });
 
-test('EXEC refuses a write with RETURNING, and undoes it', async () => {
+test('EXEC rejects a write with RETURNING and rolls it back', async () => {
   const connection = await fresh('CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)');
   const name = `statements ${names - 1}`;
   const refused = [
@@ -223,7 +223,7 @@ test('EXEC refuses a write with RETURNING, and undoes it', async () => {
   await connection.exec('DELETE FROM t WHERE a > 100 RETURNING a');
 });
 
-test('writes through QUERY: RETURNING, and statements without columns', async () => {
+test('QUERY runs writes, with RETURNING or without result columns', async () => {
   const connection = await fresh('CREATE TABLE t (a INTEGER PRIMARY KEY, b)');
   assert.deepEqual(await connection.query("INSERT INTO t (b) VALUES ('x'), ('y') RETURNING a, b"), [
     [1, 'x'],
@@ -283,7 +283,7 @@ test('a deferred foreign key fails a RETURNING statement as it fails any other',
   await connection.exec('ROLLBACK');
 });
 
-test('counters are those of the connection, and stay until something changes them', async () => {
+test('change counters are per connection and persist until another statement updates them', async () => {
   const connection = await fresh();
   const expect = async (sql: string, lastInsertId: number, changes: number): Promise<void> =>
     assert.deepEqual(await connection.exec(sql), { lastInsertId, changes }, sql);
@@ -310,7 +310,7 @@ test('counters are those of the connection, and stay until something changes the
   assert.deepEqual(await other.query('SELECT last_insert_rowid(), changes()'), [[0, 0]]);
 });
 
-test('a rowid of 64 bits is not rounded', async () => {
+test('a 64-bit rowid is not rounded', async () => {
   const connection = await fresh('CREATE TABLE t (a INTEGER PRIMARY KEY)');
   for (const id of [9007199254740993n, 2n ** 63n - 1n, -(2n ** 63n)]) {
     const response = await connection.call(requests.execSql('INSERT INTO t VALUES (?)', id));
@@ -420,7 +420,7 @@ test('SQL functions that reach outside the database do not exist', async () => {
   }
 });
 
-test('the number of prepared statements has a limit that is named', async () => {
+test('the number of prepared statements is limited, and the error names the limit', async () => {
   const own = await TestNode.start({ engine: { maxStatements: 3 } });
   const connection = await own.connect('limit');
   for (let i = 0; i < 3; i++) await connection.prepare('SELECT 1');
@@ -430,7 +430,7 @@ test('the number of prepared statements has a limit that is named', async () => 
   await own.close();
 });
 
-test('the texts of all prepared statements have a limit that is named', async () => {
+test('the total size of prepared statements is limited, and the error names the limit', async () => {
   const own = await TestNode.start({ engine: { maxPreparedBytes: 3000 } });
   const sql = `SELECT 1 /* ${'x'.repeat(980)} */`;
   const [first, second] = await own.connectMany('limit', 2);
@@ -446,7 +446,7 @@ test('the texts of all prepared statements have a limit that is named', async ()
   await own.close();
 });
 
-test('a client that prepares and never finalizes does not keep others from preparing a little', async () => {
+test('a client that never finalizes its statements does not stop others from preparing a few', async () => {
   const own = await TestNode.start({ engine: { maxPreparedBytes: 100_000 } });
   const [greedy, modest] = await own.connectMany('limit', 2);
   await greedy!.prepare(`SELECT 1 /* ${'x'.repeat(99_900)} */`);
@@ -457,7 +457,7 @@ test('a client that prepares and never finalizes does not keep others from prepa
   await own.close();
 });
 
-test('a prepared statement keeps its text, not the bytes that it arrived with', async () => {
+test('a prepared statement retains its SQL but not the request buffer', async () => {
   const connection = await fresh();
   const [session] = server.database(`statements ${names - 1}`).sessions as Set<Session>;
   const filler = message(requestType.querySql, Buffer.concat([words(0), text(`SELECT 1 -- ${'x'.repeat(30_000)}`)]));

@@ -42,7 +42,7 @@ const values = async (connection: Connection): Promise<unknown[]> =>
 
 const FOREVER = 'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT';
 
-test('control through EXEC_SQL, QUERY_SQL and prepared statements', async () => {
+test('transactions can be controlled through EXEC_SQL, QUERY_SQL and prepared statements', async () => {
   const { clients } = await fresh();
   const [client] = clients as [Connection];
   await client.exec('BEGIN; INSERT INTO t VALUES (1); COMMIT');
@@ -71,7 +71,7 @@ test('an error in the middle of a script leaves the transaction open', async () 
   assert.deepEqual(await values(client), []);
 });
 
-test('savepoints: nested, rolled back to, released; the outermost is a transaction', async () => {
+test('savepoints can be nested, rolled back and released, and the outermost one acts as a transaction', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec('SAVEPOINT a; INSERT INTO t VALUES (1); SAVEPOINT b; INSERT INTO t VALUES (2)');
@@ -92,7 +92,7 @@ test('savepoints: nested, rolled back to, released; the outermost is a transacti
   assert.deepEqual(await values(other), [4, 6]);
 });
 
-test('a transaction sees one state, and its own writes', async () => {
+test('a transaction sees one snapshot plus its own writes', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec('BEGIN');
@@ -141,7 +141,7 @@ async function expectWell(client: Connection): Promise<void> {
   await client.exec('BEGIN; INSERT INTO t VALUES (100); COMMIT; DELETE FROM t WHERE a = 100');
 }
 
-test('a write transaction that is idle too long is ended', async () => {
+test('a write transaction that is idle too long is aborted', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec('BEGIN; INSERT INTO t VALUES (1)');
@@ -162,7 +162,7 @@ test('a write transaction that is idle too long is ended', async () => {
   await expectWell(client);
 });
 
-test('a transaction that only reads may idle', async () => {
+test('a read-only transaction has no idle timeout', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec('INSERT INTO t VALUES (1); BEGIN');
@@ -190,7 +190,7 @@ test('the time in which a transaction waits for the disk does not count as idle'
   await client.exec('INSERT INTO t VALUES (2); COMMIT');
 });
 
-test('a transaction that outgrows its limit is ended', async () => {
+test('a transaction that exceeds its size limit is aborted', async () => {
   // On a busy machine a statement could meet the limit of time before that of its size.
   server.host.clock.freeze();
   const { name, clients } = await fresh(2);
@@ -217,7 +217,7 @@ for (const [where, setup, limit] of [
   ['on a runner', 'BEGIN', /maxStatementMs/],
   ['on the main thread', 'BEGIN; CREATE TEMP TABLE bound (a)', /maxStepMs/],
 ] as const) {
-  test(`a write that takes too long ${where} ends its transaction, a read does not`, async () => {
+  test(`a write that takes too long ${where} aborts its transaction, but a read does not`, async () => {
     const { name, clients } = await fresh(2);
     const [client, other] = clients as [Connection, Connection];
     await client.exec(`${setup}; INSERT INTO t VALUES (1)`);
@@ -232,7 +232,7 @@ for (const [where, setup, limit] of [
   });
 }
 
-test('a restart of SQLite ends transactions, and requests that wait go on waiting', async () => {
+test('an SQLite restart aborts open transactions, and waiting requests keep waiting', async () => {
   const { name, clients } = await fresh(5);
   const [waiter, holder, reader, second, idle] = clients as [
     Connection,
@@ -261,7 +261,7 @@ test('a restart of SQLite ends transactions, and requests that wait go on waitin
   await expectWell(holder);
 });
 
-test('a restart of SQLite while rows are sent, and writes wait for the disk', async () => {
+test('an SQLite restart fails running queries but keeps writes that are waiting for the disk', async () => {
   const { clients } = await fresh(4);
   const [stream, breaker, writer, inTransaction] = clients as [Connection, Connection, Connection, Connection];
   await writer.exec(`INSERT INTO t ${FOREVER} x FROM c LIMIT 400`);
@@ -288,7 +288,7 @@ test('a restart of SQLite while rows are sent, and writes wait for the disk', as
   assert.equal(await breaker.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('state of a connection that a restart cannot bring back: the database must be opened again', async () => {
+test('a client must reopen the database if an SQLite restart loses its connection state', async () => {
   const { name, clients } = await fresh(2);
   const [client, breaker] = clients as [Connection, Connection];
   await client.exec('CREATE TEMP TABLE x (a)');
@@ -302,7 +302,7 @@ test('state of a connection that a restart cannot bring back: the database must 
   await expectWell(client);
 });
 
-test('a client with connection state whose own request finds SQLite broken gets one answer', async () => {
+test('a client with connection state gets exactly one response when its request finds SQLite crashed', async () => {
   const { name, clients } = await fresh(1);
   const [client] = clients as [Connection];
   await client.exec('CREATE TEMP TABLE x (a)');
@@ -313,7 +313,7 @@ test('a client with connection state whose own request finds SQLite broken gets 
   await expectWell(client);
 });
 
-test('ROLLBACK of an aborted transaction may be followed by more', async () => {
+test('the ROLLBACK of an aborted transaction can be followed by more statements', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   const abort = async (): Promise<void> => {
@@ -336,7 +336,7 @@ test('ROLLBACK of an aborted transaction may be followed by more', async () => {
   await expectWell(client);
 });
 
-test('what the client itself has rolled back needs no acknowledgement', async () => {
+test('a transaction that the client rolled back itself needs no further ROLLBACK', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec('INSERT INTO t VALUES (1); BEGIN; INSERT INTO t VALUES (2)');
@@ -355,7 +355,7 @@ test('what the client itself has rolled back needs no acknowledgement', async ()
   assert.deepEqual(await values(other), [1, 4, 5, 7, 9, 10]);
 });
 
-test('a trigger that rolls back ends the transaction as the client had it written', async () => {
+test('a trigger that raises ROLLBACK ends the transaction like an explicit ROLLBACK', async () => {
   const { clients } = await fresh();
   const [client] = clients as [Connection];
   await client.exec("CREATE TRIGGER g BEFORE INSERT ON t WHEN new.a = 13 BEGIN SELECT RAISE(ROLLBACK, 'not 13'); END");
@@ -365,7 +365,7 @@ test('a trigger that rolls back ends the transaction as the client had it writte
   await expectWell(client);
 });
 
-test('foreign keys that are checked at the commit: the transaction stays open', async () => {
+test('a deferred foreign key violation at COMMIT leaves the transaction open', async () => {
   const { clients } = await fresh();
   const [client] = clients as [Connection];
   await client.exec(
@@ -376,7 +376,7 @@ test('foreign keys that are checked at the commit: the transaction stays open', 
   assert.equal(await client.value('SELECT count(*) FROM c'), 1);
 });
 
-test('the lock of a client that disconnects is released at once', async () => {
+test('the lock of a disconnected client is released immediately', async () => {
   const { name, clients } = await fresh(3);
   const [first, second, other] = clients as [Connection, Connection, Connection];
   await first.exec('BEGIN; INSERT INTO t VALUES (1)');
@@ -393,7 +393,7 @@ test('the lock of a client that disconnects is released at once', async () => {
   await until(() => server.database(name).sessions.size === 1, 'one client left');
 });
 
-test('a result that is read slowly inside a write transaction counts as idling', async () => {
+test('reading a result slowly inside a write transaction counts as idle time', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   await client.exec(`INSERT INTO t ${FOREVER} x FROM c LIMIT 400; BEGIN IMMEDIATE`);

@@ -26,14 +26,14 @@ before(async () => {
 });
 after(() => server.close());
 
-test('the handshake is answered with nothing', async () => {
+test('the handshake gets no response', async () => {
   const connection = await server.raw();
   await turns(20);
   assert.equal(connection.received, 0);
   assert.deepEqual(await connection.call(requests.leader), SERVER);
 });
 
-test('the legacy handshake changes the answer to LEADER and nothing else', async () => {
+test('the legacy handshake changes only the response to LEADER', async () => {
   const connection = await server.raw({ version: LEGACY });
   const leader = await connection.call(requests.leader, 'legacyServer');
   assert.deepEqual(leader, { kind: 'legacyServer', address: NODE_ADDRESS });
@@ -42,7 +42,7 @@ test('the legacy handshake changes the answer to LEADER and nothing else', async
   assert.equal(await connection.value('SELECT 1'), 1);
 });
 
-test('any other first word closes the connection without a word', async () => {
+test('an unknown protocol version closes the connection without a response', async () => {
   for (const version of [0n, 2n, LEGACY + 1n, 0x100000001n, 2n ** 64n - 1n]) {
     const alone = await server.raw({ version });
     await alone.ended();
@@ -59,7 +59,7 @@ test('a connection that ends inside the handshake is closed', async () => {
   await connection.ended();
 });
 
-test('the handshake may arrive together with requests, or in any pieces', async () => {
+test('the handshake can arrive together with requests or split at any byte', async () => {
   const stream = Buffer.concat([words(1), encoded(requests.leader, requests.interrupt)]);
   for (let split = 0; split <= stream.length; split++) {
     const connection = await server.raw({ version: undefined });
@@ -72,7 +72,7 @@ test('the handshake may arrive together with requests, or in any pieces', async 
   }
 });
 
-test('a request may arrive in any two pieces, and byte by byte', async () => {
+test('a request can arrive split at any byte, or one byte at a time', async () => {
   const connection = await server.connect('pieces');
   const request = encoded(requests.querySql("SELECT ?, 'x'", 'abcdefgh', Uint8Array.of(1, 2, 3)), requests.interrupt);
   const expect = async (): Promise<void> => {
@@ -115,7 +115,7 @@ test('hundreds of requests in one write are answered in their order', async () =
   }
 });
 
-test('a client that closes its side gets all answers, then the end', async () => {
+test('a client that half-closes gets all responses before the connection closes', async () => {
   const connection = await server.connect('half');
   await connection.exec('CREATE TABLE t (a)');
   const list = [];
@@ -132,7 +132,7 @@ test('a client that closes its side gets all answers, then the end', async () =>
   await connection.ended();
 });
 
-test('a request that is not complete when the client closes its side is no request', async () => {
+test('a request that is incomplete when the client half-closes is ignored', async () => {
   const connection = await server.connect('cut');
   const request = encoded(requests.execSql('CREATE TABLE t (a)'));
   connection.write(Buffer.concat([encoded(requests.leader), request.subarray(0, request.length - 1)]));
@@ -143,7 +143,7 @@ test('a request that is not complete when the client closes its side is no reque
   await fails(other.query('SELECT * FROM t'), 1, 'no such table: t');
 });
 
-test('the header: extra is ignored and sent as 0, trailing bytes of a body are ignored', async () => {
+test("the header's extra field is ignored and sent as 0, and trailing body bytes are ignored", async () => {
   const connection = await server.connect('header');
   connection.write(message(requestType.leader, words(0), { extra: 0xffff }));
   assert.deepEqual(await connection.response(), SERVER);
@@ -156,7 +156,7 @@ test('the header: extra is ignored and sent as 0, trailing bytes of a body are i
   assert.deepEqual([stmt.type, stmt.schema, stmt.extra], [responseType.stmt, 0, 0]);
 });
 
-test('unknown types and schemas are refused, and the connection goes on', async () => {
+test('unknown request types and schemas are rejected, and the connection stays open', async () => {
   const connection = await server.connect('unknown');
   const refused = async (type: number, schema: number, code: number, what: string): Promise<void> => {
     connection.write(message(type, words(0, 0, 0), { schema }));
@@ -183,7 +183,7 @@ test('unknown types and schemas are refused, and the connection goes on', async 
   assert.equal(await connection.value('SELECT 1'), 1);
 });
 
-test('bodies that are too short, or hold text without an end, close the connection', async () => {
+test('a truncated body or an unterminated string closes the connection', async () => {
   const unfinished = Buffer.from('abcdefgh');
   const cases: readonly (readonly [string, number, Buffer])[] = [
     ['OPEN without flags', requestType.open, text('x')],
@@ -209,7 +209,7 @@ test('bodies that are too short, or hold text without an end, close the connecti
   await schema1.ended();
 });
 
-test('what was answered before such a message is not lost', async () => {
+test('responses to requests before a malformed message are still delivered', async () => {
   const connection = await server.connect('before');
   const bad = message(requestType.execSql, words(0));
   connection.write(
@@ -222,7 +222,7 @@ test('what was answered before such a message is not lost', async () => {
   assert.equal(await other.value('SELECT count(*) FROM t'), 1);
 });
 
-test('names and texts travel as bytes', async () => {
+test('names and SQL strings are transmitted as raw bytes', async () => {
   const name = Uint8Array.of(0xff, 0xfe, 0x41, 0xc3);
   const connection = await server.connect('bytes');
   const other: Connection = await server.raw();

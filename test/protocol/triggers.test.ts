@@ -8,7 +8,7 @@ import { TestNode } from '../support/cluster/node.ts';
 
 const REFUSAL = /cause more than 50 changes to tables \(maxTriggers\)/;
 
-test('a schema that takes too long to read cannot grow', async t => {
+test('a schema that takes too long to load cannot grow further', async t => {
   const server = await TestNode.start({ engine: { maxSchemaBytes: 100_000 } });
   t.after(() => server.close());
   const client = await server.connect('app');
@@ -26,7 +26,7 @@ test('a schema that takes too long to read cannot grow', async t => {
   await (await server.connect('other')).exec('CREATE TABLE t (a)');
 });
 
-test('chains of triggers and cascades have a limit', async t => {
+test('chains of triggers and cascades have a depth limit', async t => {
   const server = await TestNode.start({ engine: { sqlite: { ...defaultEngineOptions.sqlite, maxTriggers: 50 } } });
   t.after(() => server.close());
   const client = await server.connect('app');

@@ -20,7 +20,7 @@ async function greedy(server: TestNode): Promise<Connection> {
   return client;
 }
 
-test('large rows that clients do not read leave room for the answers of others', async t => {
+test("large unread rows do not use up the memory for other clients' responses", async t => {
   // Another thread would need time to start, in which clients lose their answers.
   const engine = { maxUnreadBytes: LIMIT, maxFastWriteMs: 2000 };
   const server = await TestNode.start({ engine, http: { address: '127.0.0.1:0' } });

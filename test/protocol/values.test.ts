@@ -58,7 +58,7 @@ const double = (value: number): Buffer => {
   return bytes;
 };
 
-test('what the types of parameters become', async () => {
+test('each parameter type is bound as the expected SQLite type', async () => {
   const connection = await fresh();
   const cases: readonly (readonly [number, Buffer, string, Plain])[] = [
     [1, words(5), 'integer', 5n],
@@ -105,7 +105,7 @@ test('what the types of parameters become', async () => {
   }
 });
 
-test('text is bound up to its first NUL, and any bytes pass', async () => {
+test('a text parameter is bound up to its first NUL and may contain any other bytes', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const bytes = Buffer.from([0x61, 0xff, 0xfe, 0xc3, 0x28, 0xed, 0xa0, 0x80]);
   connection.write(withTuple(requestType.execSql, 'INSERT INTO t VALUES (?)', tuple([3], text(bytes))));
@@ -118,7 +118,7 @@ test('text is bound up to its first NUL, and any bytes pass', async () => {
   assert.ok(body.includes(Buffer.concat([bytes, Buffer.alloc(8)])));
 });
 
-test('parameters that cannot be decoded fail with 1, whatever runs them', async () => {
+test('undecodable parameters fail with SQLITE_ERROR in every request type', async () => {
   const connection = await fresh('CREATE TABLE t (a, b)');
   await connection.prepare('INSERT INTO t VALUES (?, ?)');
   await connection.prepare('SELECT ?, ?');
@@ -154,7 +154,7 @@ test('parameters that cannot be decoded fail with 1, whatever runs them', async 
   assert.deepEqual(await connection.query('SELECT DISTINCT a, b, count(*) FROM t'), [[1, 2, bad.length]]);
 });
 
-test('too many values: QUERY refuses, EXEC does not look', async () => {
+test('QUERY rejects extra parameters, and EXEC ignores them', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const insert = await connection.prepare('INSERT INTO t VALUES (?)');
   const select = await connection.prepare('SELECT ?');
@@ -175,7 +175,7 @@ test('too many values: QUERY refuses, EXEC does not look', async () => {
   assert.deepEqual(await connection.query('SELECT a FROM t'), [[1], [4], [7]]);
 });
 
-test('too few values are NULL, and nothing stays bound', async () => {
+test('missing parameters are NULL, and no binding carries over', async () => {
   const connection = await fresh();
   const { statement } = await connection.prepare('SELECT ?, ?');
   const run = async (...values: Plain[]): Promise<unknown> => {
@@ -191,7 +191,7 @@ test('too few values are NULL, and nothing stays bound', async () => {
   await connection.exec('ROLLBACK');
 });
 
-test('more than 255 parameters travel with schema 1', async () => {
+test('more than 255 parameters are sent with schema 1', async () => {
   const connection = await fresh();
   const count = 1000;
   const values = Array.from({ length: count }, (_, index) => index);
@@ -207,7 +207,7 @@ test('more than 255 parameters travel with schema 1', async () => {
   assert.equal(response.schema, 0, 'only STMT has schema 1');
 });
 
-test('a tuple of no values is like none', async () => {
+test('an empty parameter tuple is the same as no parameters', async () => {
   const connection = await fresh();
   connection.write(withTuple(requestType.querySql, 'SELECT 1', words(0)));
   assert.equal((await connection.rows()).rows.length, 1);
@@ -217,7 +217,7 @@ const DECLARED = `CREATE TABLE t (
   id INTEGER PRIMARY KEY, plain, dt DATETIME, d date, ts TimeStamp, b Boolean,
   dt6 DATETIME(6), tz "TIMESTAMP WITH TIME ZONE", bo BOOL, ti TIME)`;
 
-test('declared types of columns change how values are sent', async () => {
+test('declared column types determine how values are sent', async () => {
   const connection = await fresh(DECLARED);
   const columns = ['plain', 'dt', 'd', 'ts', 'b', 'dt6', 'tz', 'bo', 'ti'];
   const { integer, float, text: textType, blob, null: nullType, unixtime, iso8601, boolean } = valueType;
@@ -244,7 +244,7 @@ test('declared types of columns change how values are sent', async () => {
   }
 });
 
-test('payloads in such columns', async () => {
+test('values in DATETIME and BOOLEAN columns have the expected wire encoding', async () => {
   const connection = await fresh(DECLARED);
   const insert = (dt: string, b: string): Promise<unknown> =>
     connection.exec(`REPLACE INTO t (id, dt, b) VALUES (1, ${dt}, ${b})`);
@@ -273,7 +273,7 @@ test('payloads in such columns', async () => {
   );
 });
 
-test('only plain references to a column have its declared type', async () => {
+test("only a direct column reference has the column's declared type", async () => {
   const connection = await fresh(
     `${DECLARED}; INSERT INTO t (dt, b) VALUES (1, 1); CREATE VIEW v AS SELECT dt, b FROM t`,
   );
@@ -298,7 +298,7 @@ test('only plain references to a column have its declared type', async () => {
   );
 });
 
-test('a table that is made again with other types is seen with those', async () => {
+test('a table recreated with different column types is read with the new types', async () => {
   const connection = await fresh('CREATE TABLE t (a DATE); INSERT INTO t VALUES (1)');
   const { statement } = await connection.prepare('SELECT a FROM t');
   const type = async (): Promise<number> => {
@@ -314,7 +314,7 @@ test('a table that is made again with other types is seen with those', async () 
   assert.equal(await type(), valueType.boolean);
 });
 
-test('values in rows: bytes as they are', async () => {
+test('values in rows are sent with their bytes unchanged', async () => {
   const connection = await fresh();
   const value = async (sql: string): Promise<Buffer> => {
     connection.send(requests.querySql(`SELECT ${sql} AS v`));
@@ -341,7 +341,7 @@ test('values in rows: bytes as they are', async () => {
   assert.deepEqual(await value('9e999 - 9e999'), words(0), 'NaN is NULL');
 });
 
-test('names of columns are as SQLite gives them: repeated, empty, long, of any bytes', async () => {
+test('column names are sent as SQLite reports them, even if duplicate, empty, long or binary', async () => {
   const connection = await fresh();
   const long = 'c'.repeat(5000);
   const { columns, rows } = await connection.queryTyped(
@@ -357,7 +357,7 @@ test('names of columns are as SQLite gives them: repeated, empty, long, of any b
   await connection.empty();
 });
 
-test('a text arrives up to its first NUL, whatever its length and wherever that is', async () => {
+test('a text value is sent up to its first NUL, at any length and position', async () => {
   const connection = await fresh('CREATE TABLE t (at INTEGER, v TEXT)');
   const all = 'äbcdefghijklmnopqrstuvwxyz0123456789ÿABCDEFGHIJKLMNOPQRSTUVWXYZ';
   const lengths = 'WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 60)';
@@ -370,7 +370,7 @@ test('a text arrives up to its first NUL, whatever its length and wherever that 
   connection.close();
 });
 
-test('values as they are stored, for a client that asks for them', async () => {
+test('a client can request values as stored, without conversion by declared type', async () => {
   const name = `values ${names++}`;
   const usual = await server.connect(name);
   await usual.exec('CREATE TABLE s (b BOOLEAN, d DATETIME, n); INSERT INTO s VALUES (NULL, NULL, NULL), (7, 5, 1)');

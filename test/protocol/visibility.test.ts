@@ -53,7 +53,7 @@ async function expectSilence(...clients: Connection[]): Promise<void> {
   for (const client of clients) assert.equal(client.arrived, 0);
 }
 
-test('a read sees the committed state, at once', async () => {
+test('a read returns the committed state without waiting', async () => {
   const [client] = (await fresh(1)) as [Connection];
   const { statement } = await client.prepare('SELECT count(*) FROM t');
   const held = await holdBehind('INSERT INTO t VALUES (1)');
@@ -68,7 +68,7 @@ test('a read sees the committed state, at once', async () => {
   assert.deepEqual(await values(client), [0, 1]);
 });
 
-test('a write is answered when it is durable, and seen by everybody before that answer', async () => {
+test('a write is acknowledged once it is durable and visible to all clients', async () => {
   const [client, other] = (await fresh(2)) as [Connection, Connection];
   server.host.files.hold();
   client.send(requests.execSql('INSERT INTO t VALUES (1)'));
@@ -79,7 +79,7 @@ test('a write is answered when it is durable, and seen by everybody before that 
   assert.deepEqual(await values(other), [0, 1]);
 });
 
-test('answers that could come from an uncommitted write wait for it', async () => {
+test('responses that could depend on an uncommitted write wait for its commit', async () => {
   await fresh(1, 'CREATE TABLE u (b); INSERT INTO u VALUES (1)');
   const cases: readonly (readonly [string, number | { changes: number }])[] = [
     ['INSERT INTO t VALUES (1)', 2067],
@@ -103,7 +103,7 @@ test('answers that could come from an uncommitted write wait for it', async () =
   }
 });
 
-test('a table that is not committed yet: PREPARE, EXEC and QUERY wait for it and work', async () => {
+test('PREPARE, EXEC and QUERY on an uncommitted table wait for its commit and then succeed', async () => {
   const clients = await fresh(4);
   const held = await holdBehind('CREATE TABLE fresh (b)');
   const [prepare, query, exec, reader] = clients as [Connection, Connection, Connection, Connection];
@@ -122,7 +122,7 @@ test('a table that is not committed yet: PREPARE, EXEC and QUERY wait for it and
   assert.deepEqual((await prepare.rows()).columns, ['b']);
 });
 
-test('a client that leaves while its statement waits for a table has run nothing', async () => {
+test('a statement waiting for an uncommitted table does not run if its client disconnects', async () => {
   const [resetting, ending, other] = (await fresh(3)) as [Connection, Connection, Connection];
   const name = `visibility ${names - 1}`;
   const held = await holdBehind('CREATE TABLE fresh (b)');
@@ -157,7 +157,7 @@ test('an uncommitted change of a table is not seen by reads', async () => {
   await fails(client.query('SELECT * FROM t'), 1, 'no such table: t');
 });
 
-test('a transaction sees the newest state, so its answers wait', async () => {
+test('a transaction sees uncommitted earlier writes, so its responses wait for their commit', async () => {
   const [client, second] = (await fresh(2)) as [Connection, Connection];
   const held = await holdBehind('INSERT INTO t VALUES (1)');
   await client.exec('BEGIN');
@@ -176,7 +176,7 @@ test('a transaction sees the newest state, so its answers wait', async () => {
   assert.deepEqual(await values(client), [0, 1, 2]);
 });
 
-test('BEGIN, SAVEPOINT and ROLLBACK tell nothing and are answered at once', async () => {
+test('BEGIN, SAVEPOINT and ROLLBACK reveal no data and are answered immediately', async () => {
   const [client] = (await fresh(1)) as [Connection];
   const held = await holdBehind('INSERT INTO t VALUES (1)');
   await client.exec('BEGIN');
@@ -191,7 +191,7 @@ test('BEGIN, SAVEPOINT and ROLLBACK tell nothing and are answered at once', asyn
   await held.release();
 });
 
-test('what came before it in a text is answered for all the same', async () => {
+test('a script that ends with BEGIN or SAVEPOINT still waits for its earlier writes to commit', async () => {
   const clients = await fresh(4);
   const [insert, savepoint, commit, blank] = clients as [Connection, Connection, Connection, Connection];
   const held = await holdBehind('CREATE TABLE x (a)');
@@ -206,7 +206,7 @@ test('what came before it in a text is answered for all the same', async () => {
   assert.deepEqual(await values(clients[3]!), [0, 1, 2, 3, 4]);
 });
 
-test('a transaction of its own on committed ground runs at once; its COMMIT waits for the disk', async () => {
+test('a transaction on fully committed data runs immediately, and only its COMMIT waits for the disk', async () => {
   const [client, other] = (await fresh(2)) as [Connection, Connection];
   server.host.files.hold();
   await client.exec('BEGIN');
@@ -226,7 +226,7 @@ test('a transaction of its own on committed ground runs at once; its COMMIT wait
   assert.deepEqual(await values(other), [2, 10, 11]);
 });
 
-test('writes that come while the disk is busy are one entry of the log', async () => {
+test('writes that arrive while the disk is busy are batched into one log entry', async () => {
   const clients = await fresh(24);
   const before = server.node.metrics().commitIndex;
   const held = await holdBehind('INSERT INTO t VALUES (1000)');
@@ -237,7 +237,7 @@ test('writes that come while the disk is busy are one entry of the log', async (
   assert.equal(server.node.metrics().commitIndex, before + 2);
 });
 
-test('a slot of the log holds an entry of each database', async () => {
+test('one log write contains an entry for each database', async () => {
   const [first] = (await fresh(1)) as [Connection];
   const others: Connection[] = [];
   for (let i = 0; i < 5; i++) others.push((await fresh(1))[0]!);
@@ -255,7 +255,7 @@ test('a slot of the log holds an entry of each database', async () => {
   assert.equal(server.host.files.writes, writes + 1, 'written at once');
 });
 
-test('a full disk: what was not written is undone and refused, reads go on, then writes too', async () => {
+test('on a full disk, unwritten changes are rolled back and rejected, reads continue, and writes resume later', async () => {
   const [client, reader, transaction] = (await fresh(3)) as [Connection, Connection, Connection];
   await transaction.exec('BEGIN; SELECT 1 WHERE 0');
   const { files, clock } = server.host;
@@ -274,7 +274,7 @@ test('a full disk: what was not written is undone and refused, reads go on, then
   assert.equal(await reader.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('too many open files: writes are refused while it is so, and no longer', async () => {
+test('writes are rejected only while the process has too many open files', async () => {
   const [client] = (await fresh(1)) as [Connection];
   const { files, clock } = server.host;
   for (let round = 0; round < 2; round++) {
@@ -288,7 +288,7 @@ test('too many open files: writes are refused while it is so, and no longer', as
   }
 });
 
-test('a full disk while others wait: everybody is told, nobody is left hanging', async () => {
+test('a full disk fails every waiting write and leaves none hanging', async () => {
   const clients = await fresh(6);
   const [a, b, c, d, e, f] = clients as [Connection, Connection, Connection, Connection, Connection, Connection];
   const { files, clock } = server.host;

@@ -212,7 +212,7 @@ test('a rolling upgrade continues the archive, merges it afterwards, and 0.3.0 t
   assert.deepEqual([await cluster.restored(first.entry), (await cluster.restored()).rows], [first, cluster.rows]);
 });
 
-test('a cluster that 0.3.0 restored and archived from a base snapshot is continued, and records its origin', async t => {
+test('continues the archive of a cluster that 0.3.0 restored from a base snapshot, and records its origin', async t => {
   const cluster = await clusterOf(t, 1);
   const { archive, folder, secretFile, addresses } = cluster;
   await cluster.write();

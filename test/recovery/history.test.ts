@@ -37,7 +37,7 @@ const QUERIES = [
   'PRAGMA integrity_check',
 ];
 
-test('queries, dumps and restored files equal what the live databases were', async t => {
+test('historical queries, dumps and restored files match the past state of the live databases', async t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   const [random, folder, servers] = [
@@ -84,7 +84,7 @@ test('queries, dumps and restored files equal what the live databases were', asy
   }
 });
 
-test('a database that is larger than the caches', async t => {
+test('historical queries work on a database larger than the caches', async t => {
   const [folder, host] = [temporaryDirectory(t), nodeHost()];
   const archive = path.join(folder, 'archive');
   const options = { databaseBytes: 40 * MIB, logBytes: 4 * MIB, nowMs: Date.now(), random: streamOf(1, 'history') };
@@ -141,7 +141,7 @@ test('a database that is larger than the caches', async t => {
   });
   await db.close();
 
-  await t.test('repeats a statement of an undo only a few times', async () => {
+  await t.test('retries a statement of an undo only a few times', async () => {
     const { pages } = await restore(host, opened, yesterday, { directory: folder });
     const restored = new RestoredSource(pages, DATABASE);
     const source = await restored.open();
@@ -152,7 +152,7 @@ test('a database that is larger than the caches', async t => {
     assert.ok(runs > 1 && runs <= 20, `${runs} runs`);
   });
 
-  await t.test('forks it, and restores deleted rows', async t => {
+  await t.test('forks the database and restores deleted rows', async t => {
     const servers = [`127.0.0.1:${await freePort()}`];
     await serve(t, { directory: temporaryDirectory(t), address: servers[0]! });
     const source = { servers, archive, cluster: SYNTHETIC_CLUSTER, at: past.entry };
@@ -165,7 +165,7 @@ test('a database that is larger than the caches', async t => {
     assert.deepEqual(await live.query(TOTAL, [], ARRAYS), [total]);
   });
 
-  await t.test('answers in a process that cannot start threads', async () => {
+  await t.test('runs a query in a process that cannot start threads', async () => {
     const { pages } = await restore(host, opened, yesterday, { directory: folder });
     const start = (): never => {
       throw new DqliteError('CONFIGURATION', 'this process is not allowed to start worker threads');

@@ -8,7 +8,7 @@ import { NumberedWrites, TestCluster } from '../support/cluster/cluster.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-test('a voter that got an older copy of its directory becomes a new one by itself, and gets what it lacks', async t => {
+test('a voter restored from an older directory copy automatically rejoins as a new member and catches up', async t => {
   // Only the leader that got the answers can notice: no busy machine may cost it the lead.
   const cluster = await TestCluster.start(t, 3, { latencyMs: 100 });
   const writes = await NumberedWrites.start(await cluster.client('x.db'), 2);
@@ -34,7 +34,7 @@ test('a voter that got an older copy of its directory becomes a new one by itsel
   assert.equal((await cluster.leader()).id, leader.id, 'one leader all the time');
 });
 
-test('a standby does not mix its entries with those of an only voter that got an older copy of its directory', async t => {
+test('a standby does not mix its log with that of a sole voter restored from an older directory copy', async t => {
   const cluster = await TestCluster.start(t, 1);
   const [voter] = cluster.members;
   const standby = await cluster.join('standby');

@@ -77,7 +77,7 @@ test('an operator finds an UPDATE without WHERE 1,000 commits back, and reverts 
   assert.deepEqual(new Map(rows.map(({ id, ...row }) => [id, row])), expected);
 });
 
-test('reverts a large transaction, also over HTTP, and undoes to a point inside it', async t => {
+test('reverts a large transaction, including over HTTP, and undoes to a point inside it', async t => {
   const db = await cluster.client('large');
   await db.exec(`CREATE TABLE t (a, b); INSERT INTO t SELECT i, hex(randomblob(200)) FROM ${series(1000)}`);
   const before = entryOf(await db.token());
@@ -110,7 +110,7 @@ test('reverts a large transaction, also over HTTP, and undoes to a point inside 
   assert.deepEqual(await db.query('SELECT min(a) AS a FROM t'), [{ a: 1 }]);
 });
 
-test('takes in the writes between planning and the lock, and reads only their rows under it', async t => {
+test('accounts for writes between planning and locking, and rereads only their rows under the lock', async t => {
   const { exec, rows } = Server.prototype;
   let [late, isLocked, rowsRead] = [async (): Promise<unknown> => 0, false, 0];
   t.mock.method(Server.prototype, 'exec', async function (this: Server, ...args: Parameters<Server['exec']>) {
@@ -157,7 +157,7 @@ test('reverts rows that swapped unique values, and skips those whose values are 
   assert.deepEqual(await scene.rows('SELECT * FROM t ORDER BY id'), ['a|1', 'b|2', 'c|4', 'd|5', 'e|3']);
 });
 
-test('restores a cascade, but gives no row to a parent with a reused key', async () => {
+test('restores cascaded deletes, but attaches no row to a parent with a reused key', async () => {
   const cascade = await play(SHOP, 'DELETE FROM customer WHERE id = 2');
   const partial = await cascade.previewRevert({ tables: ['invoice'] });
   assert.match(partial.notes.join('\n'), /parent rows in customer are missing: id 7\nthe entry also changed customer/);
@@ -181,7 +181,7 @@ test('restores a cascade, but gives no row to a parent with a reused key', async
   );
 });
 
-test('reverts only rows, and neither a VACUUM nor a message', async () => {
+test('reverts only row changes, not a VACUUM or a notification', async () => {
   const setup =
     'CREATE TABLE t (a); CREATE TABLE dqlite_message (m); CREATE TABLE old (a); INSERT INTO t VALUES (1), (2), (3); DELETE FROM t WHERE a = 1';
   assert.deepEqual((await (await play(setup, 'VACUUM')).previewRevert()).differences, []);
@@ -257,7 +257,7 @@ test('keeps a row that got a new key and new values, until its old key is free',
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|c|3', '9|x|0']);
 });
 
-test('keeps shifted and swapped rows if one of them cannot return', async () => {
+test('keeps shifted and swapped rows if one of them cannot be reverted', async () => {
   const swap = 'UPDATE t SET id = -id WHERE id < 3; UPDATE t SET id = 3 + id, v = v + 1 WHERE id < 0';
   const long = `${PEOPLE}; INSERT INTO t SELECT i + 3, i, i FROM ${series(50)}`;
   for (const [setup, entry, later] of [
@@ -278,7 +278,7 @@ test('keeps shifted and swapped rows if one of them cannot return', async () => 
   }
 });
 
-test('does not mistake an increment for a shift, and trusts keys on request', async () => {
+test('does not mistake an increment for a key shift, and trusts keys on request', async () => {
   const increment = await play(PEOPLE, 'UPDATE t SET v = v + 1', 'UPDATE t SET v = 0 WHERE id = 3');
   assert.match((await increment.revert()).join(), /^t: [^,]* changed them: id 3$/);
   assert.deepEqual(await increment.rows('SELECT v FROM t'), ['1', '2', '0']);
@@ -290,7 +290,7 @@ test('does not mistake an increment for a shift, and trusts keys on request', as
   assert.deepEqual(await mixed.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|n|0']);
 });
 
-test('keeps rows that moved to another table until their first table has them back', async () => {
+test('keeps rows that moved to another table until they are restored to the original table', async () => {
   const setup = `${PEOPLE}; CREATE TABLE old (json)`;
   const copy = 'INSERT INTO old SELECT json_array(name, v) FROM t WHERE id = 3';
   const move = `${copy}; DELETE FROM t WHERE id = 3`;
@@ -313,7 +313,7 @@ test('keeps rows that moved to another table until their first table has them ba
   assert.deepEqual(await partial.rows('SELECT name FROM t UNION ALL SELECT * FROM old'), ['a', 'b', 'c']);
 });
 
-test('keeps a row that moved over a row of another table', async () => {
+test('keeps a moved row that overwrote a row of another table', async () => {
   const setup = `${PEOPLE}; CREATE TABLE old (id INTEGER PRIMARY KEY, name); INSERT INTO old VALUES (3, 'older')`;
   const move = 'REPLACE INTO old SELECT id, name FROM t WHERE id = 3; DELETE FROM t WHERE id = 3';
   for (const options of [{}, { tables: ['old'] }]) {
@@ -323,7 +323,7 @@ test('keeps a row that moved over a row of another table', async () => {
   }
 });
 
-test('keeps the archived copy of a row of numbers whose key the entry reused', async () => {
+test('keeps the archived copy of an all-numeric row whose key the entry reused', async () => {
   const scene = await play(
     'CREATE TABLE t (x, y); CREATE TABLE old (x, y); INSERT INTO t VALUES (1, 2), (3, 4)',
     'INSERT INTO old SELECT * FROM t; DELETE FROM t; INSERT INTO t VALUES (5, 6), (7, 8)',
@@ -370,7 +370,7 @@ test('reverts a bulk insert although an updated row of another table is not reve
   }
 });
 
-test('skips a row whose unique value a merged row keeps', async () => {
+test('skips a row whose unique value is still held by a merged row', async () => {
   const scene = await play(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, code UNIQUE, status); INSERT INTO t VALUES (1, 'a', 0), (2, 'b', 0)",
     'DELETE FROM t WHERE id = 1; UPDATE t SET status = 1',
@@ -403,7 +403,7 @@ test('does not release a lock that was acquired in the same entry', async () => 
   assert.deepEqual(await scene.rows('SELECT a FROM t UNION ALL SELECT name FROM dqlite_lock'), ['job']);
 });
 
-test('fails with advice that fits if a partial index rejects a row', async () => {
+test('fails with a relevant hint if a partial index rejects a row', async () => {
   const setup = 'CREATE TABLE t (id INTEGER PRIMARY KEY, a); CREATE UNIQUE INDEX one ON t (a) WHERE a > 0';
   const scene = await play(`${setup}; INSERT INTO t VALUES (1, 1)`, 'DELETE FROM t', 'INSERT INTO t VALUES (2, 1)');
   await assert.rejects(scene.revert(), { committed: false, hint: /^change or delete the newer rows/ });

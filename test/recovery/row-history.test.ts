@@ -43,7 +43,7 @@ async function mergeAll(archive: Archive): Promise<void> {
   await reader.objects.remove(chain.map(({ object }) => object.path));
 }
 
-test('the history of a pattern is that of each matching database, with interleaved parts, forks and deletions', async t => {
+test('history for a pattern matches that of each database, despite interleaved parts, forks and deletions', async t => {
   const [random, to] = [streamOf(1, 'many histories'), temporaryDirectory(t)];
   const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });
   const [{ servers }, commandLine] = [cluster, new CommandLine(t)];
@@ -88,7 +88,7 @@ test('the history of a pattern is that of each matching database, with interleav
   }
 });
 
-test('the steps after any entry lead from its rows to those of each later commit', async t => {
+test('replaying row changes from any entry reproduces the rows of each later commit', async t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   const [random, to] = [streamOf(seed, 'row history'), temporaryDirectory(t)];
@@ -401,7 +401,7 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
     writeFileSync(`${to}/${path}`, intact);
   };
 
-  await t.test('a chunk replaces its damaged index, also one that was read ahead', async () => {
+  await t.test('falls back to the chunk if its index is damaged, even an index that was read ahead', async () => {
     const changes = async (): Promise<unknown[]> => {
       const all = [];
       for await (const change of listChanges(options, 'app')) all.push(change);
@@ -414,7 +414,7 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
   });
 
   // An undo compares the rows of a virtual table only after it has taken the write lock.
-  await t.test('a dump replaces a damaged chunk that is first read after planning', async () => {
+  await t.test('falls back to a dump if a damaged chunk is first read after planning', async () => {
     const [, second] = (await timeline.chunks.from(0)).filter(({ first }) => first > before);
     await withDamage(second!.path, async () => {
       for (const method of ['preview', 'undo'] as const) {

@@ -189,7 +189,7 @@ async function run(cluster: TestCluster, seed: number): Promise<'refused' | 'res
   }
 }
 
-test('undo after random accidents restores, names what it does not restore, or changes nothing', async t => {
+test('undo after random changes either restores the data, reports what it skipped, or changes nothing', async t => {
   const cluster = await TestCluster.start(t, 1, { engine: { sqlite: { maxTransactionBytes: MAX_TRANSACTION_BYTES } } });
   const counts = { refused: 0, restored: 0, nothing: 0 };
   const first = freshSeed();
@@ -264,7 +264,7 @@ async function runRevert(cluster: TestCluster, seed: number): Promise<'refused' 
   }
 }
 
-test('reverting an entry keeps later writes, constraints and search indexes, and names what it leaves', async t => {
+test('reverting an entry keeps later writes, constraints and search indexes, and reports what it skips', async t => {
   const cluster = await TestCluster.start(t, 1);
   const counts = { refused: 0, reverted: 0, conflicts: 0 };
   const first = freshSeed();
@@ -455,7 +455,7 @@ test('a second undo changes nothing, although later writes have reused keys', as
   assert.ok(partial > 0, 'no run has both restored and skipped rows');
 });
 
-test('undo gives no row to a new owner whose rows have reused keys and look like the deleted ones', async t => {
+test('undo does not attach rows to a new owner that reuses the keys and resembles the deleted rows', async t => {
   const cluster = await TestCluster.start(t, 1);
   const counts = { restored: 0, distant: 0 };
   const first = freshSeed();

@@ -25,7 +25,7 @@ const notes = (options: string, body = 'body'): string => `CREATE TABLE note (id
   INSERT INTO note (body) VALUES ('green tea'), ('black tea')`;
 
 for (const options of ['content=note, content_rowid=id', "content=''"]) {
-  test(`keeps a search index with ${options} in step, and runs no other statement of its triggers`, async () => {
+  test(`keeps a search index with ${options} in sync without running the other statements of its triggers`, async () => {
     for (const accident of [
       'DELETE FROM note',
       'DROP TABLE note',
@@ -86,7 +86,7 @@ test('a second undo adds no entry to an index whose triggers assigned new rowids
   }
 });
 
-test('refuses, or names the search index, if its triggers cannot keep it in step', async () => {
+test('refuses the undo or reports the search index if its triggers cannot keep it in sync', async () => {
   const withTriggers = (triggers: string): Promise<UndoScene> =>
     play(
       `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body); ${triggers};
@@ -141,7 +141,7 @@ for (const options of ['', ', content=note, content_rowid=id', ", content=''"]) 
   });
 }
 
-test('names an index that the application writes together with its table, through a view', async () => {
+test('reports an index that the application writes together with its table through a view', async () => {
   const scene = await play(
     `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body); CREATE VIEW api AS SELECT * FROM note;
      CREATE TRIGGER added INSTEAD OF INSERT ON api BEGIN
@@ -180,7 +180,7 @@ test('rebuilds or reports an index that a REPLACE has corrupted, before or after
   );
 });
 
-test('does not take an index for corrupt in a preview while others write', async () => {
+test('a preview does not report an index as corrupt because of concurrent writes', async () => {
   const scene = await play(notes('content=note, content_rowid=id'));
   let isOver = false;
   const write = async (): Promise<void> => {
@@ -195,7 +195,7 @@ test('does not take an index for corrupt in a preview while others write', async
   }
 });
 
-test('names a dropped view through which triggers write to an index', async () => {
+test('reports a dropped view through which triggers write to an index', async () => {
   const scene = await play(
     `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body, content='');
      CREATE VIEW api (id, body) AS SELECT 0, 0;
@@ -236,7 +236,7 @@ test('refuses to empty a contentless index that the application fills, and resto
   assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
 });
 
-test('sees every kind of difference in a whole database', async () => {
+test('detects every kind of difference in a whole database', async () => {
   const setup = `CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1); CREATE INDEX i ON t (id);
     CREATE VIEW v AS SELECT 1; CREATE TRIGGER g AFTER DELETE ON t BEGIN SELECT 1; END;
     CREATE VIRTUAL TABLE box USING rtree(id, a, b); INSERT INTO box VALUES (1, 2, 3)`;
@@ -258,7 +258,7 @@ test('sees every kind of difference in a whole database', async () => {
   }
 });
 
-test('restores a table with its indexes, triggers, views, counter and statistics, and names what is newer', async () => {
+test('restores a table with its indexes, triggers, views, counter and statistics, and reports newer objects', async () => {
   const setup = `CREATE TABLE guest (id INTEGER PRIMARY KEY AUTOINCREMENT, name); CREATE UNIQUE INDEX one_name ON guest (name);
     CREATE VIEW names AS SELECT name FROM guest; CREATE TRIGGER g AFTER DELETE ON guest BEGIN SELECT 1; END;
     INSERT INTO guest (name) VALUES ('Ada'), ('Grace'); DELETE FROM guest WHERE id = 2; ANALYZE`;
@@ -286,7 +286,7 @@ test('restores a table with its indexes, triggers, views, counter and statistics
   ]);
 });
 
-test('restores an index alone, and says so if newer rows violate it', async () => {
+test('restores a single index, and reports if newer rows violate it', async () => {
   const setup =
     "CREATE TABLE guest (name); CREATE UNIQUE INDEX one_name ON guest (name); INSERT INTO guest VALUES ('Ada')";
   const scene = await play(setup, "DROP INDEX one_name; INSERT INTO guest VALUES ('Ada'), ('Alan')");
@@ -310,7 +310,7 @@ const DELETE = 'DELETE FROM customer WHERE id = 2';
 const SIGN_UP = "INSERT INTO customer (name, email) VALUES ('Alan', 'al@')";
 const OWNERS = 'SELECT name, invoice.id FROM invoice JOIN customer ON customer.id = customer';
 
-test('does not attach rows to whoever has the key of their parent now', async () => {
+test('does not attach rows to a different parent that now has the same key', async () => {
   const scene = await play(shop(), DELETE, SIGN_UP);
   const left = await scene.undo({ tables: ALL, missing: true });
   assert.match(
@@ -328,7 +328,7 @@ test('does not attach rows to whoever has the key of their parent now', async ()
   assert.deepEqual(await scene.rows(OWNERS), ['Grace|7']);
 });
 
-test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or when told to', async () => {
+test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or on request', async () => {
   const edit = "DELETE FROM invoice; UPDATE customer SET name = 'G.' WHERE id = 2";
   for (const [setup, trustKeys, expected] of [
     [shop(), false, []],
@@ -350,7 +350,7 @@ test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or when t
   assert.deepEqual(await reset.rows(OWNERS), []);
 });
 
-test('does not attach rows to a parent that looks the same, but belongs to whoever has a reused key', async () => {
+test('does not attach rows to an identical-looking parent whose own parent has a reused key', async () => {
   for (const [columns, values, newValues] of [
     ['customer REFERENCES customer ON DELETE CASCADE, state', "'open'", "'open'"],
     ['customer UNIQUE REFERENCES customer ON DELETE CASCADE, iban', "'DE1'", "'FR2'"],
@@ -381,7 +381,7 @@ test('does not attach rows to a parent that looks the same, but belongs to whoev
 
 const FILES = 'CREATE TABLE file (id INTEGER PRIMARY KEY, folder REFERENCES folder ON DELETE CASCADE)';
 
-test('does not attach rows to identical parents, however often the path passes through one foreign key', async () => {
+test('does not attach rows to identical-looking parents, however often the path repeats a foreign key', async () => {
   const home = (id: number, name: string): string =>
     `INSERT INTO folder VALUES (${id}, NULL, '${name}'), (${id + 1}, ${id}, 'docs'), (${id + 2}, ${id + 1}, 'tax')`;
   const tree = `CREATE TABLE folder (id INTEGER PRIMARY KEY, parent REFERENCES folder ON DELETE CASCADE, name); ${FILES};
@@ -426,7 +426,7 @@ test('follows a long chain of parents', async () => {
   assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), /^file: .* reused keys .*: id 7$/);
 });
 
-test('does not take the UUID of a tenant as proof that a key was not reused', async () => {
+test("does not treat a tenant's UUID as proof that a key was not reused", async () => {
   const tenant = "'0b5f3f0e-6f0a-4c53-9d53-1c1f6f6f2a10'";
   const scene = await play(
     `CREATE TABLE tenant (id PRIMARY KEY); CREATE TABLE user (tenant REFERENCES tenant, n, name, PRIMARY KEY (tenant, n));
@@ -437,7 +437,7 @@ test('does not take the UUID of a tenant as proof that a key was not reused', as
   assert.match((await scene.undo({ tables: ['post'], missing: true })).join(), /^post: .* reused keys/);
 });
 
-test('skips or names rows whose parent may have a key that a lowered AUTOINCREMENT counter has reused', async () => {
+test('skips or reports rows whose parent key may have been reused after an AUTOINCREMENT counter was lowered', async () => {
   const setup = `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, role); CREATE TABLE log (id INTEGER PRIMARY KEY AUTOINCREMENT);
     CREATE TABLE folder (id INTEGER PRIMARY KEY AUTOINCREMENT, user REFERENCES user ON DELETE CASCADE); ${FILES};
     INSERT INTO user VALUES (1, 'Ada', 'admin'), (2, 'Grace', 'admin'); INSERT INTO log VALUES (1);
@@ -464,7 +464,7 @@ test('skips or names rows whose parent may have a key that a lowered AUTOINCREME
   );
 });
 
-test('names newer rows whose parent is reverted if a lowered counter may have reused its key', async () => {
+test('reports newer rows under a reverted parent if a lowered counter may have reused its key', async () => {
   const scene = await play(
     `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, role DEFAULT 0); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);
      INSERT INTO user (name) VALUES ('Ada'), ('Grace')`,
@@ -520,7 +520,7 @@ test('recognizes edited parents after every row was updated, and one was changed
   }
 });
 
-test('takes no evidence from a row that was changed back after a commit may have replaced it', async () => {
+test('does not identify a parent by a row that was changed back after a commit may have replaced it', async () => {
   const refill = "DELETE FROM user; INSERT INTO user (name, plan) VALUES ('Dee', 0), ('Eve', 0), ('Flo', 0)";
   for (const [action, accident] of [
     ['CASCADE', `BEGIN; ${refill}; INSERT INTO blog VALUES (1, 1); COMMIT`],
@@ -537,7 +537,7 @@ test('takes no evidence from a row that was changed back after a commit may have
   }
 });
 
-test('a second revert takes no evidence from the rows that the first one changed back', async () => {
+test('a second revert does not identify parents by rows that the first revert changed back', async () => {
   const scene = await play(blog(''), 'DELETE FROM post WHERE id = 1', 'UPDATE user SET plan = 1 WHERE id = 3');
   await scene.endEntry();
   await scene.db.exec("UPDATE user SET name = name || '.' WHERE id < 3");
@@ -598,7 +598,7 @@ test('leaves out the children of a row that only an index on an expression rejec
   assert.deepEqual(await scene.rows('SELECT count(*) FROM invoice UNION ALL SELECT count(*) FROM line'), ['0', '0']);
 });
 
-test('names rows that a cascade has deleted or changed', async () => {
+test('reports rows that a cascade has deleted or changed', async () => {
   assert.deepEqual(await (await play(shop(), DELETE)).undo({ tables: ['customer'], missing: true }), [
     'invoice has lost 1 row that referred to customer (restore invoice too): id 7',
     "line has lost 1 row that referred to invoice (restore line too): invoice 7, item 'tea'",
@@ -628,7 +628,7 @@ test('checks every row if a foreign key is restored whose parent was renamed', a
   );
 });
 
-test('is not disturbed by broken foreign keys and views of other tables', async () => {
+test('ignores broken foreign keys and views of unrelated tables', async () => {
   const scene = await play(
     `CREATE TABLE tag (name); CREATE TABLE old (tag REFERENCES tag (name), b REFERENCES nowhere); CREATE VIEW v AS SELECT * FROM nowhere;
      CREATE TABLE guest (name); INSERT INTO guest VALUES (1)`,
@@ -637,7 +637,7 @@ test('is not disturbed by broken foreign keys and views of other tables', async 
   assert.deepEqual(await scene.undo({ tables: ['guest', 'tag'], missing: true }), []);
 });
 
-test('names the new name of a renamed table, and works once it is renamed back', async () => {
+test('reports the new name of a renamed table, and succeeds once it is renamed back', async () => {
   const scene = await play(
     'CREATE TABLE guest (name); CREATE INDEX by_name ON guest (name); INSERT INTO guest VALUES (1)',
     'DELETE FROM guest; ALTER TABLE guest RENAME TO guest_old',
@@ -669,7 +669,7 @@ test('refuses a definition that would break newer views, triggers, foreign keys 
   }
 });
 
-test('restores odd values, names and keys exactly, and only once', async () => {
+test('restores unusual values, names and keys exactly, and only once', async () => {
   const values = `(CAST(x'610062' AS TEXT), 1), (CAST(x'ff' AS TEXT), 1.0), (x'', -9223372036854775808), ('', 9e999), ('A, b', x'74')`;
   for (const definition of [
     '("a""b", "order")',

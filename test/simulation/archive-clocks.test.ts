@@ -69,7 +69,7 @@ for (const years of [1, -1]) {
 }
 
 for (const years of [1, -1]) {
-  test(`a clock that was off by ${years} year for a while hides no other time`, async () => {
+  test(`a clock that was temporarily off by ${years} year hides no other restore point`, async () => {
     const world = newWorld(1, 30);
     await world.run(async () => {
       const before = await writeFor(world, 0.75);
@@ -82,7 +82,7 @@ for (const years of [1, -1]) {
   });
 }
 
-test('a cluster that was restored under an old clock rejects the times of its origin', async () => {
+test('a cluster restored with an old clock rejects restore times that belong to its origin', async () => {
   const world = newWorld(1, 30);
   const objects = world.objects.at('copy', world.clock);
   await world.run(async () => {
@@ -94,7 +94,7 @@ test('a cluster that was restored under an old clock rejects the times of its or
   });
 });
 
-test('restarts and leader changes with ever later clocks expire nothing', async () => {
+test('restarts and leader changes with ever later clocks do not expire archived data', async () => {
   const world = newWorld(2, 2);
   await world.run(async () => {
     const [oldest] = await writeFor(world, 1.75);
@@ -108,7 +108,7 @@ test('restarts and leader changes with ever later clocks expire nothing', async 
   });
 });
 
-test('an old image with its old clock neither hides nor expires the history that it abandons', async () => {
+test('starting from an old image with its old clock neither hides nor expires the abandoned history', async () => {
   const world = newWorld(1, 3);
   await world.run(async () => {
     await writeFor(world, 0.25);
@@ -154,7 +154,7 @@ test('a timeline that began under a clock a year ahead is not mistaken for the o
   });
 });
 
-test('the longest period among the members applies, also while that member is down', async () => {
+test('retention uses the longest period among the members, even while that member is down', async () => {
   const world = newWorld(3, 1);
   const careful = world.nodes[2]!;
   await world.run(async () => {
@@ -174,7 +174,7 @@ test('the longest period among the members applies, also while that member is do
   });
 });
 
-test('retention waits for a member whose period is not known', async () => {
+test('retention waits for a member whose retention period is unknown', async () => {
   const world = newWorld(3, 1);
   world.nodes[2]!.kill();
   await world.run(async () => {
@@ -185,7 +185,7 @@ test('retention waits for a member whose period is not known', async () => {
 });
 
 for (const folder of ['state', 'merged']) {
-  test(`without permission to delete, maintenance reads no object in ${folder}/ again and again`, async () => {
+  test(`without permission to delete, maintenance does not read objects in ${folder}/ again and again`, async () => {
     const world = newWorld(1, 1);
     const at = world.objects.at.bind(world.objects);
     let isDenied = false;

@@ -38,7 +38,7 @@ for (const [name, accident] of Object.entries(ACCIDENTS)) {
   });
 }
 
-test('reports a request that hangs, and stops without waiting for it', async () => {
+test('reports a hung archive request and stops without waiting for it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1 });
   await world.run(async () => {
     await world.sleep(5000);
@@ -55,7 +55,7 @@ test('reports a request that hangs, and stops without waiting for it', async () 
 
 const kindsOf = ({ archiver }: ModelNode): string[] => archiver!.findings.map(({ kind }) => kind);
 
-test('a new leader does not vouch for the archive before it has applied the entries of earlier terms', async () => {
+test('a new leader does not report the archive as healthy before it has applied the entries of earlier terms', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0 });
   await world.run(async () => {
     await commitFor(world, 5);
@@ -93,7 +93,7 @@ test('reports and repairs an older copy of the archive that was put back under a
   });
 });
 
-test('a restarted node that becomes leader counts the lag from before its start', async () => {
+test('a restarted node that becomes leader includes the archive lag from before its restart', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0 });
   const [first, second] = [world.nodes[0]!, world.nodes[1]!];
   await world.run(async () => {
@@ -110,7 +110,7 @@ test('a restarted node that becomes leader counts the lag from before its start'
   });
 });
 
-test('another follower takes over within a minute when the deputy stops archiving', async () => {
+test('another follower takes over within a minute when the designated follower stops archiving', async () => {
   const world = new ArchiveWorld({ seed: 1, oddities: 0 });
   const [leader, deputy, next] = [world.nodes[0]!, world.nodes[1]!, world.nodes[2]!];
   // A killed model node stands for a member that runs without an archive.

@@ -45,52 +45,61 @@ async function restart(world: ArchiveWorld): Promise<void> {
 const keyPaths = ({ objects }: ArchiveWorld, secret: Uint8Array): string[] =>
   [...objects.stored.keys()].filter(path => path.endsWith(`-${secretName(secret)}.key`));
 
-scenario('an idle cluster stores its key under a new secret, and reports when the old one can go', async world => {
-  const before = world.checkpoint();
-  world.secrets = [OLD, NEW];
-  assert.deepEqual(findings(world), ['warning archive-key-pending']);
-  await useSecrets(world, OLD, NEW);
-  assert.deepEqual(findings(world), ['warning secret-rotation']);
-  world.secrets = [NEW];
-  await restart(world);
-  assert.deepEqual(findings(world), []);
-  await world.assertRestores(before);
-  assert.equal(keyPaths(world, NEW).length, 1);
-});
+scenario(
+  'an idle cluster stores its archive key under a new secret, and reports when the old secret can be removed',
+  async world => {
+    const before = world.checkpoint();
+    world.secrets = [OLD, NEW];
+    assert.deepEqual(findings(world), ['warning archive-key-pending']);
+    await useSecrets(world, OLD, NEW);
+    assert.deepEqual(findings(world), ['warning secret-rotation']);
+    world.secrets = [NEW];
+    await restart(world);
+    assert.deepEqual(findings(world), []);
+    await world.assertRestores(before);
+    assert.equal(keyPaths(world, NEW).length, 1);
+  },
+);
 
-scenario('a rotation during an outage is a problem until the archive is back', async world => {
-  world.objects.faults = { failures: 1, listLagMs: 0 };
-  world.objects.delayMs = ({ kind }) => (kind === 'write' ? HOUR_MS : 0);
-  await useSecrets(world, OLD, NEW);
-  assert.deepEqual(findings(world), ['warning archive-key-pending']);
-  await useSecrets(world, NEW, OLD);
-  assert.deepEqual(findings(world), ['problem archive-key-pending']);
-  await useSecrets(world, NEW);
-  assert.deepEqual(findings(world), ['problem archive-key-pending']);
-  world.objects.faults = { failures: 0, listLagMs: 0 };
-  world.objects.delayMs = () => 0;
-  await world.sleep(3 * MINUTE_MS);
-  assert.deepEqual(findings(world), []);
-  await world.assertRestores(world.checkpoint());
-});
+scenario(
+  'a secret rotation during an archive outage is reported as a problem until the archive is back',
+  async world => {
+    world.objects.faults = { failures: 1, listLagMs: 0 };
+    world.objects.delayMs = ({ kind }) => (kind === 'write' ? HOUR_MS : 0);
+    await useSecrets(world, OLD, NEW);
+    assert.deepEqual(findings(world), ['warning archive-key-pending']);
+    await useSecrets(world, NEW, OLD);
+    assert.deepEqual(findings(world), ['problem archive-key-pending']);
+    await useSecrets(world, NEW);
+    assert.deepEqual(findings(world), ['problem archive-key-pending']);
+    world.objects.faults = { failures: 0, listLagMs: 0 };
+    world.objects.delayMs = () => 0;
+    await world.sleep(3 * MINUTE_MS);
+    assert.deepEqual(findings(world), []);
+    await world.assertRestores(world.checkpoint());
+  },
+);
 
-scenario('a key that no secret decrypts is a problem until the old secret is back', async world => {
-  const before = world.checkpoint();
-  world.secrets = [NEW];
-  await restart(world);
-  assert.deepEqual(findings(world), ['problem archive-key-unreadable']);
-  assert.ok([...world.logged.keys()].some(line => line.includes('new commits use another key')));
-  assert.match((await world.nodes[0]!.archiver!.prove()).defect ?? '', /none of the supplied secrets can decrypt it/);
-  await world.sleep(MINUTE_MS);
-  world.commit();
-  await world.sleep(MINUTE_MS);
-  await world.assertRestores(world.checkpoint(), undefined);
-  assert.deepEqual(findings(world), ['problem archive-key-unreadable']);
-  await useSecrets(world, NEW, OLD);
-  await useSecrets(world, NEW);
-  assert.deepEqual(findings(world), []);
-  await world.assertRestores(before);
-});
+scenario(
+  'an archive key that no secret decrypts is reported as a problem until the old secret is back',
+  async world => {
+    const before = world.checkpoint();
+    world.secrets = [NEW];
+    await restart(world);
+    assert.deepEqual(findings(world), ['problem archive-key-unreadable']);
+    assert.ok([...world.logged.keys()].some(line => line.includes('new commits use another key')));
+    assert.match((await world.nodes[0]!.archiver!.prove()).defect ?? '', /none of the supplied secrets can decrypt it/);
+    await world.sleep(MINUTE_MS);
+    world.commit();
+    await world.sleep(MINUTE_MS);
+    await world.assertRestores(world.checkpoint(), undefined);
+    assert.deepEqual(findings(world), ['problem archive-key-unreadable']);
+    await useSecrets(world, NEW, OLD);
+    await useSecrets(world, NEW);
+    assert.deepEqual(findings(world), []);
+    await world.assertRestores(before);
+  },
+);
 
 scenario('a damaged copy of a key is replaced before the old secret is reported as unnecessary', async world => {
   await useSecrets(world, OLD, NEW);
@@ -101,7 +110,7 @@ scenario('a damaged copy of a key is replaced before the old secret is reported 
   await world.assertRestores(world.checkpoint());
 });
 
-scenario('a rotation covers all clusters that this one was restored from', async world => {
+scenario('a secret rotation covers all clusters that this one was restored from', async world => {
   const objects = world.objects.at('test', world.clock);
   const lineage = [CLUSTER, 'a'.repeat(32), 'b'.repeat(32)];
   const keys: (readonly Uint8Array[])[] = [];

@@ -68,7 +68,7 @@ const FILL = 'CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(100000))';
 const SHRINK = ['DELETE FROM t', 'VACUUM', 'INSERT INTO t VALUES (1)'];
 
 for (const how of ['stop', 'kill'] as const) {
-  test(`restore points survive a ${how} of all nodes during an outage, also before a VACUUM`, async () => {
+  test(`restore points survive a ${how} of all nodes during an archive outage, even before a VACUUM`, async () => {
     const outage = new Outage(3);
     const { members } = outage.world;
     await outage.run(async () => {
@@ -94,7 +94,7 @@ for (const how of ['stop', 'kill'] as const) {
   });
 }
 
-test('followers that stop while the archive works keep no entry for it', async () => {
+test('followers that stop while the archive is healthy retain no log entries for it', async () => {
   const outage = new Outage(3);
   await outage.run(async () => {
     await outage.exec(FILL, ...SHRINK);
@@ -129,7 +129,7 @@ test('restore points survive the snapshot that a node with a page file takes whe
   });
 });
 
-test('waiting entries leave the disk once they are archived, without another write', async () => {
+test('backlog entries are deleted from disk once archived, without another write', async () => {
   const outage = new Outage(1);
   await outage.run(async () => {
     const { disk } = outage.world.members[0]!.host.files;

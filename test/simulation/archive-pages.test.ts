@@ -134,7 +134,7 @@ test('the neighbors of a page are cached from its block only if they have not ch
   });
 });
 
-test('a fork keeps the pages that its source had, and the objects with it have a format that 0.4.0 rejects', async () => {
+test("a fork keeps its source's pages, and objects that contain a fork use a format that 0.4.0 rejects", async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   await world.run(async () => {
     write(world, 'large', 60, upTo(60));
@@ -194,7 +194,7 @@ test('a restore of many small databases shares its requests among them', async (
   });
 });
 
-test('reading a large database with scattered changes', async t => {
+test('reads a large database with scattered changes from the archive', async t => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   world.nodes[0]!.kill();
   const objects = world.objects.at('restore', world.clock);
@@ -224,10 +224,13 @@ test('reading a large database with scattered changes', async t => {
     for await (const _piece of ArchivePageCache.stream(pages, [DATABASE]));
   };
 
-  await t.test('a stream fetches each block once, and holds two windows and the later pages of the log', async () => {
-    const { bytes } = await measured(inMemory(36 * MIB), stream);
-    assert.ok(bytes <= storedBytes, `${bytes} of ${storedBytes} bytes`);
-  });
+  await t.test(
+    'a stream fetches each block once, and buffers only two windows and the newer pages from the log',
+    async () => {
+      const { bytes } = await measured(inMemory(36 * MIB), stream);
+      assert.ok(bytes <= storedBytes, `${bytes} of ${storedBytes} bytes`);
+    },
+  );
 
   await t.test('a full disk fails a read only at the memory limit', async () => {
     await assert.rejects(measured(inMemory(2 * MIB), stream), {

@@ -35,7 +35,7 @@ async function pageOf(reader: PageReader, key: string, page: number): Promise<Ui
   return found!;
 }
 
-test('every page at every kind of commit is read through ranges, and the commits of a database are listed', async t => {
+test('range reads return every page at every kind of commit, and list the commits of a database', async t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   const world = new ArchiveWorld({ seed, nodes: 1, oddities: 0.3, secret: new Uint8Array(32) });
@@ -82,7 +82,7 @@ test('every page at every kind of commit is read through ranges, and the commits
   });
 });
 
-test('one page of a large archive costs a few small requests, also while its objects are merged again', async () => {
+test('reading one page of a large archive takes a few small requests, even while its objects are merged again', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   const PAGES = 5000;
   const write = (numbers: readonly number[]): void => {
@@ -125,7 +125,7 @@ test('one page of a large archive costs a few small requests, also while its obj
   });
 });
 
-test('a time selects the last commit before it, and a time that the clock passed twice is rejected', async () => {
+test('a restore time selects the last commit before it, and a time that the clock passed twice is rejected', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   await world.run(async () => {
     const checkpoints: Checkpoint[] = [];
@@ -157,7 +157,7 @@ test('a time selects the last commit before it, and a time that the clock passed
   });
 });
 
-test('a time selects no later commit after an outage with more commit times than a node keeps', async () => {
+test('a restore time never selects a later commit, even after an outage with more commit times than a node retains', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, hasInlineThreads: true });
   await world.run(async () => {
     world.objects.faults = { failures: 1, listLagMs: 0 };
@@ -255,7 +255,7 @@ for (const [name, newEntries] of [
   ['is shorter', 0],
   ['has overtaken it in the same terms', 30],
 ] as const) {
-  test(`a cluster that goes back to a copy begins a timeline, if its new history ${name}`, async () => {
+  test(`a cluster rolled back to a copy begins a new timeline if its new history ${name}`, async () => {
     const world = new ArchiveWorld({ seed: 1, days: 2, oddities: 0 });
     const commit = async (count: number, pauseMs: number): Promise<Checkpoint> => {
       for (let i = 0; i < count; i++) world.commit();
@@ -317,7 +317,7 @@ test('a leader takes the archive back from a copy of its cluster once, and then 
   });
 });
 
-test('a new secret opens the whole archive as soon as an entry is written under it', async () => {
+test('a new secret decrypts the whole archive as soon as an entry is written under it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, secret: new Uint8Array(32) });
   await world.run(async () => {
     world.commit();
@@ -435,7 +435,7 @@ test('a new leader merges although its predecessor went down before the first me
   });
 });
 
-test('any position in a folder of 200,000 names takes a few dozen requests', async () => {
+test('seeking in a directory of 200,000 objects takes a few dozen requests', async () => {
   const names = Array.from({ length: 200_000 }, (_, i) => `${String(1 + 3 * i).padStart(16, '0')}.x`);
   let [requests, listed] = [0, 0];
   const unused = (): never => assert.fail('only lists');
@@ -465,7 +465,7 @@ test('any position in a folder of 200,000 names takes a few dozen requests', asy
   }
 });
 
-test('the clusters of a location are listed with times, size, addresses and origin, also those of version 0.3.0', async () => {
+test('lists the clusters in an archive location with times, size, addresses and origin, including those of version 0.3.0', async () => {
   const world = new ArchiveWorld({ seed: 1 });
   const [old, startMs] = ['f'.repeat(32), world.clock.wallMs()];
   for (let i = 1; i <= 20_000; i++) {

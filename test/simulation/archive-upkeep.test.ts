@@ -97,7 +97,7 @@ async function keepRestoring(world: ArchiveWorld, checker: Checker, isOver: () =
 }
 
 for (const seed of SEEDS) {
-  test(`seed ${seed}: no promised entry is lost, and no restore fails, under all faults at once`, async t => {
+  test(`seed ${seed}: no archived entry is lost and no restore fails under all faults at once`, async t => {
     const world = new ArchiveWorld({ seed, days: 1, secret: seed % 2 === 0 ? new Uint8Array(32) : undefined });
     const { objects, random, nodes } = world;
     const checker = new Checker(world);
@@ -209,7 +209,7 @@ async function overdueWorld(): Promise<{ world: ArchiveWorld; checker: Checker }
 }
 
 for (const fault of ['crashes after', 'is deposed and stalls for a day before'] as const) {
-  test(`the leader ${fault} request 1, 2, 3, ... of a cycle that merges, snapshots and expires`, async t => {
+  test(`the archive stays restorable if the leader ${fault} each request of a maintenance cycle in turn`, async t => {
     const kinds = new Set<string>();
     let number = 1;
     for (let hasStruck = true; hasStruck; number++) {
@@ -260,7 +260,7 @@ async function commitEach(world: ArchiveWorld, count: number, pauseMs: number): 
   return checkpoints;
 }
 
-test('commits that come faster than the store responds share chunks, and upkeep still runs', async () => {
+test('commits that arrive faster than the store responds share chunks, and maintenance still runs', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, hasInlineThreads: true });
   world.objects.delayMs = () => 100;
   await world.run(() => commitEach(world, 1400, 50));
@@ -291,7 +291,7 @@ test('a follower whose archive location the leader does not use warns, merges it
   });
 });
 
-test('two followers that take turns at a location that the leader does not use merge it', async () => {
+test('two followers that alternate writing to a location that the leader does not use still merge it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 3, oddities: 0, hasInlineThreads: true });
   const objects = new SimulatedObjects(streamOf(1, 'separate'));
   await world.run(async () => {
@@ -318,7 +318,7 @@ test('a leader that is stopped archives its last entries', async () => {
   });
 });
 
-test('lasting failures of upkeep are reported, and forgotten when it works again', async () => {
+test('persistent maintenance failures are reported, and cleared when maintenance succeeds', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1 });
   const problem = (): string | undefined => world.leader!.archiver!.report.upkeepProblem;
   await world.run(async () => {
@@ -358,7 +358,7 @@ test('a reader whose listings miss a merged object fails, and does not restore a
   });
 });
 
-test('retention keeps what precedes a damaged base snapshot', async () => {
+test('retention keeps the history before a damaged base snapshot', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, days: 2, oddities: 0 });
   const checker = new Checker(world);
   world.objects.served = request => {

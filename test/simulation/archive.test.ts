@@ -131,7 +131,7 @@ async function restored({ world, objects }: Written, entry?: number): Promise<nu
 }
 
 for (const seed of SEEDS) {
-  test(`seed ${seed}: each entry comes back as it was`, async t => {
+  test(`seed ${seed}: the archive restores correctly to the latest and to random earlier log entries`, async t => {
     const written = await write(seed);
     const { world, objects, rows } = written;
     assert.equal(await restored(written), rows);
@@ -161,7 +161,7 @@ test('a cluster that has just been bootstrapped is archived within two seconds',
   await world.scheduler.runUntil(() => objects.stored.size > 0, 2000, 'the first chunk');
 });
 
-test('a wrong page and a flipped bit are found, a missing object is written again, and a base snapshot follows a damaged one', async () => {
+test('detects a wrong page and a flipped bit, rewrites a missing object, and replaces a corrupt base snapshot', async () => {
   const written = await write(4);
   const { world, objects } = written;
   const { scheduler } = world;

@@ -13,7 +13,7 @@ import { DELTA_MISMATCH } from './page-deltas.ts';
 const SEEDS = [3];
 const MAX_RUNS = 15;
 
-test('whatever happens to nodes, network and disks, what was acknowledged is there, and all nodes agree', async () => {
+test('acknowledged writes survive and all nodes agree under random node, network and disk faults', async () => {
   for (const seed of SEEDS) {
     const { failure, counts } = await simulateCluster({ seed });
     assert.equal(failure, undefined, `npm run sim -- --kind cluster --seed ${seed}: ${failure?.stack}`);
@@ -25,7 +25,7 @@ test('whatever happens to nodes, network and disks, what was acknowledged is the
   }
 });
 
-test('leaders change while several lock holders in a row are not committed', async () => {
+test('leader changes are safe while several consecutive lock holders are uncommitted', async () => {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure, counts } = await simulateCluster({ seed, steps: 3, cutsOffHolders: true });
     assert.equal(failure, undefined, `seed ${seed}: ${failure?.stack}`);
@@ -43,7 +43,7 @@ test('detects damaged bases of page deltas, and loses no entry', async () => {
   assert.fail('no delta failed verification');
 });
 
-test('reads on runners, some of which hang and are ended, see what they must', async () => {
+test('reads on runners return correct results even when some runners hang and are terminated', async () => {
   const { failure, counts } = await simulateCluster({ seed: 10, steps: 10 });
   assert.equal(failure, undefined, `npm run sim -- --kind cluster --seed 10 --steps 10: ${failure?.stack}`);
   assert.ok(counts['reads']! > 20 && counts['hanging runner']! > 0, JSON.stringify(counts));
@@ -59,25 +59,25 @@ test('transactions that move to a runner are atomic across leader changes', asyn
   assert.deepEqual([...missing], []);
 });
 
-test('reads on the copy of a node are not older than the node says', async () => {
+test('local reads are no staler than the node reports', async () => {
   const { failure, counts } = await simulateCluster({ seed: 21, steps: 12, readsLocally: true });
   assert.equal(failure, undefined, failure?.stack);
   assert.ok(counts['local reads']! > 100, JSON.stringify(counts));
 });
 
-test('a counter by once is exact', async () => {
+test('a counter incremented with once() stays exact under faults', async () => {
   const { failure, counts } = await simulateCluster({ seed: 26, steps: 12, countsOnce: true });
   assert.equal(failure, undefined, failure?.stack);
   assert.ok(counts['counted once']! > 100, JSON.stringify(counts));
 });
 
-test('the same seed gives the same run', async () => {
+test('the cluster simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateCluster({ seed: 5, steps: 3 });
   assert.equal((await simulateCluster({ seed: 5, steps: 3 })).hash, hash);
   assert.notEqual((await simulateCluster({ seed: 6, steps: 3 })).hash, hash);
 });
 
-test('it finds out that nodes promise what is not on their disks', async () => {
+test('the simulation detects nodes that acknowledge entries that are not on disk', async () => {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure } = await simulateCluster({
       seed,
@@ -92,7 +92,7 @@ test('it finds out that nodes promise what is not on their disks', async () => {
   assert.fail('nothing was found');
 });
 
-test('it finds out that the first parts of a transaction take effect without the last one', async () => {
+test('the simulation detects parts of a transaction that take effect without the last part', async () => {
   const { apply } = ReplicatedDatabase.prototype;
   /** The pages of unfinished transactions. */
   const gathered = new WeakMap<ReplicatedDatabase, Map<number, Uint8Array>>();

@@ -14,7 +14,7 @@ async function inWorld(work: (world: NodeWorld) => Promise<void>): Promise<void>
   await world.scheduler.run(work(world));
 }
 
-test('nothing is acknowledged later than 0.1 s after the directory was replaced, and the new one is left alone', () =>
+test('a node stops acknowledging writes within 0.1 s after its directory is replaced, and does not touch the new one', () =>
   inWorld(async world => {
     await world.start();
     const client = await world.connect('x.db');

@@ -82,7 +82,7 @@ test('a write takes no more round trips than on a plain connection', () =>
     assert.ok(taggedMs < plainMs + 1, `${taggedMs} ms instead of ${plainMs} ms`);
   }));
 
-test('a committed write with RETURNING is never reported as one to repeat', () =>
+test('a committed write with RETURNING is never reported as retryable', () =>
   play(async ({ world, open, count }) => {
     for (let delayMs = 2.5; delayMs < 9; delayMs++) {
       const session = await open();

@@ -8,7 +8,7 @@ import { FeedCopy } from '../support/client/feed-copy.ts';
 import type { ClusterWorld, ClusterWorldOptions } from './cluster-world.ts';
 import { clientOf, feedWorld, fillSegment, simulateFeed } from './feed-simulation.ts';
 
-test('consumers lose and repeat nothing while leaders are killed', async t => {
+test('change feed consumers neither miss nor repeat events while leaders are killed', async t => {
   for (const seed of [1, 2]) {
     const counts = await simulateFeed(seed, 4);
     t.diagnostic(JSON.stringify(counts));
@@ -90,7 +90,7 @@ test('a listener whose node installs a snapshot gets one merged event', () =>
     assert.equal((await next(skipped)).reset, true);
   }));
 
-test('the position of an idle listener keeps up, and a position from the future resets', () =>
+test("an idle listener's position keeps advancing, and a position from the future causes a reset", () =>
   play({}, async (world, db) => {
     await db.exec('CREATE TABLE quiet (x)');
     const feed = db.changes({ tables: ['quiet'] });

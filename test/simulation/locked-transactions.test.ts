@@ -77,7 +77,7 @@ for (const [what, send] of Object.entries(STALE)) {
 }
 
 for (const end of ['COMMIT', 'ROLLBACK', 'INSERT OR ROLLBACK INTO t VALUES (0)']) {
-  test(`a confirmation does not outlast ${end}`, async () => {
+  test(`a leadership confirmation does not outlast ${end}`, async () => {
     await withCluster(async (world, client) => {
       await client.exec('BEGIN IMMEDIATE');
       await client.query(READ);
@@ -89,7 +89,7 @@ for (const end of ['COMMIT', 'ROLLBACK', 'INSERT OR ROLLBACK INTO t VALUES (0)']
   });
 }
 
-test('a script that starts the next transaction needs a new confirmation', async () => {
+test('a script that starts the next transaction needs a new leadership confirmation', async () => {
   await withCluster(async (world, client) => {
     await client.exec('BEGIN IMMEDIATE');
     await client.query(READ);
@@ -98,7 +98,7 @@ test('a script that starts the next transaction needs a new confirmation', async
   });
 });
 
-test('a commit between BEGIN and the first write does not confirm a deferred transaction', async () => {
+test('a commit between BEGIN and the first write does not confirm leadership for a deferred transaction', async () => {
   await withCluster(async (world, client) => {
     await client.exec('BEGIN');
     await (await world.connect(DATABASE)).exec('UPDATE t SET n = 1');
@@ -135,7 +135,7 @@ test('a confirmed transaction does not show the uncommitted write of the previou
   });
 });
 
-test('the statements of a single caller wait for no round of probes', async () => {
+test('the statements of a single caller do not wait for a round of leadership probes', async () => {
   await withCluster(async (world, client) => {
     await client.exec('BEGIN IMMEDIATE');
     const startMs = world.scheduler.nowMs;

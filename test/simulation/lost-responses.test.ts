@@ -81,7 +81,7 @@ for (const [name, [order, added, expected, lastMs]] of Object.entries(CASES)) {
     }));
 }
 
-test('a write takes effect once if its leader falls silent', () =>
+test('a write takes effect once if its leader becomes unresponsive', () =>
   play(async ({ world, other, interrupt }) => {
     const isolate = ({ machine }: Member): void =>
       world.network.partition(
@@ -95,7 +95,7 @@ test('a write takes effect once if its leader falls silent', () =>
     }
   }));
 
-test('a write takes effect once if its leader loses power, and soon leads again', () =>
+test('a write takes effect once if its leader loses power and is soon re-elected', () =>
   play(async ({ world, other, interrupt }) => {
     const reboot = async (leader: Member): Promise<void> => {
       leader.end('crash');
@@ -109,7 +109,7 @@ test('a write takes effect once if its leader loses power, and soon leads again'
     assert.deepEqual(await other.query('SELECT count(*) AS n FROM t'), [{ n: 2 }]);
   }));
 
-test('a transaction is rolled back if others write between its two leaders', () =>
+test('a transaction is rolled back if other clients write during its failover', () =>
   play(async ({ other, interrupt }) => {
     const order = { statements: [['SELECT 1'], [INSERT]], isTransaction: true, pauseMs: 5000 } as const;
     const { error } = await interrupt(order, 100, async leader => {
@@ -121,7 +121,7 @@ test('a transaction is rolled back if others write between its two leaders', () 
     assert.deepEqual(await other.query('SELECT v FROM t', [], { rows: 'array' }), [['first'], ['other']]);
   }));
 
-test('the outcome is unknown if no leader answers', () =>
+test('the outcome of a write is reported as unknown if no leader responds', () =>
   play(async ({ world, interrupt }) => {
     const { error } = await interrupt({ statements: [[INSERT]] }, 2.5, () => world.members.forEach(kill));
     assert.deepEqual([error?.code, error?.committed], ['DQLITE_OUTCOME_UNKNOWN', 'unknown']);

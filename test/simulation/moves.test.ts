@@ -8,7 +8,7 @@ import { DIRECTORY } from './node-world.ts';
 
 const FORMER = ['n1.example:9001', 'n2.example:9001', 'n3.example:9001'];
 
-test('a spare, which has no log, moves to another address, and is restarted before it is a member', async () => {
+test('a spare without a log can change its address and restart before it rejoins', async () => {
   const world = new ClusterWorld(
     {
       ...{ seed: 1, nodes: 7, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },
@@ -80,7 +80,7 @@ async function whole(world: ClusterWorld): Promise<void> {
 
 const startAll = (members: readonly Member[]): Promise<unknown> => Promise.all(members.map(member => member.start()));
 
-test('all nodes have moved: back at their former addresses they go on', () =>
+test('a cluster whose nodes all changed addresses resumes when they return to the old ones', () =>
   afterMoveOfAll(async world => {
     for (const member of world.members) member.end('kill');
     for (const member of world.members) world.move(member);
@@ -89,7 +89,7 @@ test('all nodes have moved: back at their former addresses they go on', () =>
     await whole(world);
   }));
 
-test('all nodes have moved: one is recovered, and the others join it with empty directories', () =>
+test('after all nodes change addresses, one is recovered and the others join it with empty directories', () =>
   afterMoveOfAll(async world => {
     const [first, ...others] = world.members as [Member, ...Member[]];
     const { id, address } = first;

@@ -5,21 +5,21 @@ import { test } from 'node:test';
 import { countPageEvents } from './page-events.ts';
 import { closeWhileFull, startWhileFull, sweepColdReads, sweepCrashes, sweepFaults } from './node-sweep.ts';
 
-test('a node that is killed or loses its power at any operation has all that was acknowledged', async () => {
+test('a node keeps all acknowledged writes after a kill or power failure at any operation', async () => {
   const operations = await sweepCrashes({ stride: 29 });
   assert.ok(operations > 60, `${operations} operations`);
 });
 
 for (const code of ['ENOSPC', 'EIO'] as const) {
   for (const repeat of [false, true]) {
-    test(`${code} at any write${repeat ? ' and later ones' : ''}: as promised to clients`, async () => {
+    test(`client guarantees hold after ${code} at any write${repeat ? ' and later ones' : ''}`, async () => {
       const operations = await sweepFaults(code, repeat, { stride: 11 });
       assert.ok(operations > 20, `${operations} operations`);
     });
   }
 }
 
-test('a node with a page file that crashes at any operation has all that was acknowledged', async t => {
+test('a node with a page file keeps all acknowledged writes after a crash at any operation', async t => {
   const seen = new Set<string>();
   t.after(countPageEvents(what => seen.add(what)));
   await sweepCrashes({ stride: 47, paged: true });
@@ -29,7 +29,7 @@ test('a node with a page file that crashes at any operation has all that was ack
 });
 
 for (const code of ['ENOSPC', 'EIO'] as const) {
-  test(`${code} at any write of a node with a page file: as promised to clients`, async () => {
+  test(`client guarantees hold after ${code} at any write of a node with a page file`, async () => {
     for (const repeat of [false, true]) await sweepFaults(code, repeat, { stride: repeat ? 37 : 41, paged: true });
   });
 }
@@ -41,4 +41,4 @@ test('a failed read of the page file fails at most one statement, and loses noth
 
 test('a node starts on a full disk, and serves reads', () => startWhileFull());
 
-test('a node that is closed while its disk is full leaves the directory alone', () => closeWhileFull());
+test('a node that closes on a full disk leaves its directory unchanged', () => closeWhileFull());

@@ -47,7 +47,7 @@ async function write(world: ClusterWorld, value: number): Promise<number> {
   }
 }
 
-test('a leader whose machine was suspended answers no read with what is no longer true', async () => {
+test('a leader whose machine was suspended serves no stale reads', async () => {
   await withCluster(async world => {
     const old = world.leader()!;
     const reader = await SimulatedClient.open(world.clientHost.net, old.address, DATABASE);
@@ -63,7 +63,7 @@ test('a leader whose machine was suspended answers no read with what is no longe
   });
 });
 
-test('after a network outage of a minute the cluster works again within two seconds', async () => {
+test('the cluster recovers within two seconds after a one-minute network outage', async () => {
   await withCluster(async world => {
     const machines = world.members.map(({ machine }) => machine);
     // So that every node has a connection to every other one.
@@ -80,7 +80,7 @@ test('after a network outage of a minute the cluster works again within two seco
   });
 });
 
-test('a follower whose answers were lost for a minute takes part again within two seconds', async () => {
+test('a follower whose responses were lost for a minute resumes replication within two seconds', async () => {
   await withCluster(async world => {
     const leader = world.leader()!;
     const [follower, other] = world.members.filter(member => member !== leader) as [Member, Member];
@@ -94,7 +94,7 @@ test('a follower whose answers were lost for a minute takes part again within tw
   });
 });
 
-test('a follower that falls silent delays reads once, by at most 25 ms', async () => {
+test('an unresponsive follower delays reads only once, by at most 25 ms', async () => {
   await withCluster(async world => {
     const leader = world.leader()!;
     const reader = await SimulatedClient.open(world.clientHost.net, leader.address, DATABASE);
@@ -116,7 +116,7 @@ test('a follower that falls silent delays reads once, by at most 25 ms', async (
   });
 });
 
-test('a leader that gets hardly any processor time hands over to a node that has some', async () => {
+test('a CPU-starved leader transfers leadership to a healthy node', async () => {
   await withCluster(async world => {
     const leader = world.leader()!;
     const startMs = world.scheduler.nowMs;
@@ -130,7 +130,7 @@ test('a leader that gets hardly any processor time hands over to a node that has
   });
 });
 
-test('a leader that pauses once, for less than an election timeout, leads on', async () => {
+test('a leader that pauses once for less than an election timeout stays leader', async () => {
   await withCluster(async world => {
     const leader = world.leader()!;
     for (let i = 0; i < 5; i++) {
@@ -154,7 +154,7 @@ function isolate({ network, members }: ClusterWorld, leader: Member): void {
 }
 
 for (const [what, end, limitMs] of ENDS) {
-  test(`with default times a leader is replaced within ${limitMs} ms if ${what}`, async t => {
+  test(`with default timeouts, a leader is replaced within ${limitMs} ms if ${what}`, async t => {
     await withCluster(
       async world => {
         const timesMs: number[] = [];
@@ -181,7 +181,7 @@ for (const [what, end, limitMs] of ENDS) {
   });
 }
 
-test('with default times a cluster works again within a second after all members have started', async t => {
+test('with default timeouts, a cluster is available within a second after all members have started', async t => {
   await withCluster(
     async world => {
       const timesMs: number[] = [];
@@ -199,7 +199,7 @@ test('with default times a cluster works again within a second after all members
   );
 });
 
-test('a leader that is busy for two seconds leads on', async () => {
+test('a leader that is busy for two seconds stays leader', async () => {
   await withCluster(
     async world => {
       const leader = world.leader()!;

@@ -30,7 +30,7 @@ async function runUntilSeen(
   }
 }
 
-test('a node with a failing page file keeps all that was acknowledged', () =>
+test('a node with a failing page file keeps all acknowledged writes', () =>
   runUntilSeen('node', { seed: 1, steps: 4 }, [
     ...UPKEEP,
     ...SHRINKING,
@@ -40,7 +40,7 @@ test('a node with a failing page file keeps all that was acknowledged', () =>
     `failure ${SQLITE_IOERR_READ}`,
   ]));
 
-test('a cluster with failing page files keeps all that was acknowledged, and all nodes agree', () =>
+test('a cluster with failing page files keeps all acknowledged writes, and all nodes agree', () =>
   runUntilSeen('cluster', { seed: 1, steps: 10 }, [
     ...UPKEEP,
     ...SHRINKING,
@@ -55,7 +55,7 @@ test('a cluster with failing page files keeps all that was acknowledged, and all
     'EIO in page file reads',
   ]));
 
-test('a cluster repairs a member whose page file is damaged for good', () =>
+test('a cluster repairs a member whose page file is permanently damaged', () =>
   runUntilSeen('cluster', { seed: 1, steps: 4, rots: true }, [
     'rotten pages',
     'the damaged data was replaced by a snapshot from another node',
@@ -64,7 +64,7 @@ test('a cluster repairs a member whose page file is damaged for good', () =>
 test('a cluster is restored from base snapshots that were root files', () =>
   runUntilSeen('recovery', { seed: 1, steps: 2 }, [...UPKEEP, ...TRANSFERS, 'root files archived', 'restores']));
 
-test('it finds out that a sweep frees the slots of older versions', async t => {
+test('the simulation detects a sweep that frees the slots of older versions', async t => {
   const retained = Object.getOwnPropertyDescriptor(Slots.prototype, 'retained')!;
   t.mock.getter(Slots.prototype, 'retained', function (this: Slots) {
     return (retained.get!.call(this) as Slots['retained']).slice(-1);

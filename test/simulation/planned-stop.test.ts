@@ -10,7 +10,7 @@ const ROUNDS = 2;
 /** A client does nothing for so long between two calls. */
 const THINK_MS = 3;
 
-test('the leader is stopped again and again under load: no client gets an error, or waits for long', async t => {
+test('repeatedly stopping the leader under load causes no client errors or long waits', async t => {
   const world = new ClusterWorld(
     {
       ...{ seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },

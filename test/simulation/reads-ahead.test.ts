@@ -35,7 +35,7 @@ async function withCluster(work: (world: ClusterWorld) => Promise<void>): Promis
 const openAtLeader = (world: ClusterWorld): Promise<SimulatedClient> =>
   SimulatedClient.open(world.clientHost.net, world.leader()!.address, DATABASE);
 
-test('queries behind each other wait together for the other voters, and are answered in order', async () => {
+test('pipelined queries share one leadership confirmation and are answered in order', async () => {
   await withCluster(async world => {
     const client = await openAtLeader(world);
     await client.query('SELECT 1');
@@ -59,7 +59,7 @@ test('queries behind each other wait together for the other voters, and are answ
   });
 });
 
-test('a query behind a write sees it, and a write behind a query is not seen by it', async () => {
+test('a pipelined query sees the writes before it but not the writes after it', async () => {
   await withCluster(async world => {
     const client = await openAtLeader(world);
     const answers = await Promise.all([
@@ -74,7 +74,7 @@ test('a query behind a write sees it, and a write behind a query is not seen by 
   });
 });
 
-test('a long result behind short ones comes whole, and in its turn', async () => {
+test('a long result pipelined behind short ones arrives complete and in order', async () => {
   await withCluster(async world => {
     const client = await openAtLeader(world);
     const long = 'SELECT a.id, hex(zeroblob(500)) FROM t a, t b';
@@ -87,7 +87,7 @@ test('a long result behind short ones comes whole, and in its turn', async () =>
   });
 });
 
-test('a leader that is cut off in the middle confirms nothing of what it has answered ahead', async () => {
+test('a leader partitioned mid-pipeline confirms none of the reads that it ran ahead', async () => {
   await withCluster(async world => {
     const old = world.leader()!;
     const client = await openAtLeader(world);
@@ -101,7 +101,7 @@ test('a leader that is cut off in the middle confirms nothing of what it has ans
   });
 });
 
-test('callers of one client share connections, and none notices that the leader changes', async () => {
+test('callers of one client share connections and are unaffected by leader changes', async () => {
   await withCluster(async world => {
     const servers = world.members.map(({ address }) => address);
     const db = await Client.connect({ servers, database: DATABASE }, world.clientHost);

@@ -12,7 +12,7 @@ const PAUSE_MS = 300;
 /** The first one comes at once. Its last file of the log may have later entries too, so that another one must follow. */
 const MAX_SNAPSHOTS = 3;
 
-test('a database that becomes smaller costs few snapshots, and the log soon lacks that entry', async () => {
+test('shrinking a database triggers few snapshots, and its entry is soon compacted out of the log', async () => {
   const snapshots: string[] = [];
   const objects = new SimulatedObjects(streamOf(1, 'archive'));
   const options = { seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 20_000, logCacheBytes: 2 ** 20 };

@@ -15,7 +15,7 @@ const KINDS = ['crash', 'kill', 'close', 'acknowledged', 'found', 'reads', 'full
 /** What is broken on purpose is found within so many runs. */
 const MAX_RUNS = 12;
 
-test('whatever happens to node, disk and clients, all that was acknowledged is there, whole and in order', async () => {
+test('acknowledged writes survive intact and in order under random node, disk and client faults', async () => {
   const total: Record<string, number> = {};
   const isMissing = (kind: string): boolean => (total[kind] ?? 0) === 0;
   for (let seed = FIRST_SEED; KINDS.some(isMissing); seed++) {
@@ -26,7 +26,7 @@ test('whatever happens to node, disk and clients, all that was acknowledged is t
   }
 });
 
-test('the same seed gives the same run', async () => {
+test('the node simulation is deterministic for a given seed', async () => {
   const { hash } = await simulate({ seed: 5, steps: 2 });
   assert.equal((await simulate({ seed: 5, steps: 2 })).hash, hash);
   assert.notEqual((await simulate({ seed: 6, steps: 2 })).hash, hash);
@@ -41,7 +41,7 @@ async function foundWith(sabotage: (files: SimulatedFiles) => void): Promise<str
   return 'nothing';
 }
 
-test('it finds out that writes are acknowledged before they are durable', async () => {
+test('the simulation detects writes that are acknowledged before they are durable', async () => {
   const found = await foundWith(files => {
     const open = files.open.bind(files);
     files.open = (path: string, { mode, durable = false }: OpenOptions) =>
@@ -50,14 +50,14 @@ test('it finds out that writes are acknowledged before they are durable', async 
   assert.match(found, /was seen before|after \d+ was seen|is at \d+ and was at|where \d+ was|is empty|no such table/);
 });
 
-test('it finds out that files are not durably in their folder', async () => {
+test('the simulation detects files whose directory entries are not durable', async () => {
   const found = await foundWith(files => {
     files.syncDirectory = () => Promise.resolve();
   });
   assert.notEqual(found, 'nothing');
 });
 
-test('it finds out that an error of the disk is passed over', async () => {
+test('the simulation detects an ignored disk error', async () => {
   const found = await foundWith(files => {
     const open = files.open.bind(files);
     files.open = async (path: string, options: OpenOptions) => {
@@ -70,7 +70,7 @@ test('it finds out that an error of the disk is passed over', async () => {
   assert.notEqual(found, 'nothing');
 });
 
-test('a history detects impossible answers', () => {
+test('the history checker detects impossible responses', () => {
   const random = new SeededRandom(1);
   const violated = (what: RegExp, act: (history: History) => void): void => {
     const history = new History('x');

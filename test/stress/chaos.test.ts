@@ -18,7 +18,7 @@ function chaos(scope: Scope, ...args: string[]): Promise<Finished> {
   return run(scope, process.execPath, [script, ...args], { deadlineMs: RUN_MS });
 }
 
-test('a cluster mends itself, and keeps what it has acknowledged', { skip }, async t => {
+test('a cluster recovers from random faults and keeps all acknowledged writes', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '25', '--mixed');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);
@@ -40,7 +40,7 @@ test('a supervised application fails over, and its old instances are fenced', { 
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
 
-test('two machines with a shared directory fail over, and wait when they must', { skip }, async t => {
+test('two machines with a shared witness directory fail over, and wait when failover is unsafe', { skip }, async t => {
   const faults = '^(leader killed|follower loses power|both down|share unmounted on one side)';
   const { code, stdout, stderr } = await chaos(t, ...EACH_FAULT_ONCE, '--witness', 'directory', '--fault', faults);
   t.diagnostic(stdout);
@@ -54,7 +54,7 @@ test('an application on two machines with SeaweedFS restarts only if its own mac
   assert.equal(code, 0, `${stdout}${stderr}`);
 });
 
-test('lost writes are found', { skip }, async t => {
+test('the chaos test detects lost writes', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '1', '--nodes', '3', '--lose-writes');
   assert.equal(code, 1, `${stdout}${stderr}`);
   // A read misses a row, or a new write takes the position of a lost one, whichever comes first.

@@ -37,7 +37,7 @@ clientSuite(
 const ROWS = 1_000_000;
 const MIB = 1024 * 1024;
 
-test('a million rows in flat memory', async t => {
+test('the client streams a million rows in constant memory', async t => {
   const address = await ownServer(t, temporaryDirectory(t));
   await using db = await connect({ servers: [address], database: 'x' });
   const rows = db.query<{ x: number; name: string }>(

@@ -7,7 +7,7 @@ import { describeRun, fuzz } from '../support/faults/fuzz-run.ts';
 const SECONDS = Number(process.env['FUZZ_SECONDS'] ?? 180);
 const FIRST = Number(process.env['SEED'] ?? freshSeed());
 
-test('hostile clients for a long time', { timeout: (SECONDS + 120) * 1000 }, async t => {
+test('a node survives a long run of fuzzed clients', { timeout: (SECONDS + 120) * 1000 }, async t => {
   t.diagnostic(`SEED=${FIRST} and following`);
   t.diagnostic(describeRun(await fuzz([], FIRST, SECONDS)));
 });

@@ -91,7 +91,7 @@ const SOURCES: Readonly<Record<string, (t: TestContext) => Promise<string>>> = {
 };
 
 for (const [name, prepare] of Object.entries(SOURCES)) {
-  test(`npm install from ${name} into an empty folder`, async t => {
+  test(`npm install from ${name} works in an empty directory`, async t => {
     const source = await prepare(t);
     const project = path.join(temporaryDirectory(t), 'my-project');
     mkdirSync(project);

@@ -3,4 +3,4 @@
 import { test } from 'node:test';
 import { testKills } from '../support/faults/kill-report.ts';
 
-test('50 kills under the load of 16 writers', t => testKills(t, 50));
+test('50 kills under 16 concurrent writers lose no acknowledged write', t => testKills(t, 50));

@@ -43,7 +43,7 @@ const programs: readonly Longer[] = [
 ];
 
 for (const { name, file, args = [], env = {} } of programs) {
-  test(`${name}, ${SECONDS} seconds`, async t => {
+  test(`extended run passes: ${name} (${SECONDS} seconds)`, async t => {
     // As a program of its own, not as a part of this test.
     const { NODE_TEST_CONTEXT: _context, SUMMARY_FILE: _summary, ...inherited } = process.env;
     const { code, stdout, stderr } = await run(t, process.execPath, [path.join(ROOT, 'dist', file), ...args], {

@@ -144,7 +144,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
   },
 };
 
-describe('the health simulation finds that', { concurrency: 2 }, () => {
+describe('the health simulation detects injected bugs', { concurrency: 2 }, () => {
   for (const [what, mutant] of Object.entries(MUTANTS)) {
     test(what, async t => {
       const folder = patchedBuild(t, mutant.patches);

@@ -30,7 +30,7 @@ function fileWith(name: string): string {
   return Object.keys(TESTS).find(tested => TESTS[tested]!.includes(name) || has(tested))!;
 }
 
-test('tests fail without each safeguard of the page file', async t => {
+test('removing any page file safeguard makes a test fail', async t => {
   // One copy serves all mutants, because copying takes longer than most of the tests.
   const root = patchedBuild(t, [{ file: 'core/pages/slots', find: 'class Slots', replace: 'class Slots' }]);
   const { NODE_TEST_CONTEXT: _, ...env } = process.env;

@@ -7,7 +7,7 @@ import { sweepColdReads, sweepCrashes, sweepFaults } from '../simulation/node-sw
 for (const paged of [false, true]) {
   const node = paged ? 'a node with a page file' : 'a node';
 
-  test(`a crash at every operation of ${node}`, async t => {
+  test(`${node} survives a crash at every operation`, async t => {
     const operations = await sweepCrashes({ stride: 1, outcomes: 6, paged });
     t.diagnostic(`${operations} operations`);
     assert.ok(operations > 60);
@@ -15,7 +15,7 @@ for (const paged of [false, true]) {
 
   for (const code of ['ENOSPC', 'EIO'] as const) {
     for (const repeat of [false, true]) {
-      test(`${code} at every write of ${node}${repeat ? ' and later ones' : ''}`, async t => {
+      test(`client guarantees hold after ${code} at every write of ${node}${repeat ? ' and later ones' : ''}`, async t => {
         const operations = await sweepFaults(code, repeat, { stride: 1, paged });
         t.diagnostic(`${operations} operations`);
         assert.ok(operations > 20);
@@ -24,7 +24,7 @@ for (const paged of [false, true]) {
   }
 }
 
-test('EIO at every read of the page file', async t => {
+test('a node survives EIO at every read of the page file', async t => {
   const reads = await sweepColdReads({ stride: 1 });
   t.diagnostic(`${reads} reads`);
   assert.ok(reads > 50);

@@ -150,7 +150,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     home = await install(scope, project, tarball);
   });
 
-  test('has what is needed and no more', () => {
+  test('contains exactly the required files', () => {
     const files = readdirSync(home, { recursive: true, encoding: 'utf8' });
     for (const file of [
       'LICENSE',
@@ -176,7 +176,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.ok(sizes.length < 1400 && bytes < 7.2e6, `${sizes.length} files, ${bytes} bytes`);
   });
 
-  test('declares no internals', () => {
+  test('exposes no internals in its type declarations', () => {
     const types = path.join(home, 'dist/types');
     const declarations = readdirSync(types, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.ts'));
     const text = declarations.map(file => readFileSync(path.join(types, file), 'utf8')).join('');
@@ -187,7 +187,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     );
   });
 
-  test('has no link that leads out of it', () => {
+  test('has no links to files outside the package', () => {
     const documents = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.md'));
     assert.ok(documents.length > 5, documents.join());
     for (const document of documents) {
@@ -198,13 +198,13 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     }
   });
 
-  test('publint finds nothing', async t => {
+  test('passes publint', async t => {
     const { code, stdout } = await run(t, process.execPath, [tool('publint/src/cli.js'), 'run', tarball, '--strict']);
     assert.equal(code, 0, stdout);
     assert.match(stdout, /All good!/);
   });
 
-  test('attw finds nothing', async t => {
+  test('passes attw', async t => {
     // The CommonJS entry points return the ES modules, so the declarations of those are right for them.
     const rules = ['--profile', 'esm-only', '--ignore-rules', 'false-esm'];
     const args = [tool('@arethetypeswrong/cli/dist/index.js'), tarball, '--no-color', ...rules];
@@ -222,14 +222,14 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.equal(code, 0, `${name}: ${stdout}`);
   };
 
-  test('has types for every compiler', async t => {
+  test('has types that work with every supported compiler', async t => {
     for (const [name, options] of Object.entries(COMPILERS)) {
       await compile(t, name, PROGRAM, { skipLibCheck: false, ...options });
       await compile(t, `${name}, Drizzle`, DRIZZLE_PROGRAM, { skipLibCheck: true, ...options });
     }
   });
 
-  test('loads neither WebAssembly nor raft for the client, and for a node only in its thread', async t => {
+  test("loads WebAssembly and Raft only in a node's thread, never for the client", async t => {
     assert.deepEqual(await loadedBy(t, project, 'dqlite-node/client'), [
       'base/host',
       'base/lib',
@@ -260,7 +260,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.equal(stdout, 'false true\n', stderr);
   });
 
-  test('has a command line that runs', async t => {
+  test('has a working CLI', async t => {
     const { bin, version } = JSON.parse(readFileSync(path.join(home, 'package.json'), 'utf8')) as {
       bin: Record<string, string>;
       version: string;

@@ -44,7 +44,7 @@ async function start(t: Scope): Promise<{ readonly nodes: Node[]; readonly clien
   return { nodes, clients: clients as [Client, Client] };
 }
 
-test('clients of both versions exclude each other, and take over from dead owners', async t => {
+test('locks are mutually exclusive between old and new clients, and each takes over from dead owners', async t => {
   const { clients } = await start(t);
   const leaseMs = 2000;
   let inside = 0;
@@ -64,7 +64,7 @@ test('clients of both versions exclude each other, and take over from dead owner
   for (const [i, db] of clients.entries()) assert.equal(await db.lock(`${i}`, async () => i, { leaseMs: 1000 }), i);
 });
 
-test('keys are replayed by clients and leaders of both versions', async t => {
+test('idempotency keys are replayed by clients and leaders of both the old and new version', async t => {
   const { nodes, clients } = await start(t);
   for (const [i, db] of clients.entries()) assert.equal(await db.once(`key ${i}`, async () => i), i);
   for (const [i, db] of clients.toReversed().entries()) assert.equal(await db.once(`key ${i}`, async () => -1), i);

@@ -40,7 +40,7 @@ const GUIDES: Readonly<Record<Release['version'], Guides>> = {
 
 for (const release of RELEASES) {
   const { version } = release;
-  test(`the guides of version ${version}`, t => {
+  test(`the examples in the guides of version ${version} still work`, t => {
     const { documents, ...guide } = GUIDES[version];
     const root = releaseFolder(release);
     const blocks = documents.flatMap(document => blocksOf(document, root));
@@ -49,7 +49,7 @@ for (const release of RELEASES) {
 }
 
 for (const release of RELEASES.slice(1)) {
-  test(`programs of version ${release.version} with embedded nodes and HTTPS servers`, async t => {
+  test(`programs for version ${release.version} with embedded nodes and HTTPS servers still work`, async t => {
     const env = { ...process.env, GUIDES: releaseFolder(release) };
     const file = path.join(ROOT, 'dist/test/docs/programs.test.js');
     // As a child of a test, Node would report to the parent's runner.

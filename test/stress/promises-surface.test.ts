@@ -49,7 +49,7 @@ function has(all: ReadonlyMap<string, Declared>, name: string, member: string): 
 for (const release of RELEASES) {
   const { version } = release;
 
-  test(`the API of version ${version}`, () => {
+  test(`every API declaration of version ${version} still exists`, () => {
     const now = declarations(ROOT);
     const gone: string[] = [];
     const before = declarations(releaseFolder(release));
@@ -64,7 +64,7 @@ for (const release of RELEASES) {
     );
   });
 
-  test(`the commands and options of version ${version}`, async t => {
+  test(`every command and option of version ${version} still exists`, async t => {
     const main = mainOf(releaseFolder(release));
     const help = async (...args: string[]): Promise<string> =>
       (await run(t, process.execPath, [main, ...args, '--help'])).stdout;
@@ -83,7 +83,7 @@ for (const release of RELEASES) {
   });
 
   const routes = path.join('docs', 'openapi.yaml');
-  test(`the routes of version ${version}`, t => {
+  test(`every HTTP route of version ${version} still exists`, t => {
     const folder = releaseFolder(release);
     if (!existsSync(path.join(folder, routes))) return t.skip('it has no HTTP');
     const now = readFileSync(path.join(ROOT, routes), 'utf8');

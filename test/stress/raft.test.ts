@@ -8,10 +8,10 @@ const FIRST = Number(process.env['SEED'] ?? 1000);
 const COUNT = 20_000;
 const LOST_DISKS_COUNT = 1000;
 
-test(`${COUNT} seeds of a cluster of cores`, () => {
+test(`the Raft simulation passes with ${COUNT} seeds`, () => {
   for (let seed = FIRST; seed < FIRST + COUNT; seed++) chaos({ seed });
 });
 
-test(`${LOST_DISKS_COUNT} seeds of cores that lose their disks`, () => {
+test(`the Raft simulation with disk loss passes with ${LOST_DISKS_COUNT} seeds`, () => {
   for (let seed = FIRST; seed < FIRST + LOST_DISKS_COUNT; seed++) losingDisks({ seed });
 });

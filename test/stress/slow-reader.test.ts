@@ -3,4 +3,5 @@
 import { test } from 'node:test';
 import { watchSlowReaders } from '../support/faults/slow-readers.ts';
 
-test('clients that stop reading for a minute', t => watchSlowReaders(t, { seconds: 60, minRate: 0.5 }));
+test('memory stays bounded while clients stop reading for a minute', t =>
+  watchSlowReaders(t, { seconds: 60, minRate: 0.5 }));

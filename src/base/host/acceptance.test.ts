@@ -6,7 +6,7 @@ import { accepts } from './acceptance.ts';
 /** Longer than a busy machine needs. */
 const LONG_MS = 30_000;
 
-test('a process that listens is there, also if it does not answer; an address without one is not', async t => {
+test('the probe succeeds if a process listens without responding, and fails if nothing listens', async t => {
   const accepted: net.Socket[] = [];
   const server = net.createServer(socket => accepted.push(socket.on('error', () => {})));
   await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
@@ -18,6 +18,6 @@ test('a process that listens is there, also if it does not answer; an address wi
   assert.equal(await accepts(address, LONG_MS), false);
 });
 
-test('a name that cannot be resolved says nothing about the process', async () => {
+test('the probe is inconclusive if the host name cannot be resolved', async () => {
   assert.equal(await accepts('there-is-no-such-host.invalid:9001', LONG_MS), true);
 });

@@ -3,13 +3,13 @@ import { test } from 'node:test';
 import { isSameAddress, knownSpelling } from '../lib/address-text.ts';
 import { isLoopback, parseAddress, parseServer, serverAddresses } from './address.ts';
 
-test('addresses of servers lose the blanks around them', () => {
+test('trims whitespace around server addresses', () => {
   const written = [' a:9001', 'b:9001 ', '\tc', '@name', '[::1]:9001\r\n', '127.0.0.1', '0:9001'];
   const addresses = ['a:9001', 'b:9001', 'c', '@name', '[::1]:9001', '127.0.0.1', '0:9001'];
   assert.deepEqual(serverAddresses(written), addresses);
 });
 
-test('a number has the form of an address, but is never one to connect to', () => {
+test('a bare number is a well-formed address but is rejected as a server to connect to', () => {
   for (const text of ['9001', '1', '0', '0x2329', '9001:9002', 'a b:9001']) {
     assert.throws(() => serverAddresses([text]), { code: 'CONFIGURATION', hint: /^use host:port, such as/ }, text);
     assert.throws(() => parseServer(text), text);
@@ -17,7 +17,7 @@ test('a number has the form of an address, but is never one to connect to', () =
   assert.deepEqual(parseAddress('1'), { kind: 'tcp', host: '1', port: 8080 }, 'the name of an LXD without a cluster');
 });
 
-test('addresses are compared regardless of their spelling', () => {
+test('different spellings of the same address compare as equal', () => {
   const groups = [
     ['localhost:1', 'LocalHost:1', 'LOCALHOST:01'],
     ['[::1]:1', '[0:0:0:0:0:0:0:1]:1', '[::0001]:1'],

@@ -28,23 +28,23 @@ function blockOf(t: TestContext, statfs: object, stat?: string): number {
   }
 }
 
-test('counts in fragments if Node.js reports their size', t => {
+test('computes disk space from the fragment size if Node.js reports it', t => {
   assert.equal(blockOf(t, { type: FUSE, bsize: MIB, frsize: 512 }), 512);
 });
 
-test('asks stat for the unit if the transfer size is large, once per file system', { skip }, t => {
+test('runs stat once per file system to get the block size if the transfer size is large', { skip }, t => {
   assert.equal(blockOf(t, { type: FUSE, bsize: 2 * MIB }, `${2 * MIB} 8192`), 8192);
   assert.equal(blockOf(t, { type: FUSE, bsize: 2 * MIB }, `${2 * MIB} 512`), 8192);
   assert.equal(blockOf(t, { type: FUSE, bsize: 4 * MIB }, `${4 * MIB} ${4 * MIB}`), 4 * MIB);
 });
 
-test('without stat, corrects virtiofs and leaves other file systems alone', { skip }, t => {
+test('without stat, corrects the block size of virtiofs only', { skip }, t => {
   assert.equal(blockOf(t, { type: FUSE, bsize: MIB }), 4096);
   assert.equal(blockOf(t, { type: ZFS, bsize: MIB }), MIB);
   assert.equal(blockOf(t, { type: FUSE, bsize: 1024 }), 1024);
 });
 
-test('reports the real file system', async () => {
+test('reports the disk space of the real file system', async () => {
   const { freeBytes, totalBytes } = await space(tmpdir());
   assert.ok(freeBytes > 0 && freeBytes <= totalBytes);
 });

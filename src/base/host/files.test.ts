@@ -63,7 +63,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     test(name, context => body(subjectOf(context)));
   };
 
-  check('open: for read and write the file must exist, for create it must not', async subject => {
+  check('open requires an existing file for read and write, and a new file for create', async subject => {
     const { files, directory } = subject;
     const target = files.join(directory, 'a');
     await assert.rejects(files.open(target, { mode: 'read' }), isFileError('ENOENT', target));
@@ -78,7 +78,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     for (const mode of ['read', 'write'] as const) await (await files.open(target, { mode })).close();
   });
 
-  check('a write that may block has the same result', async subject => {
+  check('a blocking write has the same result as a non-blocking one', async subject => {
     const { files, directory } = subject;
     const target = files.join(directory, 'a');
     const file = await files.open(target, { mode: 'create', durable: true });
@@ -106,7 +106,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     assert.deepEqual(await contentOf(subject, target), bytesOf(10, 1));
   });
 
-  check('read: fewer bytes only at the end of the file', async subject => {
+  check('read returns fewer bytes than requested only at the end of the file', async subject => {
     const { files } = subject;
     const target = await make(subject, 'a', bytesOf(1000, 1));
     const file = await files.open(target, { mode: 'read' });
@@ -131,7 +131,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
   });
 
   for (const durable of [false, true]) {
-    check(`write: all pieces, one after the other (durable: ${durable})`, async subject => {
+    check(`write stores all buffers consecutively (durable: ${durable})`, async subject => {
       const { files, directory } = subject;
       const target = files.join(directory, 'a');
       const file = await files.open(target, { mode: 'create', durable });
@@ -155,12 +155,12 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     });
   }
 
-  check('a view into a larger buffer is written as it is', async subject => {
+  check('write stores only the bytes of a view into a larger buffer', async subject => {
     const target = await make(subject, 'a', bytesOf(100, 1).subarray(40, 60));
     assert.deepEqual(await contentOf(subject, target), bytesOf(100, 1).subarray(40, 60));
   });
 
-  check('truncate: cuts the file, or extends it with zeros', async subject => {
+  check('truncate shortens a file or extends it with zeros', async subject => {
     const target = await make(subject, 'a', bytesOf(3000, 1));
     const file = await subject.files.open(target, { mode: 'write', durable: true });
     await file.truncate(1000);
@@ -176,7 +176,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     assert.ok((await contentOf(subject, target)).equals(Buffer.concat([Buffer.alloc(600), bytesOf(10, 2)])));
   });
 
-  check('list: the names in a folder, and nothing of its subfolders', async subject => {
+  check('list returns the names in a directory without recursing', async subject => {
     const { files, directory } = subject;
     assert.deepEqual(await files.list(directory), []);
     await make(subject, 'b', bytesOf(1, 1));
@@ -190,7 +190,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     await assert.rejects(files.list(file), isFileError('OTHER', file));
   });
 
-  check('makeDirectory: creates parents too, and does not fail if the folder exists', async subject => {
+  check('makeDirectory creates parents and succeeds if the directory exists', async subject => {
     const { files, directory } = subject;
     const deep = files.join(directory, 'x', 'y', 'z');
     await files.makeDirectory(deep);
@@ -202,7 +202,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     await assert.rejects(files.makeDirectory(file), isFileError('EEXIST', file));
   });
 
-  check('rename: replaces a file that has the new name', async subject => {
+  check('rename overwrites an existing target file', async subject => {
     const { files, directory } = subject;
     const a = await make(subject, 'a', bytesOf(10, 1));
     const b = await make(subject, 'b', bytesOf(20, 2));
@@ -220,7 +220,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     await assert.rejects(files.rename(a, b), isFileError('ENOENT', a));
   });
 
-  check('remove: an open file stays readable', async subject => {
+  check('an open file stays readable after remove', async subject => {
     const { files, directory } = subject;
     const target = await make(subject, 'a', bytesOf(10, 1));
     const open = await files.open(target, { mode: 'read' });
@@ -235,18 +235,18 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     await make(subject, 'a', bytesOf(3, 2));
   });
 
-  check('syncDirectory needs a folder', async ({ files, directory }) => {
+  check('syncDirectory fails unless the path is an existing directory', async ({ files, directory }) => {
     const missing = files.join(directory, 'x');
     await assert.rejects(files.syncDirectory(missing), isFileError('ENOENT', missing));
   });
 
-  check('join', async ({ files }) => {
+  check('join combines and normalizes path segments', async ({ files }) => {
     assert.equal(files.join('/a', 'b', 'c'), '/a/b/c');
     assert.equal(files.join('a', 'b'), 'a/b');
     assert.equal(files.join('/a/b/', '../c'), '/a/c');
   });
 
-  check('lock: one at a time, until it is released', async ({ files, directory }) => {
+  check('a lock is exclusive until it is released', async ({ files, directory }) => {
     const data = files.join(directory, 'data');
     await assert.rejects(files.lock(data), isFileError('ENOENT', data));
     await files.makeDirectory(data);
@@ -274,7 +274,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
 describe('the real file system', () => conformance(real));
 
 /** In /proc, Node's recursive mkdir tries for ever. */
-test('makeDirectory fails where no folder can be created', { skip: process.platform !== 'linux' }, async () => {
+test('makeDirectory fails if the directory cannot be created', { skip: process.platform !== 'linux' }, async () => {
   await assert.rejects(nodeHost().files.makeDirectory('/proc/a/b'), isFileError('ENOENT', '/proc/a'));
 });
 

@@ -42,7 +42,7 @@ async function runScript(folder: string, body: string): Promise<string> {
 test('a helper process serves a directory as an object store', t =>
   checkObjectStore(t, open(t, temporaryDirectory(t))));
 
-test('errors keep their class and code', LINUX, async t => {
+test('errors from the helper process keep their class and code', LINUX, async t => {
   await assert.rejects(open(t, hangingFolder(t)).write('a/b', Buffer.from('x')), FileError);
 });
 
@@ -86,7 +86,7 @@ test('the helper survives signals to its process group, and is replaced if it is
   assert.deepEqual(await objects.read('a'), Uint8Array.of(97));
 });
 
-test('a process exits with its own code while a call hangs, and its helper follows', LINUX, async t => {
+test('a process exits with its own exit code while a call hangs, and its helper exits too', LINUX, async t => {
   const helper = await runScript(
     hangingFolder(t),
     `void objects.read('hung');

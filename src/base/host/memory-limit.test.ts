@@ -35,12 +35,12 @@ const V1 = {
   'cg/memory/pods/pod/app/memory.limit_in_bytes': '9223372036854771712',
 };
 
-test('finds no limit without the files of Linux, or if all are unlimited', () => {
+test('finds no memory limit if the Linux limit files are missing or all limits are unlimited', () => {
   assert.equal(limitWith({}), Infinity);
   assert.equal(limitWith(V2), Infinity);
 });
 
-test('takes the lowest limit of a cgroup and its ancestors in version 2', () => {
+test('uses the lowest limit of a cgroup v2 and its ancestors', () => {
   assert.equal(limitWith({ ...V2, 'cg/db.slice/memory.max': '500' }), 500);
   assert.equal(
     limitWith({ ...V2, 'cg/db.slice/memory.max': '500', 'cg/db.slice/node.service/memory.high': '400' }),
@@ -49,7 +49,7 @@ test('takes the lowest limit of a cgroup and its ancestors in version 2', () => 
   assert.equal(limitWith({ ...V2, 'proc/self/cgroup': '0::/', 'cg/memory.max': '300' }), 300);
 });
 
-test('takes the limit of an ancestor in version 1, even if a container cannot see it', () => {
+test('uses the limit of a cgroup v1 ancestor, even if a container cannot see the ancestor', () => {
   assert.equal(limitWith({ ...V1, 'cg/memory/pods/pod/memory.limit_in_bytes': '500' }), 500);
   const container = {
     'proc/self/cgroup': V1['proc/self/cgroup'],
@@ -66,7 +66,7 @@ test('ignores a mount that does not contain the process', () => {
   assert.equal(limitWith({ ...V2, 'proc/self/cgroup': '0::/../x', 'cg/memory.max': '1' }), Infinity);
 });
 
-test('takes the soft limits for data and address space, less the address space that is only reserved', () => {
+test('uses the soft rlimits for data and address space, minus address space that is only reserved', () => {
   const limits = (data: string, space: string): Record<string, string> => ({
     'proc/self/limits': `Max data size   ${data}   9999999   bytes\nMax address space   ${space}   9999999   bytes`,
     'proc/self/status': 'VmSize:\t    300 kB\nVmRSS:\t    100 kB',

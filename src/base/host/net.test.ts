@@ -163,7 +163,7 @@ function conformance(subjectOf: () => Subject): void {
     test(name, { timeout: TIMEOUT_MS }, () => body(subjectOf()));
   };
 
-  check('bytes travel both ways, and both ends close', async subject => {
+  check('a connection carries data in both directions and closes at both ends', async subject => {
     const { run } = subject;
     const { listener, server, client } = await link(subject);
     assert.match(listener.address, subject.address.startsWith('@') ? /^@.+/ : /:[1-9]\d*$/);
@@ -188,7 +188,7 @@ function conformance(subjectOf: () => Subject): void {
     await run(listener.close());
   });
 
-  check('an end that has finished sending still receives', async subject => {
+  check('a half-closed connection still receives data', async subject => {
     const { run } = subject;
     const ends = await link(subject);
     const { server, client } = ends;
@@ -205,7 +205,7 @@ function conformance(subjectOf: () => Subject): void {
     await run(ends.listener.close());
   });
 
-  check('end sends what is pending first', async subject => {
+  check('end flushes pending data before closing', async subject => {
     const { run } = subject;
     const ends = await link(subject, end => end.connection.pause());
     const { server, client } = ends;
@@ -219,7 +219,7 @@ function conformance(subjectOf: () => Subject): void {
   });
 
   for (const size of [100, 1000, 65_536, 1_000_000]) {
-    check(`a receiver that pauses holds the sender back: pieces of ${size} bytes`, async subject => {
+    check(`a paused receiver applies backpressure to the sender (${size}-byte chunks)`, async subject => {
       const { run, turn } = subject;
       const ends = await link(subject, end => end.connection.pause());
       const { server, client } = ends;
@@ -247,7 +247,7 @@ function conformance(subjectOf: () => Subject): void {
     });
   }
 
-  check('pause and resume lose nothing', async subject => {
+  check('no data is lost across pause and resume', async subject => {
     const { run, turn } = subject;
     const ends = await link(subject);
     const { server, client } = ends;
@@ -263,7 +263,7 @@ function conformance(subjectOf: () => Subject): void {
     await finish(subject, ends);
   });
 
-  check('the receiver may keep the bytes', async subject => {
+  check('received buffers stay valid after the handler returns', async subject => {
     const { run } = subject;
     const ends = await link(subject);
     const { server, client } = ends;
@@ -278,7 +278,7 @@ function conformance(subjectOf: () => Subject): void {
     await finish(subject, ends);
   });
 
-  check('destroy closes at once, without an error here', async subject => {
+  check('destroy closes the connection immediately, without a local error', async subject => {
     const { run, turn } = subject;
     const { listener, server, client } = await link(subject);
     client.call(connection => connection.destroy());
@@ -300,7 +300,7 @@ function conformance(subjectOf: () => Subject): void {
     await run(listener.close());
   });
 
-  check('destroy while much is pending', async subject => {
+  check('destroy discards pending data and closes the connection', async subject => {
     const { run } = subject;
     const { listener, server, client } = await link(subject, end => end.connection.pause());
     assert.equal(client.send(bytesOf(10_000_000, 1)), false);
@@ -314,7 +314,7 @@ function conformance(subjectOf: () => Subject): void {
     await run(listener.close());
   });
 
-  check('a sender that writes whenever it can learns that the other end is gone', async subject => {
+  check('a continuously writing sender detects that the peer has closed', async subject => {
     const { run } = subject;
     const { listener, server, client } = await link(subject);
     client.call(connection => connection.pause());
@@ -355,7 +355,7 @@ function conformance(subjectOf: () => Subject): void {
     await run(listener.close());
   });
 
-  check('a closed listener accepts nothing; its connections stay and its address is free', async subject => {
+  check('closing a listener frees its address and keeps its existing connections open', async subject => {
     const { run } = subject;
     const ends = await link(subject);
     const { address } = ends.listener;
@@ -378,14 +378,14 @@ function conformance(subjectOf: () => Subject): void {
     await run(Promise.all([ends.client, ends.server].map(end => end.until(() => end.closedCount === 1))));
   });
 
-  check('an address that is taken', async subject => {
+  check('listen fails if the address is in use', async subject => {
     const { listener } = await listen(subject);
     const again = (): Promise<unknown> => subject.run(subject.server.listen(listener.address, () => new End()));
     await assert.rejects(again(), isError('IO', /cannot listen on /));
     await subject.run(listener.close());
   });
 
-  check('text that is not an address', async ({ server, client, run }) => {
+  check('connect and listen reject an invalid address', async ({ server, client, run }) => {
     const isConfiguration = isError('CONFIGURATION', /invalid address/);
     for (const address of ['', 'a:b:c', '127.0.0.1:99999', '[::1', 'x:1:']) {
       await assert.rejects(run(client.connect(address, 100)), isConfiguration);
@@ -393,7 +393,7 @@ function conformance(subjectOf: () => Subject): void {
     }
   });
 
-  check('many connections at once', async subject => {
+  check('a listener serves many concurrent connections', async subject => {
     const { run } = subject;
     const ends: End[] = [];
     const { listener } = await listen(subject, end => ends.push(end));
@@ -455,21 +455,17 @@ for (const seed of [1, 2, 3]) {
 }
 describe('abstract names of a simulated machine', () => conformance(() => simulated(4, '@')));
 
-test(
-  'both ends of a connection look whether the other is still there',
-  { skip: process.platform !== 'linux' },
-  async () => {
-    const made = await link(real('127.0.0.1:0'));
-    const port = Number(made.listener.address.split(':')[1]).toString(16).toUpperCase().padStart(4, '0');
-    // Local address, remote address, state (01: established), queues, and the timer that runs (02: keep-alive).
-    const connections = readFileSync('/proc/net/tcp', 'utf8')
-      .split('\n')
-      .map(line => line.trim().split(/\s+/))
-      .filter(
-        ([, local, remote, state]) => state === '01' && (local?.endsWith(`:${port}`) || remote?.endsWith(`:${port}`)),
-      );
-    await finish(real('127.0.0.1:0'), made);
-    const timers = connections.map(([, , , , , timer]) => timer?.slice(0, 2));
-    assert.deepEqual(timers, ['02', '02']);
-  },
-);
+test('both ends of a connection enable TCP keepalive', { skip: process.platform !== 'linux' }, async () => {
+  const made = await link(real('127.0.0.1:0'));
+  const port = Number(made.listener.address.split(':')[1]).toString(16).toUpperCase().padStart(4, '0');
+  // Local address, remote address, state (01: established), queues, and the timer that runs (02: keep-alive).
+  const connections = readFileSync('/proc/net/tcp', 'utf8')
+    .split('\n')
+    .map(line => line.trim().split(/\s+/))
+    .filter(
+      ([, local, remote, state]) => state === '01' && (local?.endsWith(`:${port}`) || remote?.endsWith(`:${port}`)),
+    );
+  await finish(real('127.0.0.1:0'), made);
+  const timers = connections.map(([, , , , , timer]) => timer?.slice(0, 2));
+  assert.deepEqual(timers, ['02', '02']);
+});

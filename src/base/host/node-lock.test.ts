@@ -115,14 +115,14 @@ async function other(
   return { line: String(line), process: child, kill };
 }
 
-test('the owner is this process', async context => {
+test('the lock owner record identifies the current process', async context => {
   const owner = await ownOwner(folder(context));
   assert.equal(owner.pid, process.pid);
   assert.equal(owner.host, hostname());
   assert.equal(owner.flock, true);
 });
 
-test('two nodes of one process', async context => {
+test('a second node in the same process cannot lock the same directory', async context => {
   const directory = folder(context);
   const lock = await files.lock(directory);
   await assert.rejects(
@@ -133,7 +133,7 @@ test('two nodes of one process', async context => {
   await assertTaken(directory);
 });
 
-test('a stopped process keeps its lock; a killed one does not, nor do programs that it started', async context => {
+test('a stopped process keeps its lock, but a killed one releases it even if its children survive', async context => {
   const directory = folder(context);
   const owner = await other(context, directory);
   assert.match(owner.line, /^locked/);
@@ -145,7 +145,7 @@ test('a stopped process keeps its lock; a killed one does not, nor do programs t
   await assertTaken(directory);
 });
 
-test('the owner keeps a directory whose `dqlite-lock` was removed', { skip: !isLinux }, async context => {
+test('the owner keeps the directory lock after `dqlite-lock` is deleted', { skip: !isLinux }, async context => {
   const directory = folder(context);
   const owner = await other(context, directory);
   rmSync(path.join(directory, C_LOCK_NAME));
@@ -161,7 +161,7 @@ test('the owner keeps a directory whose `dqlite-lock` was removed', { skip: !isL
   await assertTaken(directory);
 });
 
-test('without the program flock the lock file decides alone', async context => {
+test('the lock file alone provides locking if the flock program is missing', async context => {
   const directory = folder(context);
   const env = { ...process.env, PATH: '/nowhere' };
   const owner = await other(context, directory, [], env);
@@ -188,7 +188,7 @@ const CONTAINERS = [
 const container = CONTAINERS.find(([program, ...args]) => spawnSync(program!, [...args, 'true']).status === 0);
 const noContainers = !isLinux ? 'not Linux' : container === undefined ? 'this user may not make pid namespaces' : false;
 
-test('two containers on one volume', { skip: noContainers }, async context => {
+test('two containers that share a volume cannot both lock the directory', { skip: noContainers }, async context => {
   const directory = folder(context);
   const first = await other(context, directory, container);
   assert.match(first.line, /^locked 1 /);
@@ -203,7 +203,7 @@ test('two containers on one volume', { skip: noContainers }, async context => {
   await assertTaken(directory);
 });
 
-test('on a full disk the lock file of a killed process is used again', { skip: !isLinux }, async context => {
+test('the lock file of a killed process is reused on a full disk', { skip: !isLinux }, async context => {
   const directory = folder(context);
   const full = Object.assign(new Error('ENOSPC: no space left on device, write'), { code: 'ENOSPC' });
   const { kill } = await other(context, directory);
@@ -217,7 +217,7 @@ test('on a full disk the lock file of a killed process is used again', { skip: !
   await assertTaken(directory);
 });
 
-test('an incomplete lock file belongs to no process', async context => {
+test('an incomplete lock file is treated as unowned', async context => {
   const directory = folder(context);
   const { host } = await ownOwner(directory);
   for (const text of ['', '{', 'null', '[]', '"x"', '7', '{"pid":1}', `{"host":${JSON.stringify(host)}}`, '\0\0\0']) {
@@ -226,7 +226,7 @@ test('an incomplete lock file belongs to no process', async context => {
   }
 });
 
-test('an owner of version 0.1.0 has no flock: its process id decides', async context => {
+test('a lock from version 0.1.0, which has no flock, is checked by process ID', async context => {
   const directory = folder(context);
   const { flock: _, ...owner } = await ownOwner(directory);
   writeFileSync(path.join(directory, LOCK_NAME), JSON.stringify(owner));
@@ -241,21 +241,17 @@ test('an owner of version 0.1.0 has no flock: its process id decides', async con
   }
 });
 
-test(
-  'a container that comes back under another host name takes the lock of the killed one',
-  { skip: !isLinux },
-  async context => {
-    const directory = folder(context);
-    const owner = await ownOwner(directory);
-    writeFileSync(path.join(directory, LOCK_NAME), JSON.stringify({ ...owner, host: 'web-1' }));
-    await assertTaken(directory);
-  },
-);
+test('a container that restarts with a new host name takes over its old lock', { skip: !isLinux }, async context => {
+  const directory = folder(context);
+  const owner = await ownOwner(directory);
+  writeFileSync(path.join(directory, LOCK_NAME), JSON.stringify({ ...owner, host: 'web-1' }));
+  await assertTaken(directory);
+});
 
 /** The number that statfs(2) has for NFS. */
 const NFS = 0x6969;
 
-test('a process on another machine counts as alive if the directory can be shared', async context => {
+test('a lock owner on another machine is assumed alive if the directory may be shared', async context => {
   const directory = folder(context);
   context.mock.method(fs, 'statfs', () => Promise.resolve({ type: NFS }));
   const owner = await ownOwner(directory);
@@ -277,7 +273,7 @@ test('after a power failure any machine that has the disk may start the node', {
   }
 });
 
-test('where boots have no ids, a lock file that is older than the boot belongs to no process', async context => {
+test('without boot IDs, a lock file older than the last boot is treated as unowned', async context => {
   const directory = folder(context);
   const file = path.join(directory, LOCK_NAME);
   const { readFile } = fs;
@@ -293,7 +289,7 @@ test('where boots have no ids, a lock file that is older than the boot belongs t
   await assertTaken(directory);
 });
 
-test('macOS and Windows lock a file when they open it', async () => {
+test('on macOS and Windows, the lock is acquired when the file is opened', async () => {
   const { O_RDWR, O_NONBLOCK } = constants;
   for (const [platform, locking, refusal] of [
     ['darwin', 0x20 | O_NONBLOCK, 'EAGAIN'],
@@ -417,7 +413,7 @@ const ownMounts =
   isLinux && OWN_MOUNTS.find(([program, ...args]) => spawnSync(program!, [...args, 'true']).status === 0);
 
 test(
-  'a node in a container counts by the files that it writes, not by their paths',
+  'a C dqlite node in a container is detected by the identity of its open files, not by their paths',
   { skip: !ownMounts && 'this user may not make mount namespaces' },
   async context => {
     const [directory, volume] = [folder(context), folder(context)];

@@ -20,9 +20,10 @@ function storeIn(folder: string, space: Partial<typeof ROOMY> = {}): FolderObjec
   return new FolderObjects(files, random, spaceAt, folder);
 }
 
-test('a directory is an object store', t => checkObjectStore(t, storeIn(temporaryDirectory(t))));
+test('the directory backend implements the object store interface', t =>
+  checkObjectStore(t, storeIn(temporaryDirectory(t))));
 
-test('the simulator has an object store', async t => {
+test('the simulated backend implements the object store interface', async t => {
   const host = simulatedHost({ seed: 1 });
   await checkObjectStore(t, await host.objectsAt('archive'), work => host.scheduler.run(work));
 });
@@ -47,7 +48,7 @@ test('the simulator creates an object only once', async () => {
   await host.scheduler.run(checkCreate(await host.objectsAt('witness')));
 });
 
-test('a directory leaves bytes and inodes free, and half as many for writes that free space', async t => {
+test('the directory backend reserves free bytes and inodes, and half as many for writes that free space', async t => {
   const folder = temporaryDirectory(t);
   const write = (space: Partial<typeof ROOMY>, mayUseReserve = false): Promise<void> =>
     storeIn(folder, space).write('a/b.x', Buffer.from('x'), { mayUseReserve });

@@ -27,7 +27,7 @@ class Member implements OutboxMember {
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const turn = (): Promise<void> => new Promise(resolve => setImmediate(resolve));
 
-test('the messages of a turn are written at its end, in order, and those to one connection together', async () => {
+test('the outbox flushes at the end of the event loop turn, in order and batched per connection', async () => {
   const log: string[] = [];
   const outbox = new Outbox();
   const [a, b] = [new Member('a', log), new Member('b', log)];
@@ -40,7 +40,7 @@ test('the messages of a turn are written at its end, in order, and those to one 
   assert.deepEqual(log, ['a 12', 'b 3', 'a 4', 'a ended', 'b ended', 'a ended']);
 });
 
-test('flush writes at once, and the turn ends later', async () => {
+test('flush writes immediately without ending the turn', async () => {
   const log: string[] = [];
   const outbox = new Outbox();
   const a = new Member('a', log);
@@ -69,7 +69,7 @@ test('memory that a connection still needs is not reused', async () => {
   assert.equal(Buffer.from(kept).toString(), 'other');
 });
 
-test('if the outbox is full, it is written before the end of the turn', () => {
+test('a full outbox is flushed before the end of the turn', () => {
   const log: string[] = [];
   const outbox = new Outbox();
   const a = new Member('a', log);
@@ -82,7 +82,7 @@ test('if the outbox is full, it is written before the end of the turn', () => {
   assert.equal(log.length, 2);
 });
 
-test('messages that a write causes leave too', async () => {
+test('messages queued during a write are also sent', async () => {
   const log: string[] = [];
   const outbox = new Outbox();
   const b = new Member('b', log);

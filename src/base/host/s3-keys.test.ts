@@ -74,7 +74,7 @@ function opened(s3: FakeS3, options: S3Options, clock = hastyClock()): () => Pro
   return async () => (await objects.list(''), s3.seen.findLast(({ method }) => method === 'GET')!.keyId);
 }
 
-test('reloads a credentials file when it changes, and at once when its keys are rejected', async t => {
+test('reloads a credentials file when it changes, and immediately when its keys are rejected', async t => {
   const [s3, clock, keysFile] = [await FakeS3.start(t), hastyClock(), fileWith(t, profile('default', 'FIRST'))];
   const keyId = opened(s3, { keysFile }, clock);
   rmSync(keysFile);
@@ -91,7 +91,7 @@ test('reloads a credentials file when it changes, and at once when its keys are 
   await assert.rejects(keyId(), { message: /ExpiredToken/, hint: /renew/ });
 });
 
-test('calls a callback once for concurrent requests, and again before its credentials expire', async t => {
+test('calls the credentials callback once for concurrent requests, and again before the credentials expire', async t => {
   const [s3, clock] = [await FakeS3.start(t), hastyClock()];
   let calls = 0;
   let isDown = false;

@@ -20,7 +20,7 @@ async function bucket(t: TestContext, ...replies: Reply[]): Promise<[S3Objects, 
   return [new S3Objects({ url: 's3://bucket', endpoint: s3.endpoint, keys }, hastyClock()), s3];
 }
 
-test('follows a listing to its end', async t => {
+test('reads every page of a paginated listing', async t => {
   for (const [replies, asked] of [
     [
       [listing(['a'], TRUNCATED + token('x&amp;+=')), listing([], TRUNCATED + token('y')), listing(['b'])],
@@ -71,7 +71,7 @@ test('rejects a listing that is incomplete or never ends', async t => {
   }
 });
 
-test('asks a listing whether an object is missing if the server denies reading it', async t => {
+test('falls back to a listing to check whether an object is missing if the server denies the read', async t => {
   const denied = s3Error(403, 'AccessDenied');
   for (const found of [[], ['f/a.json']]) {
     const [objects, s3] = await bucket(t, denied, listing(found));
@@ -83,7 +83,7 @@ test('asks a listing whether an object is missing if the server denies reading i
   }
 });
 
-test('does not take the pages of a proxy for a missing object or a stored one', async t => {
+test("does not mistake a proxy's HTML page for a missing object or a successful upload", async t => {
   const [absent] = await bucket(t, [404, '404 page not found']);
   await assert.rejects(absent.read('a'), { hint: /not an S3 response/ });
   await assert.rejects(absent.remove(['a']), /could not be removed/);
@@ -164,7 +164,7 @@ test('chooses the host and path of a request', () => {
   }
 });
 
-test('rejects locations that would reach the wrong place, without repeating credentials', () => {
+test('rejects misleading S3 URLs without including credentials in the error', () => {
   for (const [location, message] of [
     [{ url: 's3://id:hush/hush@bucket/a' }, /^the s3:\/\/ URL contains credentials$/],
     [{ url: 's3://bucket?secretKey=hush' }, /^the s3:\/\/ URL has the unsupported parameter "secretKey"$/],

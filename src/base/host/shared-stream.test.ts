@@ -62,7 +62,7 @@ const turns = async (): Promise<void> => {
   for (let turn = 0; turn < 1000; turn++) await new Promise(resolve => setImmediate(resolve));
 };
 
-test('bytes wait in the stream while its user is paused, and all arrive before the end', async () => {
+test('a paused consumer leaves data in the stream, and receives all of it before the end event', async () => {
   const world = new World(200);
   await until(() => world.sent >= MIB / 8, 'the first bytes');
   await turns();
@@ -74,7 +74,7 @@ test('bytes wait in the stream while its user is paused, and all arrive before t
   assert.equal(world.received, 200 * world.piece.length);
 });
 
-test('the user sees what the stream has not taken', async () => {
+test('writableLength includes data that the underlying stream has not accepted yet', async () => {
   const world = new World();
   let taken = 0;
   const write = (size: number): void => world.borrowed.write(new Uint8Array(size), () => taken++);
@@ -93,7 +93,7 @@ test('the user sees what the stream has not taken', async () => {
   assert.equal(world.borrowed.writableLength, 0);
 });
 
-test('an error of the stream reaches its user at once', async () => {
+test('an error in the underlying stream reaches the consumer immediately', async () => {
   const world = new World();
   await until(() => world.sent > 0, 'the first bytes');
   world.stream.destroy(new Error('reset'));
@@ -102,7 +102,7 @@ test('an error of the stream reaches its user at once', async () => {
   assert.equal(world.borrowed.destroyed, true);
 });
 
-test('the user ends and destroys the stream', async () => {
+test('end and destroy are forwarded to the underlying stream', async () => {
   const ended = new World();
   ended.borrowed.write(new Uint8Array(10), () => {});
   ended.borrowed.end();

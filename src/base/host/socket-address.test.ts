@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { connectHint } from './socket-address.ts';
 
-test('an address without a port means port 8080: who cannot connect there is told so', () => {
+test('a connection error explains that an address without a port means port 8080', () => {
   const refused = Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
   for (const address of ['db.example', '127.0.0.1', '[::1]']) {
     assert.equal(connectHint(address, refused), `${address} has no port and defaults to port 8080: use host:port`);

@@ -12,7 +12,7 @@ const READERS: Readonly<Record<string, SocketReader>> = { 'one buffer': oneBuffe
 
 for (const [name, reader] of Object.entries(READERS)) {
   test(
-    `${name}: a server knows its connections, and has closed when the last one ends`,
+    `${name}: a server tracks its connections and closes when the last one ends`,
     { timeout: TIMEOUT_MS },
     async () => {
       const server = net.createServer({ pauseOnConnect: true });

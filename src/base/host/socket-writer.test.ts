@@ -23,7 +23,7 @@ async function socketPair(t: TestContext) {
   return { socket, other, write: directWriteTo(socket)! };
 }
 
-test('writes until the kernel is full, and reports exactly the bytes that arrive', options, async t => {
+test('writes until the kernel buffer is full, and reports exactly the bytes written', options, async t => {
   const { socket, other, write } = await socketPair(t);
   const chunk = new Uint8Array(1_000_003);
   let written = 0;
@@ -35,7 +35,7 @@ test('writes until the kernel is full, and reports exactly the bytes that arrive
   assert.equal(received, written);
 });
 
-test('does not overtake bytes that wait in the stream', options, async t => {
+test('a direct write does not overtake data queued in the stream', options, async t => {
   const { socket, write } = await socketPair(t);
   socket.cork();
   socket.write(BYTE);
@@ -51,7 +51,7 @@ test('writes nothing to another socket that has reused the descriptor', options,
   assert.equal(write(BYTE), 0);
 });
 
-test('leaves the bytes to the stream if the kernel is out of buffers', options, async t => {
+test('falls back to the stream if the kernel is out of buffers', options, async t => {
   const { socket, write } = await socketPair(t);
   const writeSync = t.mock.method(fs, 'writeSync', () => {
     throw Object.assign(new Error('no buffer space available'), { code: 'ENOBUFS' });

@@ -4,7 +4,7 @@ import net, { type LookupFunction } from 'node:net';
 import { test } from 'node:test';
 import { systemText } from './system-text.ts';
 
-test('a name with several addresses: the reason why none of them could be connected to', async () => {
+test('reports the underlying error when connecting fails for every address of a host name', async () => {
   const server = net.createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as net.AddressInfo;

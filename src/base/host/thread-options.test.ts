@@ -29,7 +29,7 @@ const CASES: readonly (readonly [
   [['--import', 'x'], '--require /x/.pnp.cjs', ['--require="/x/.pnp.cjs"']],
 ];
 
-test('a thread gets the options of the process but those that load modules', () => {
+test('a worker thread inherits the process options, except those that load modules', () => {
   for (const [execArgv, environment, expected] of CASES) {
     const env = environment === undefined ? {} : { NODE_OPTIONS: environment };
     assert.deepEqual(threadOptions({ execArgv, env }), expected, `${execArgv.join(' ')} | ${environment}`);
@@ -46,7 +46,7 @@ const PROGRAM = `
   });
   thread.post({ kind: 'echo', what: 1 });`;
 
-test('what a program loads with --import, --require and NODE_OPTIONS is loaded once', context => {
+test('modules preloaded with --import, --require or NODE_OPTIONS are loaded only once', context => {
   const folder = mkdtempSync(path.join(tmpdir(), 'dqlite-node-options-'));
   context.after(() => rmSync(folder, { recursive: true, force: true }));
   writeFileSync(path.join(folder, 'program.mjs'), PROGRAM);

@@ -50,7 +50,7 @@ const HOSTS: readonly (readonly [name: string, threads: Threads, run: <T>(work: 
 ];
 
 for (const [name, threads, run] of HOSTS) {
-  test(`${name}: a thread answers in order, shares memory and ends when it is told to`, async t => {
+  test(`${name}: a thread replies in order, shares memory and exits on request`, async t => {
     stayAlive(t);
     const thread = new TestThread(threads);
     const buffer = new Uint8Array([1, 2, 3]);
@@ -70,7 +70,7 @@ for (const [name, threads, run] of HOSTS) {
   });
 }
 
-test('a thread that never returns can be ended, and this one goes on meanwhile', async t => {
+test('a stuck thread can be terminated and does not block the main thread', async t => {
   stayAlive(t);
   const thread = new TestThread(nodeHost().threads);
   const begun = new Int32Array(new SharedArrayBuffer(4));
@@ -80,7 +80,7 @@ test('a thread that never returns can be ended, and this one goes on meanwhile',
   assert.equal(await thread.ended, undefined);
 });
 
-test('an error ends the thread, and says why', async t => {
+test('an uncaught error ends the thread and is reported', async t => {
   stayAlive(t);
   const thread = new TestThread(nodeHost().threads);
   thread.post({ kind: 'fail' });

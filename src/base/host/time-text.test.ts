@@ -10,7 +10,7 @@ function parsed(text: string): string | number {
   return typeof point === 'number' ? point : point.toISOString();
 }
 
-test('accepts a time as people, logs and other programs write it', () => {
+test('parses common human, log and program timestamp formats', () => {
   for (const text of [
     ...[
       '2026-12-24T10:30',
@@ -31,7 +31,7 @@ test('accepts a time as people, logs and other programs write it', () => {
   }
 });
 
-test('reads dates and times of day in the local zone, and bare numbers as log entries', () => {
+test('parses dates and times of day in the local time zone, and bare numbers as log indexes', () => {
   for (const [text, expected] of [
     ['17', 17],
     ['1798104600', 1_798_104_600],
@@ -54,7 +54,7 @@ test('reads dates and times of day in the local zone, and bare numbers as log en
   }
 });
 
-test('rejects ambiguous, impossible and future times, and says why', () => {
+test('rejects ambiguous, impossible and future times with an explanation', () => {
   for (const [texts, message] of [
     [['05.12.2025 09:30', '12/05/2025', '5-12-25'], /the order of day and month in ".*" is ambiguous/],
     [['2026-10-25 02:30', '2026-11-01 01:30 America/New_York'], /occurs twice because .* add [+-]0\d:00 or [+-]0\d:00/],
@@ -76,7 +76,7 @@ test('rejects ambiguous, impossible and future times, and says why', () => {
     assert.throws(() => parseTime(text, '--until'), /--until must be a time/, text);
 });
 
-test('prints a time with its offset, in a form that it reads again', () => {
+test('prints a time with its UTC offset in a form that it can parse again', () => {
   assert.equal(timeText(new Date('2026-12-24T09:30Z')), '2026-12-24 10:30:00 +01:00');
   for (const time of ['2026-10-25T00:30:00.000Z', '2026-10-25T01:30:00.250Z']) {
     assert.equal(parsed(timeText(new Date(time))), time);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AppliedIndex } from './applied-index.ts';
 
-test('each wait ends once: when its entry is applied, at its time limit, or at close', () => {
+test('a wait ends exactly once: when its entry is applied, on timeout, or on close', () => {
   const timers = new Map<number, () => void>();
   const setTimer = (delayMs: number, callback: () => void) => {
     timers.set(delayMs, callback);

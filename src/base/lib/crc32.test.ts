@@ -15,7 +15,7 @@ function slowCrc32(bytes: Uint8Array): number {
   return crc >>> 0;
 }
 
-test('check values of raft and disk spec section 5.3', () => {
+test('matches the CRC check values in Raft and disk spec section 5.3', () => {
   const cases: [Uint8Array, number][] = [
     [new Uint8Array(0), 0],
     [new Uint8Array(1), 0],
@@ -29,7 +29,7 @@ test('check values of raft and disk spec section 5.3', () => {
   for (const [bytes, expected] of cases) assert.equal(crc32(bytes), expected);
 });
 
-test('equals the bit-by-bit definition at every length and alignment', () => {
+test('matches the bitwise CRC definition at every length and alignment', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(7), (bytes, start) => {
       const unaligned = bytes.subarray(Math.min(start, bytes.length));
@@ -38,7 +38,7 @@ test('equals the bit-by-bit definition at every length and alignment', () => {
   );
 });
 
-test('pieces chained give the CRC of the whole', () => {
+test('chaining the CRC over chunks equals the CRC of the whole input', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 50 })), pieces => {
       const chained = pieces.reduce((crc, piece) => crc32(piece, crc), 0);
@@ -47,7 +47,7 @@ test('pieces chained give the CRC of the whole', () => {
   );
 });
 
-test('long data: the fold gives what the tables give, around each size where it goes another way', () => {
+test('the SIMD CRC matches the table-based CRC around every size threshold', () => {
   assert.ok(Fold.create() !== undefined, 'this Node has WebAssembly with SIMD');
   const step = 128;
   const piece = 120 * 1024;
@@ -62,7 +62,7 @@ test('long data: the fold gives what the tables give, around each size where it 
   }
 });
 
-test('long data: every bit counts', () => {
+test('flipping any bit of a long input changes its CRC', () => {
   const bytes = new Uint8Array(Fold.MIN_SIZE + 300);
   for (let i = 0; i < bytes.length; i++) {
     bytes[i] = 0x80 >> (i % 8);

@@ -32,6 +32,6 @@ const NAMES: readonly (readonly [number, string | undefined])[] = [
   [2 ** 40, undefined],
 ];
 
-test('result codes have their names', () => {
+test('maps SQLite result codes to their names', () => {
   for (const [code, name] of NAMES) assert.equal(sqliteCodeName(code), name, String(code));
 });

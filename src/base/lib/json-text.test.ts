@@ -10,7 +10,7 @@ function written(write: (writer: Writer) => void): string {
   return decodeUtf8(writer.written());
 }
 
-test('a REAL is the shortest JSON number that is read as the same value, and never an integer', () => {
+test('formats a REAL as the shortest JSON number that round-trips, and never as an integer', () => {
   const check = (value: number): void => {
     const text = written(writer => real(writer, value));
     assert.ok(Object.is(JSON.parse(text), value), `${value}: ${text}`);
@@ -28,6 +28,6 @@ test('a REAL is the shortest JSON number that is read as the same value, and nev
   );
 });
 
-test('a safe integer has the digits that JavaScript writes', () => {
+test('formats a safe integer with the same digits as JavaScript', () => {
   fc.assert(fc.property(fc.maxSafeInteger(), value => written(writer => digits(writer, value)) === String(value)));
 });

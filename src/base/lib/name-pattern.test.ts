@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { nameMatcher } from './name-pattern.ts';
 
-test('matches the same names as a regular expression', () => {
+test('a name pattern matches the same names as the equivalent regular expression', () => {
   const text = (...units: string[]) => fc.string({ unit: fc.constantFrom(...units), maxLength: 6 });
   fc.assert(
     fc.property(text('a', 'b', '😀', '*', '?'), text('a', 'b', '😀', '*'), (pattern, name) => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { copyOf, smallBytes } from './small-bytes.ts';
 
-test('small and large pieces are zero, have their size, and do not overlap', () => {
+test('allocated buffers are zero-filled, have the requested size and do not overlap', () => {
   const sizes = [1, 40, 4096, 3000, 4097, 0, 7, 65536, 4096, 4096];
   const pieces = sizes.map(size => smallBytes(size));
   for (const [i, piece] of pieces.entries()) {

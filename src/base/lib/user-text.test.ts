@@ -28,7 +28,7 @@ function inPieces(bytes: Uint8Array, size: number, encoding?: string): string {
 }
 
 for (const [name, bytes] of Object.entries(SAVED)) {
-  test(`${name} is decoded, whole and in pieces`, () => {
+  test(`decodes ${name}, whole and in chunks`, () => {
     assert.equal(decodeText(bytes, { name: 'x.csv' }), SAMPLE);
     assert.equal(decodeAscii(bytes), SAMPLE);
     for (const size of [1, 2, 3, 7]) assert.equal(inPieces(bytes, size), SAMPLE, `pieces of ${size}`);
@@ -37,7 +37,7 @@ for (const [name, bytes] of Object.entries(SAVED)) {
   });
 }
 
-test('any text comes back', () => {
+test('any UTF-8 text round-trips, whole and in chunks', () => {
   fc.assert(
     fc.property(fc.string({ unit: 'binary' }), fc.integer({ min: 1, max: 4 }), (text, size) => {
       fc.pre(!text.slice(0, 2).includes('\0') && !text.startsWith('\uFEFF'));
@@ -47,14 +47,14 @@ test('any text comes back', () => {
   );
 });
 
-test('a named encoding is used, with the characters that Windows added to ISO 8859-1', () => {
+test('decodes an explicitly named encoding, including the Windows extensions to ISO 8859-1', () => {
   const bytes = Buffer.from([0x5a, 0x6f, 0xeb, 0x20, 0x80, 0x20, 0x93, 0x78, 0x94]);
   assert.equal(inPieces(bytes, 4, 'windows-1252'), 'Zoë € “x”');
   assert.equal(decodeText(Buffer.from([0xb1]), { name: 'x', encoding: 'iso-8859-2' }), 'ą');
   assert.throws(() => decodeText(bytes, { name: 'x', encoding: 'cp850' }), { code: 'USAGE', message: /"cp850"/ });
 });
 
-test('what is not UTF-8 is refused with its line, wherever the pieces end', () => {
+test('rejects invalid UTF-8 with its line number, wherever the chunks are split', () => {
   const bytes = Buffer.concat([Buffer.from('ä\nö\nZo'), Buffer.from([0xeb]), Buffer.from('\nü\n')]);
   const refusal = { code: 'USAGE', message: 'x.csv, line 3: invalid UTF-8', hint: 'convert it' };
   assert.throws(() => decodeText(bytes, { name: 'x.csv', hint: 'convert it' }), refusal);
@@ -64,12 +64,12 @@ test('what is not UTF-8 is refused with its line, wherever the pieces end', () =
   assert.throws(() => inPieces(Buffer.from('a\nä').subarray(0, 3), 1), { message: 'x.csv, line 2: invalid UTF-8' });
 });
 
-test('comments in another encoding do not hide ASCII', () => {
+test('reads ASCII values from a file whose comments use another encoding', () => {
   const bytes = Buffer.concat([Buffer.from('# f'), Buffer.from([0xfc]), Buffer.from('r\nsecret')]);
   assert.deepEqual(valueLines(decodeAscii(bytes)), [{ text: 'secret', line: 2 }]);
 });
 
-test('one value a line: comments, empty lines, blanks and all line ends', () => {
+test('reads one value per line, ignoring comments, blank lines and whitespace, with any line ending', () => {
   assert.deepEqual(valueLines('# web\r\n a \r\r\n"b"  # not c\n\t\n  #c\nd#d'), [
     { text: 'a', line: 2 },
     { text: '"b"', line: 4 },
@@ -77,14 +77,14 @@ test('one value a line: comments, empty lines, blanks and all line ends', () => 
   ]);
 });
 
-test('a pair of quotes around a value is no part of it', () => {
+test('strips a pair of quotes around a value', () => {
   for (const text of [` 'x' `, '"x"', '“x ”', '‘x’', 'x']) assert.equal(withoutQuotes(text), 'x');
   assert.equal(withoutQuotes('"a\nb"'), 'a\nb');
   for (const text of ['"a" or "b"', '"', `"a'`, 'a"']) assert.equal(withoutQuotes(text), text);
   assert.equal(withoutQuotes('""'), '');
 });
 
-test('files that are no texts are named', () => {
+test('rejects compressed files, spreadsheets and SQLite databases, and names the file type', () => {
   const files = {
     '\x1f\x8b\x08': /^a is compressed$/,
     'PK\x03\x04': /spreadsheet/,

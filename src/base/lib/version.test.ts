@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { VERSION } from './version.ts';
 
-test('the version is that of the package', () => {
+test('the version constant matches package.json', () => {
   const text = readFileSync(new URL('../../../../package.json', import.meta.url), 'utf8');
   assert.equal(VERSION, (JSON.parse(text) as { version: string }).version);
 });

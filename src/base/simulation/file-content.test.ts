@@ -60,7 +60,7 @@ test('an unsynced write is lost, torn, or complete', () => {
   assert.equal(bytesOf(content).toString('latin1', 0, 1), 'x');
 });
 
-test('unsynced writes reach the platter in any order, each sector on its own', () => {
+test('unsynced writes reach the disk in any order, sector by sector', () => {
   const content = synced();
   content.write([filled(1024, 'x')], 0);
   content.write([filled(1024, 'y')], 512);
@@ -70,7 +70,7 @@ test('unsynced writes reach the platter in any order, each sector on its own', (
   assert.deepEqual(sorted(outcomes(content)), sorted(expected));
 });
 
-test('the new size can survive without the bytes, and the bytes without the size', () => {
+test("after a power failure, a file's new size and its new data can survive independently", () => {
   const content = synced();
   content.write([filled(512, 'd')], 1536);
   content.write([filled(512, 'e')], 2048);
@@ -98,7 +98,7 @@ test('a sync covers the changes made before its call', () => {
   assert.deepEqual(sorted(outcomes(content)), ['xbc', 'xyc']);
 });
 
-test('a durable write covers its own bytes and a size for them', () => {
+test('a durable write persists its own bytes and the file size needed for them', () => {
   const content = synced();
   content.write([filled(512, 'x')], 0);
   const sequence = content.write([filled(512, 'd')], 1536);

@@ -39,7 +39,7 @@ async function outcomes(end: (random: SeededRandom) => SimulatedFiles): Promise<
   return [...seen].sort();
 }
 
-test('a power failure keeps or loses names that were not synced, a rename as a whole', async () => {
+test('a power failure may keep or lose unsynced directory entries, but a rename is atomic', async () => {
   const files = new SimulatedFiles();
   await (await made(files, 'a')).write([bytesOf('a')], 0);
   await (await made(files, 'b')).write([bytesOf('b')], 0);
@@ -57,7 +57,7 @@ test('a power failure keeps or loses names that were not synced, a rename as a w
   assert.deepEqual(await outcomes(random => other.crash(random)), ['c=c']);
 });
 
-test('changes of the same name survive in their order', async () => {
+test('changes to the same directory entry persist in order', async () => {
   const files = new SimulatedFiles();
   await (await made(files, 'a')).write([bytesOf('1')], 0);
   await files.syncDirectory('/');
@@ -66,7 +66,7 @@ test('changes of the same name survive in their order', async () => {
   assert.deepEqual(await outcomes(random => files.crash(random)), ['a=1', 'a=2 b=1', 'b=1']);
 });
 
-test('a kill keeps everything that the system had accepted, a power failure only durable data', async () => {
+test('a kill keeps all data accepted by the OS, but a power failure keeps only durable data', async () => {
   const files = new SimulatedFiles();
   const file = await made(files, 'a', false);
   await file.write([bytesOf('x'), bytesOf('y')], 0);
@@ -76,7 +76,7 @@ test('a kill keeps everything that the system had accepted, a power failure only
   assert.deepEqual(seen, ['', 'a=', 'a=00', 'a=0y', 'a=x0', 'a=xy']);
 });
 
-test('operations of a process that has ended do nothing', async () => {
+test('file operations of a terminated process have no effect', async () => {
   const files = new SimulatedFiles();
   const file = await made(files, 'a');
   files.kill(new SeededRandom(1));
@@ -89,7 +89,7 @@ test('operations of a process that has ended do nothing', async () => {
   await new Promise(setImmediate);
 });
 
-test('stopAt: the operation has been called, and nothing happens after it', async () => {
+test('stopAt halts the process right after the chosen operation is called', async () => {
   const files = new SimulatedFiles();
   const file = await made(files, 'a');
   await files.syncDirectory('/');
@@ -102,7 +102,7 @@ test('stopAt: the operation has been called, and nothing happens after it', asyn
   assert.deepEqual(await outcomes(random => files.crash(random)), ['a=', 'a=0', 'a=00', 'a=0x', 'a=x', 'a=x0', 'a=xx']);
 });
 
-test('locks end with their process', async () => {
+test('locks are released when their process ends', async () => {
   const files = new SimulatedFiles();
   await files.lock('/');
   await assert.rejects(new SimulatedFiles({ disk: files.disk }).lock('/'), /is in use/);
@@ -114,7 +114,7 @@ function isFault(code: string): (error: unknown) => boolean {
   return error => error instanceof FileError && error.code === code;
 }
 
-test('faults: the chosen operation fails, once or from then on', async () => {
+test('an injected fault fails the chosen operation, once or persistently', async () => {
   const files = new SimulatedFiles({ random: new SeededRandom(1) });
   const file = await made(files, 'a');
   files.inject({ code: 'EIO', at: 2, kinds: ['write'] });
@@ -161,7 +161,7 @@ test('a disk is full when its capacity is used up', async () => {
   assert.equal(await shown(files), 'b=d');
 });
 
-test('a file that is used against the rules fails an assertion', async () => {
+test('misusing a simulated file fails an assertion', async () => {
   const files = new SimulatedFiles();
   const file = await made(files, 'a');
   const writing = file.write([bytesOf('a')], 0);
@@ -175,7 +175,7 @@ test('a file that is used against the rules fails an assertion', async () => {
   await assert.rejects(file.close(), /close after close/);
 });
 
-test('with a scheduler operations take time: first the effect, then the promise', async () => {
+test('with a scheduler, a file operation takes effect before its promise resolves', async () => {
   const scheduler = new Scheduler();
   const files = new SimulatedFiles({ scheduler, latencyMs: kind => (kind === 'rename' ? 10 : 2) });
   const file = await scheduler.run(made(files, 'a'));

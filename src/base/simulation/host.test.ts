@@ -90,7 +90,7 @@ async function run(seed: number): Promise<string> {
   return JSON.stringify([acknowledged, count, crashed, scheduler.eventCount, scheduler.nowMs]);
 }
 
-test('a node that is killed or loses its power has every row that was acknowledged', async () => {
+test('a node keeps every acknowledged row after a kill or a power failure', async () => {
   for (let seed = 1; seed <= 6; seed++) {
     try {
       await run(seed);
@@ -100,7 +100,7 @@ test('a node that is killed or loses its power has every row that was acknowledg
   }
 });
 
-test('the same seed gives the same run', async () => {
+test('a simulated node is deterministic for a given seed', async () => {
   const first = await run(7);
   assert.equal(await run(7), first);
   assert.notEqual(await run(8), first);

@@ -123,7 +123,7 @@ test('connecting through a partition fails at the deadline', async () => {
   await scheduler.run(clientNet.connect(ADDRESS, 700));
 });
 
-test('when a process is killed, its system closes its connections', async () => {
+test('killing a process closes its connections', async () => {
   const { scheduler, serverNet, clientNet, server, client } = await pair();
   client.send('read');
   await scheduler.runUntilIdle();
@@ -162,14 +162,14 @@ test('a machine without power sends nothing until it is back', async () => {
   assert.deepEqual(client.events, ['closed: read ECONNRESET (simulated)']);
 });
 
-test('a test can break connections', async () => {
+test('a test can break simulated connections', async () => {
   const { scheduler, clientNet, server, client } = await pair();
   clientNet.resetConnections();
   await scheduler.runUntilIdle();
   for (const end of [server, client]) assert.deepEqual(end.events, ['closed: read ECONNRESET (simulated)']);
 });
 
-test('a change of memory that a connection still uses is detected', async () => {
+test('the simulated network detects changes to a buffer that a connection still uses', async () => {
   let found = 0;
   for (let seed = 1; seed <= 30; seed++) {
     const { scheduler, client } = await pair(seed);
@@ -182,7 +182,7 @@ test('a change of memory that a connection still uses is detected', async () => 
   assert.ok(found > 0, 'some sends are not taken at once');
 });
 
-test('the same seed gives the same run, another seed another run', async () => {
+test('the simulated network repeats a run for the same seed and varies it for another', async () => {
   const traceOf = async (seed: number): Promise<string> => {
     const { scheduler, server, client } = await pair(seed);
     for (let i = 0; i < 20; i++) {

@@ -7,7 +7,7 @@ import { SimulatedClock } from './clock.ts';
 import { EventQueue } from './event-queue.ts';
 import { Scheduler, SimulationStuckError } from './scheduler.ts';
 
-test('events run in the order of their time, then in that of their scheduling', () => {
+test('events run in time order, with ties in scheduling order', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(20), fc.boolean())), items => {
       const queue = new EventQueue();
@@ -28,7 +28,7 @@ test('events run in the order of their time, then in that of their scheduling', 
   );
 });
 
-test('time moves only from event to event', async () => {
+test('simulated time advances only between events', async () => {
   const scheduler = new Scheduler();
   const clock = new SimulatedClock(scheduler);
   const start = clock.wallMs();
@@ -54,7 +54,7 @@ test('time moves only from event to event', async () => {
   assert.equal(scheduler.eventCount, 4);
 });
 
-test('all code that an event has woken runs before the next event', async () => {
+test('all code triggered by an event runs before the next event', async () => {
   const scheduler = new Scheduler();
   const order: string[] = [];
   const work = async (name: string, depth: number): Promise<void> => {
@@ -68,7 +68,7 @@ test('all code that an event has woken runs before the next event', async () => 
   assert.deepEqual(order, ['first done', 'second']);
 });
 
-test('run for a time, until a condition, until a promise is settled', async () => {
+test('the scheduler can run for a duration, until a condition holds, or until a promise settles', async () => {
   const scheduler = new Scheduler();
   let ticks = 0;
   const tick = (): void => {
@@ -94,7 +94,7 @@ test('run for a time, until a condition, until a promise is settled', async () =
   await assert.rejects(scheduler.runUntilIdle(1000), SimulationStuckError);
 });
 
-test('a simulation that is stuck reports it', async () => {
+test('the scheduler reports a stuck simulation', async () => {
   const scheduler = new Scheduler();
   await assert.rejects(
     scheduler.run(new Promise(() => {})),
@@ -109,7 +109,7 @@ test('a simulation that is stuck reports it', async () => {
   await assert.rejects(first, SimulationStuckError);
 });
 
-test('timers of a process that has ended never run', async () => {
+test('timers of a terminated process never fire', async () => {
   const scheduler = new Scheduler();
   const clock = new SimulatedClock(scheduler);
   clock.setTimer(5, () => assert.fail('a dead process'));

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import sqlite3InitModule from '@sqlite.org/sqlite-wasm';
 import { isPlainName } from './keywords.ts';
 
-test('the keywords are those of SQLite', async () => {
+test("the keyword list matches SQLite's", async () => {
   const { capi } = await sqlite3InitModule();
   const { sqlite3_keyword_check: check } = capi as unknown as {
     sqlite3_keyword_check(name: string, length: number): number;
@@ -13,6 +13,6 @@ test('the keywords are those of SQLite', async () => {
   }
 });
 
-test('other names that need quotes', () => {
+test('names with special characters or a leading digit need quotes', () => {
   for (const name of ['', 'a b', '1a', 'é', 'a$', 'a"b']) assert.ok(!isPlainName(name), name);
 });

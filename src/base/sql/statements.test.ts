@@ -43,7 +43,7 @@ const SCANNED: readonly Scanned[] = [
 ];
 
 for (const { sql: text, verbs, rows, read, parameters, end } of SCANNED) {
-  test(`scanned: ${text}`, () => {
+  test(`scans ${text}`, () => {
     const { statements, end: found } = scanSql(text);
     assert.deepEqual(
       statements.map(({ verb }) => verb),
@@ -56,7 +56,7 @@ for (const { sql: text, verbs, rows, read, parameters, end } of SCANNED) {
   });
 }
 
-test('any text can be scanned, and long ones fast', () => {
+test('the scanner accepts any input and scans long input quickly', () => {
   fc.assert(fc.property(fc.string(), text => void scanSql(text)));
   const text = `SELECT '${'x'.repeat(5_000_000)}', ${'(1), '.repeat(100_000)} 1`;
   assert.equal(scanSql(text).statements.length, 1);
@@ -116,7 +116,7 @@ before(async () => {
   connection.execute('CREATE TABLE t (a, b)');
 });
 
-test('SQLite cuts valid SQL at the same places and finds the same in it, and so does the engine, which reads bytes', () => {
+test("the scanner agrees with SQLite and with the engine's byte scanner on valid SQL", () => {
   fc.assert(
     fc.property(fc.array(statement, { maxLength: 4 }), fc.array(between, { maxLength: 3 }), (parts, rest) => {
       const text = `${parts.map(part => part.text).join(';')}${parts.length > 0 ? ';' : ''}${rest.join('')}`;

@@ -18,13 +18,13 @@ const SUMMARIES: Readonly<Record<string, string>> = {
   BEGIN: '',
 };
 
-test('summaries have verbs and tables, and no values', () => {
+test('statement summaries contain verbs and tables but no values', () => {
   for (const [sql, summary] of Object.entries(SUMMARIES)) assert.equal(summaryOf(sql), summary, sql);
   const long = summaryOf(`SELECT 1 FROM a${' JOIN a_table'.repeat(100)}`);
   assert.ok(long.length <= 255 && long.endsWith(' a_table'), long);
 });
 
-test('literals are replaced, whatever is in them', () => {
+test('replaces literals regardless of their content', () => {
   const sql = `SELECT "name", t1.x, x'0f', -1.5e3 /* it's 5 */ FROM t1 WHERE a = 'it''s; 5' AND b IN (1,2) AND c = ?1`;
   const without = `SELECT "name", t1.x, ?, -? /* it's 5 */ FROM t1 WHERE a = ? AND b IN (?,?) AND c = ?1`;
   assert.equal(withoutLiterals(sql), without);

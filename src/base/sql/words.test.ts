@@ -94,7 +94,7 @@ test('foreignKeysSetting agrees with SQLite on every spelling', t => {
   );
 });
 
-test('two names are equal exactly if SQLite finds the same table', t => {
+test('two names compare as equal exactly when SQLite resolves them to the same table', t => {
   const { runs } = open(t);
   fc.assert(
     fc.property(spelled('create', 'table', name, '(x)'), spelled('drop', 'table', name), (create, drop) => {
@@ -147,7 +147,7 @@ test('statements, their kinds and the savepoint stack agree with SQLite', t => {
   );
 });
 
-test('comments, strings and names do not pass for keywords or calls', () => {
+test('comments, strings and identifiers are not mistaken for keywords or function calls', () => {
   assert.equal(beginMode('BEGIN /* CONCURRENT */ TRANSACTION "immediate"'), '');
   assert.equal(beginMode('begin/**/Concurrent'), 'concurrent');
   assert.equal(calledCounter('SELECT "Changes" /**/ ( )'), 'changes');

@@ -25,7 +25,7 @@ const CASES: Readonly<Record<string, readonly string[]>> = {
   'SELECT x.|': [],
 };
 
-test('words are completed by what can stand there', () => {
+test('SQL completion suggests only candidates that are valid at the cursor', () => {
   for (const [text, candidates] of Object.entries(CASES)) {
     const [before, after] = text.split('|') as [string, string];
     assert.deepEqual(completeSql(before, after, NAMES)[0], candidates, text);

@@ -16,7 +16,7 @@ async function read(texts: readonly string[], options?: CsvOptions): Promise<str
   return records;
 }
 
-test('records, quotes, line ends', async () => {
+test('parses CSV records, quoted fields and line endings', async () => {
   assert.deepEqual(await read(['a,b\r\n1,"x,""y""\nz"\n\n,\n"",last']), [
     ['a', 'b'],
     ['1', 'x,"y"\nz'],
@@ -30,7 +30,7 @@ test('records, quotes, line ends', async () => {
   assert.deepEqual(await read([]), []);
 });
 
-test('each CSV record has the number of its line', async () => {
+test('each CSV record carries its line number', async () => {
   const lines: (readonly [number, boolean])[] = [];
   for await (const { line, isBlank } of csvRecords(pieces(['a\n"b\n\nc"\r\n \nd']))) lines.push([line, isBlank]);
   assert.deepEqual(lines, [
@@ -41,14 +41,14 @@ test('each CSV record has the number of its line', async () => {
   ]);
 });
 
-test('what is no CSV is refused with its line', async () => {
+test('rejects invalid CSV and reports the line number', async () => {
   const refusal = (line: number, what: string) => (error: DqliteError) =>
     error.code === 'USAGE' && error.message === `line ${line}: ${what}`;
   await assert.rejects(read(['a\n"b" c\n']), refusal(2, 'unexpected text after a closing quote'));
   await assert.rejects(read(['a\n\n"b\nc\n']), refusal(3, 'unterminated quoted field'));
 });
 
-test('a first line for Excel names the separator, unless the caller does', async () => {
+test('an Excel "sep=" line sets the separator unless the caller specifies one', async () => {
   const rows = [
     ['a', 'b'],
     ['1,5', '2'],
@@ -59,7 +59,7 @@ test('a first line for Excel names the separator, unless the caller does', async
   assert.deepEqual(await read(['sep=\n1']), [['sep='], ['1']]);
 });
 
-test('quotes may be ordinary characters', async () => {
+test('quotes can be parsed as ordinary characters', async () => {
   const text = 'a\tb\n"Big" Bob\t "x"\n5" nail\t"\n';
   assert.deepEqual(await read([text], { separator: '\t', noQuotes: true }), [
     ['a', 'b'],
@@ -69,7 +69,7 @@ test('quotes may be ordinary characters', async () => {
   await assert.rejects(read([text], { separator: '\t' }), { hint: /^use --no-quotes / });
 });
 
-test('blanks around fields are dropped on request, and never decide alone what a quote means', async () => {
+test('optionally trims whitespace around fields, and does not guess the meaning of a quote after whitespace', async () => {
   const text = 'id, name \n1 , " Ada, B" \n';
   for (const texts of [[text], text.split('')]) {
     assert.deepEqual(await read(texts, { trim: true }), [
@@ -80,7 +80,7 @@ test('blanks around fields are dropped on request, and never decide alone what a
   }
 });
 
-test('what mode csv prints is read back, however it arrives in pieces', async () => {
+test('parses the output of csv mode, however the input is split into chunks', async () => {
   const field = fc.string({ unit: fc.constantFrom('a', '"', ',', '\n', '\r', ' ', 'é', ';'), maxLength: 6 });
   await fc.assert(
     fc.asyncProperty(

@@ -9,7 +9,7 @@ async function mark(sql: string, message: string, check: (sql: string) => Promis
   return place === undefined ? undefined : marked(sql, place);
 }
 
-test('the token that a message names is marked', async () => {
+test('marks the token that an error message mentions', async () => {
   assert.equal(await mark('SELEC 1', 'near "SELEC": syntax error'), '  SELEC 1\n  ^^^^^');
   assert.equal(
     await mark('SELECT a,\n  "Nix" FROM t', 'no such column: Nix'),
@@ -40,14 +40,14 @@ test('if a token occurs several times, the one that causes the error is marked',
   );
 });
 
-test('a long line is shown around the place', async () => {
+test('shortens a long line to the text around the error', async () => {
   const text = await mark(`SELECT ${'a, '.repeat(100)}nix, ${'b, '.repeat(100)}c`, 'no such column: nix');
   const [line, caret] = text!.split('\n');
   assert.ok(line!.length < 100, line);
   assert.equal(line!.slice(caret!.indexOf('^')).slice(0, 3), 'nix');
 });
 
-test('SQL that was copied from a page has a hint', () => {
+test('adds a hint to errors in SQL that was pasted from a web page', () => {
   assert.match(hintFor('no such column: ‘Ada’')!, /straight quotes/);
   assert.match(hintFor('near "“SELECT": syntax error')!, /straight quotes/);
   assert.match(hintFor('near "SELECT\u00a01": syntax error')!, /non-breaking space/);

@@ -11,7 +11,7 @@ const record = (text: string, line = 1): CsvRecord => ({ fields: text.split(',')
 const named = (text: string, options = OPTIONS): readonly string[] => newColumns('t', record(text), 0, options).names;
 const values = (columns: ImportColumns, text: string): readonly string[] => columns.valuesOf(record(text, 2));
 
-test('names of columns that are not unique get their position, as in sqlite3', () => {
+test('appends the position to duplicate column names, as sqlite3 does', () => {
   assert.deepEqual(named('id,name,ID,x'), ['id_1', 'name', 'ID_3', 'x']);
   assert.match(said.pop()!, /"id" to "id_1", "ID" to "ID_3"/);
   assert.deepEqual(named('a,a_1,a'), ['a_01', 'a_1', 'a_03']);
@@ -21,7 +21,7 @@ test('names of columns that are not unique get their position, as in sqlite3', (
   assert.match(said.pop()!, /--trim/);
 });
 
-test('other separators and titles are not taken for names of columns', () => {
+test('does not mistake a title line or a line with another separator for column names', () => {
   assert.throws(() => named('id;name'), {
     message: 'line 1 has only one column name, "id;name"',
     hint: /--separator ";"$/,
@@ -38,7 +38,7 @@ test('other separators and titles are not taken for names of columns', () => {
   });
 });
 
-test('separators at the end of lines begin no column', () => {
+test('a trailing separator does not add a column', () => {
   const columns = newColumns('t', record('id,name,'), 0, OPTIONS);
   assert.deepEqual(columns.names, ['id', 'name']);
   assert.deepEqual(values(columns, '1,Ada,'), ['1', 'Ada']);
@@ -53,7 +53,7 @@ const TABLE = [
   { name: 'price', type: 'DECIMAL(9,2)' },
 ];
 
-test('a first record with the names of columns', () => {
+test('matches a header record against the columns of an existing table', () => {
   const [first, other] = [record('ID, name,price'), record('price,name,id')];
   existingColumns('t', TABLE, record('1,Ada,2.5'), undefined, OPTIONS);
   assert.deepEqual(said, []);
@@ -71,7 +71,7 @@ test('a first record with the names of columns', () => {
   assert.throws(() => existingColumns('t', TABLE, record('id,ID'), undefined, options), /the column "id" twice/);
 });
 
-test('numbers are read with the decimal sign that is named, in columns for numbers', () => {
+test('parses values for numeric columns with the specified decimal separator', () => {
   const fields = { fields: ['1', '2,50', '2,50'], line: 2, isBlank: false };
   assert.throws(() => existingColumns('t', TABLE, fields, undefined, OPTIONS).valuesOf(fields), {
     message: 'line 2: SQLite would store "2,50" as text in a numeric column',

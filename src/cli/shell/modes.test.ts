@@ -7,7 +7,7 @@ import { displayWidth, onOneLine, padEnd, withoutControls } from './width.ts';
 
 const settings = (mode: Mode) => ({ mode, headers: undefined, nullText: undefined });
 
-test('the width of text on a terminal', () => {
+test('computes the terminal width of wide characters, combining marks and emoji', () => {
   const widths: [string, number][] = [
     ['plain', 5],
     ['täble', 5],
@@ -26,12 +26,12 @@ test('the width of text on a terminal', () => {
   assert.equal(padEnd('日本', 6), '日本  ');
 });
 
-test('control characters are shown, not sent', () => {
+test('escapes control characters instead of sending them to the terminal', () => {
   assert.equal(onOneLine('a\x1b[31mred\x07\x7f\n\u009b\u202e'), 'a^[[31mred^G^?^J\\u009b\\u202e');
   assert.equal(withoutControls('a\tb\nc\x1b'), 'a\tb\nc^[');
 });
 
-test('values as text and JSON', () => {
+test('formats each type of SQL value as text and as JSON', () => {
   const values: [SqlValue, string, string][] = [
     [null, 'NULL', 'null'],
     [9223372036854775807n, '9223372036854775807', '9223372036854775807'],
@@ -51,7 +51,7 @@ test('values as text and JSON', () => {
   }
 });
 
-test('rows are printed while more arrive, in widths that the first have settled', () => {
+test('prints rows as they arrive, with column widths taken from the first rows', () => {
   const format = formatter(['n'], settings('table'));
   assert.equal(format.rows(Array.from({ length: 99 }, (_, row) => [BigInt(row)])), '', 'widths are open');
   const first = format.rows([['abc'], ['wider than all before']]);
@@ -65,7 +65,7 @@ test('rows are printed while more arrive, in widths that the first have settled'
   assert.equal(slow.rows([[2n]]), '| 2 |\n');
 });
 
-test('JSON of any rows is JSON', () => {
+test('JSON mode prints valid JSON for any rows', () => {
   for (const count of [0, 1, 3]) {
     const format = formatter(['a"', 'a"'], settings('json'));
     const rows = Array.from({ length: count }, (_, row) => [BigInt(row), 'x\u2028']);

@@ -58,7 +58,7 @@ test('statements end at their semicolons', () => {
   assert.deepEqual(split('/* open;'), []);
 });
 
-test('a trigger ends with its END', () => {
+test('a CREATE TRIGGER statement continues until its END keyword', () => {
   const trigger =
     'CREATE TEMP TRIGGER IF NOT EXISTS t AFTER INSERT ON a BEGIN SELECT 1; UPDATE a SET b = CASE b WHEN 1 THEN 2 END; SELECT 1; END;';
   assert.deepEqual(split(`${trigger} SELECT 2;`), [trigger, 'SELECT 2;']);
@@ -71,7 +71,7 @@ test('a trigger ends with its END', () => {
   assert.deepEqual(split('CREATE TRIGGER t BEGIN SELECT 1; END'), ['CREATE TRIGGER t BEGIN SELECT 1; END']);
 });
 
-test('a statement knows its line, and the splitter whether one has begun', () => {
+test('the splitter reports the line of each statement and whether a statement is incomplete', () => {
   const splitter = new StatementSplitter();
   splitter.push('-- one\n');
   assert.equal(splitter.next(), undefined);
@@ -115,7 +115,7 @@ const marks = [
   '(',
 ];
 
-test('SQLite agrees on every text, the client too, and how it is cut into lines changes nothing', () => {
+test('the splitter agrees with SQLite and the client on any SQL, wherever the line breaks are', () => {
   fc.assert(
     fc.property(fc.array(fc.constantFrom(...words, ...marks), { maxLength: 40 }), parts => {
       const text = parts.join('');
@@ -142,7 +142,7 @@ test('a statement of many lines is read in one pass', () => {
   assert.equal(splitter.next()?.sql.length, "INSERT INTO t VALUES ('\n');".length + 30 * lines);
 });
 
-test('the time for a long line grows with its length, not with the square of it', () => {
+test('splitting a long line takes linear time', () => {
   const values = '1,'.repeat(1_000_000);
   const before = process.cpuUsage();
   assert.equal(split(`SELECT ${values}1;\n`).length, 1);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { words } from './words.ts';
 
-test('words of commands: quotes, and in double quotes the escapes of C', () => {
+test('splits shell commands into words, with quoting and C escapes inside double quotes', () => {
   assert.deepEqual(words(String.raw`import --separator "\t" 'my file\t.tsv' "a \"b\" \\ \x41\101\q" it''s\t`), [
     'import',
     '--separator',

@@ -27,7 +27,7 @@ function application(t: TestContext, endpoint: Endpoint, accepted: (socket: net.
   server.listen({ ...endpoint });
 }
 
-test('holds a connection until an application accepts it, and forwards each direction to its end', async t => {
+test('holds a connection until the application accepts it, then forwards both directions until they close', async t => {
   const { forwarder, client } = await forwarding(t);
   const request = randomBytes(4_000_000);
   client.end(request);
@@ -62,7 +62,7 @@ test('resets the connections to a lost machine', async t => {
   await assert.rejects(within(once(client, 'end'), 'the reset'), { code: 'ECONNRESET' });
 });
 
-test('parses addresses', () => {
+test('parses the addresses of forwarded ports', () => {
   const hosts = [':80', '80', 'app-1:80', '[::1]:80'].map(text => parseEndpoint(text)!.host);
   assert.deepEqual(hosts, [undefined, undefined, 'app-1', '::1']);
   for (const text of ['', 'app', 'app:', ':0', ':65536', 'http://app:80']) assert.equal(parseEndpoint(text), undefined);

@@ -42,7 +42,7 @@ function dumpOf(...files: readonly (readonly [name: string, content: string])[])
   return writer.copy();
 }
 
-test('a dump is read while it arrives, in pieces of any size', async () => {
+test('parses a dump as it streams in, in chunks of any size', async () => {
   const files: [string, string][] = [
     ['database', 'a page, or sixteen'.padEnd(24, '.')],
     ['database-wal', ''],
@@ -50,7 +50,7 @@ test('a dump is read while it arrives, in pieces of any size', async () => {
   for (const step of [1, 7, 8, 1000]) assert.deepEqual(await filesOf(dumpOf(...files), step), files);
 });
 
-test('a dump that ends early, states wrong sizes, or is an error', async () => {
+test('rejects a truncated dump, a dump with wrong sizes, and an error response', async () => {
   const whole = dumpOf(['name', '12345678'], ['name-wal', '']);
   await assert.rejects(filesOf(whole.subarray(0, -8), 8), { code: 'CONNECTION' });
   for (const position of [4, 8, 16, 24]) {

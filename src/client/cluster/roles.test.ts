@@ -80,7 +80,7 @@ for (const [what, members, ...after] of CASES) {
   test(`${what}: ${members}`, () => assert.deepEqual(changes(members), after));
 }
 
-test('numbers that were set are kept exactly', () => {
+test('maintains exactly the configured numbers of voters and standbys', () => {
   assert.deepEqual(changes('V V', { voters: 1 }), ['V S']);
   assert.deepEqual(changes('V V V V V', { voters: 3 }), ['V V V V S', 'V V V S S']);
   assert.deepEqual(changes('V V V S S', { voters: 5 }), ['V V V V S', 'V V V V V']);
@@ -89,7 +89,7 @@ test('numbers that were set are kept exactly', () => {
   assert.deepEqual(changes('V V V P', { standbys: 0 }), []);
 });
 
-test('a voter that stops gives its vote to a standby that is up, and keeps it otherwise', () => {
+test('a stopping voter hands its role to an online standby, or keeps it if there is none', () => {
   assert.equal(successorOf(2n, membersOf('V V V S? S+ S')), 6n);
   assert.equal(successorOf(2n, membersOf('Va Vb Vc Sa Sb')), 5n);
   assert.equal(successorOf(4n, membersOf('V V V S S')), undefined, 'it has no vote');
@@ -97,7 +97,7 @@ test('a voter that stops gives its vote to a standby that is up, and keeps it ot
   assert.equal(successorOf(1n, membersOf('V S')), undefined);
 });
 
-test('whatever the members are like, the changes end, the leader votes, and no change costs a majority', () => {
+test('role assignment always converges, keeps the leader a voter and never loses quorum', () => {
   const word = fc.tuple(
     fc.constantFrom('V', 'S', 'P'),
     fc.constantFrom('', '!', '?', 'x'),

@@ -42,7 +42,7 @@ function leading(count: number, states: Readonly<Record<number, State>>): Answer
 
 const down = (id: number): Answer => ({ address: address(id), error: 'refused' });
 
-test('the status says how many more nodes may fail', () => {
+test('status reports how many more node failures the cluster tolerates', () => {
   const cases: [voters: number, states: Record<number, State>, words: string][] = [
     [1, {}, 'no further node may fail: there is one voter'],
     [2, { 2: 'upToDate' }, 'no further node may fail: 2 of 2 voters are up, and 2 are needed'],
@@ -54,7 +54,7 @@ test('the status says how many more nodes may fail', () => {
   for (const [voters, states, words] of cases) assert.equal(statusOf([leading(voters, states)]).writes, words);
 });
 
-test('a cluster is healthy only if every member answers and follows, whatever the leader has heard before', () => {
+test('a cluster is healthy only if every member responds and follows the leader, whatever the leader last recorded', () => {
   const leader = leading(3, { 2: 'upToDate', 3: 'upToDate' });
   assert.deepEqual(statusOf([leader, ours(2, {}), ours(3, {})]).problems, []);
   assert.deepEqual(statusOf([leader, ours(2, {}), down(3)]).problems, ['n3:1 is not responding: refused']);
@@ -74,7 +74,7 @@ test('a cluster is healthy only if every member answers and follows, whatever th
   ]);
 });
 
-test('a standby of C dqlite is healthy although it never names the leader', () => {
+test('a C dqlite standby is healthy although it never reports the leader', () => {
   const problemsOf = (role: MemberReport['role'], state: State, answer: Answer): readonly string[] => {
     const known = members(2, { 2: state }).map(member => (member.id === 2n ? { ...member, role } : member));
     return statusOf([ours(1, { state: 'leader', members: known }), answer]).problems;
@@ -88,13 +88,13 @@ test('a standby of C dqlite is healthy although it never names the leader', () =
   ]);
 });
 
-test('a member that refuses connections is gone, although the leader has just heard from it', () => {
+test('a member that refuses connections is reported as down, even if the leader just heard from it', () => {
   const stopped = { ...down(3), isRefused: true };
   const { problems, mayFail } = statusOf([leading(3, { 2: 'upToDate', 3: 'upToDate' }), ours(2, {}), stopped]);
   assert.deepEqual([problems, mayFail], [['n3:1 is gone: refused'], 0]);
 });
 
-test('a cluster is healthy only when the leader has given all members their roles', () => {
+test('a cluster is healthy only after the leader has assigned all roles', () => {
   const roles = ['voter', 'spare', 'spare'] as const;
   const known = members(3).map((member, position) => ({ ...member, role: roles[position]! }));
   const recovered = ours(1, { state: 'leader', members: known, roles: {} });
@@ -105,7 +105,7 @@ test('a cluster is healthy only when the leader has given all members their role
   assert.deepEqual(statusOf([byHand, ours(2, {}), ours(3, {})]).problems, []);
 });
 
-test('a leader that was replaced does not count', () => {
+test('status ignores a deposed leader', () => {
   const old = leading(3, { 2: 'upToDate', 3: 'upToDate' });
   const leader = { id: 2n, address: address(2), forMs: 10 };
   const successor = ours(2, { state: 'leader', leader, members: members(3, { 1: 'gone', 3: 'upToDate' }) }, 2);
@@ -113,7 +113,7 @@ test('a leader that was replaced does not count', () => {
   assert.deepEqual([found?.address, term], [address(2), 2]);
 });
 
-test('no leader: the answer of each member is the reason', () => {
+test('without a leader, status reports the response of each member', () => {
   const candidate = ours(1, { state: 'candidate', leader: undefined, members: members(3) }, 4);
   const { problems, canWrite, leader } = statusOf([candidate, down(2), down(3)]);
   assert.deepEqual([canWrite, leader], [false, undefined]);
@@ -125,7 +125,7 @@ test('no leader: the answer of each member is the reason', () => {
   ]);
 });
 
-test('a cluster of C nodes: who answers is up', () => {
+test('in a C dqlite cluster, every member that responds counts as up', () => {
   const known = members(3);
   const follower = (id: number): Answer => ({
     address: address(id),
@@ -143,7 +143,7 @@ test('a cluster of C nodes: who answers is up', () => {
   assert.deepEqual(statusOf([leader, follower(2), down(3)]).problems, ['n3:1 is gone: refused']);
 });
 
-test('servers that are no members: one that waits, one of another cluster, one behind another address', () => {
+test('status reports waiting nodes and nodes of other clusters as non-members, but not a member behind a tunnel', () => {
   const leader = leading(2, { 2: 'upToDate' });
   const waiting = ours(9, { waits: 'it waits' });
   const stranger = ours(8, { cluster: 'ff', members: members(1) });
@@ -154,7 +154,7 @@ test('servers that are no members: one that waits, one of another cluster, one b
   ]);
 });
 
-test('an old configuration, as spares and removed nodes have it, makes no cluster unhealthy', () => {
+test('a stale configuration on a spare or removed node does not make the cluster unhealthy', () => {
   const leader = leading(2, { 2: 'upToDate' });
   const removed = ours(3, { members: members(3) });
   const dead = down(4);
@@ -169,7 +169,7 @@ test('an old configuration, as spares and removed nodes have it, makes no cluste
   assert.deepEqual(statusOf([leader, ours(2, {}), waiting]).problems, ['n5:1 is not a member: it waits']);
 });
 
-test('another node at the address of a member is told', () => {
+test("status reports a different node that responds at a member's address", () => {
   const lost = ours(7, { address: address(2), waits: 'it waits' });
   assert.deepEqual(statusOf([leading(2, { 2: 'gone' }), lost]).problems, [
     'n2:1 is gone: node 7 responds at this address',
@@ -177,7 +177,7 @@ test('another node at the address of a member is told', () => {
   ]);
 });
 
-test('a cluster whose archive does not work is not healthy', () => {
+test('a cluster with a failing archive is unhealthy', () => {
   const whole = { place: '/archive', entry: 4, lagMs: 0, problem: undefined, gap: undefined, proof: undefined };
   const problemsWith = (archive: NodeReport['archive']): readonly string[] =>
     statusOf([ours(1, { state: 'leader', leader: led, members: members(1), archive })]).problems;
@@ -218,7 +218,7 @@ const checking = (id: number, report: Partial<NodeReport> = {}): Answer => ours(
 const checkingLeader = (report: Partial<NodeReport> = {}): Answer =>
   checking(1, { state: 'leader', members: members(3, upToDate), ...report });
 
-test('the severity of a finding decides about health and restarts', () => {
+test('the severity of a finding determines health and whether a restart is safe', () => {
   const findings = (['warning', 'problem', 'unsafe-restart'] as const).map(severity => ({
     kind: 'test',
     severity,
@@ -234,7 +234,7 @@ test('the severity of a finding decides about health and restarts', () => {
   );
 });
 
-test('a member that is too old to give evidence is a warning', () => {
+test('status warns about a member whose version does not check that it could restart', () => {
   const { isHealthy, warnings } = statusOf([checkingLeader(), checking(2), ours(3, {})]);
   assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs version 1, which does not check that it could restart']]);
 });
@@ -253,7 +253,7 @@ test("a clock in the future does not hide another member's failed verification",
   assert.deepEqual([4, 5, 6].map(problemsAt), [defect, defect, []]);
 });
 
-test('an application whose supervisors have not reported to the leader is a problem', () => {
+test('status reports a problem if no supervisor of an application has reported to the leader', () => {
   const problemsWith = (report: Partial<NodeReport>): readonly string[] =>
     statusOf([checkingLeader(report), checking(2, { supervises: 'app' }), checking(3)]).problems;
   const machines = [{ address: address(2), state: 'running' }] as const;
@@ -261,7 +261,7 @@ test('an application whose supervisors have not reported to the leader is a prob
   assert.match(problemsWith({}).join(), /^the application "app" is not running, or its supervisors have not reported/);
 });
 
-test('an archive that no node writes is a problem', () => {
+test('status reports a problem if no node writes the archive', () => {
   const problemsWith = (isDeputy: boolean): readonly string[] =>
     statusOf([checkingLeader(), checking(2, { archive: { place: 'archive', lagMs: 0, isDeputy } }), checking(3)])
       .problems;
@@ -269,7 +269,7 @@ test('an archive that no node writes is a problem', () => {
   assert.match(problemsWith(false).join(), /^no node is writing the archive: n1:1 leads without one/);
 });
 
-test('different archive locations are a warning', () => {
+test('status warns if members have different archive locations', () => {
   const at = (place: string): Partial<NodeReport> => ({ archive: { place, lagMs: 0 } });
   const statusWith = (place: string) =>
     statusOf([checkingLeader(at('a')), checking(2, at('a')), checking(3, at(place))]);
@@ -278,13 +278,13 @@ test('different archive locations are a warning', () => {
   assert.match(statusWith('b').warnings.join(), /the same --archive: a on n1:1, a on n2:1, b on n3:1$/);
 });
 
-test('a member with an empty log is not up to date, whatever the leader remembers', () => {
+test('a member with an empty log is not up to date, whatever the leader has recorded', () => {
   const metrics = { term: 1, lastIndex: 0 } as NodeReport['metrics'];
   const { restartBlockers } = statusOf([checkingLeader(), checking(2, { metrics }), checking(3)]);
   assert.deepEqual(restartBlockers, ['n2:1 is behind: its log is empty']);
 });
 
-test('a pair is protected only if both voters report that they could take over', () => {
+test('a two-voter cluster is protected only if both voters report that they could take over', () => {
   const witness = { location: '/w', protection: 'protected', takeovers: 0 } as const;
   const pair = members(2, { 2: 'upToDate' });
   const summary = (leader: Partial<NodeReport>, other: Answer): unknown[] => {

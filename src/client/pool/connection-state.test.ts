@@ -5,7 +5,7 @@ import { connectionUse } from './connection-state.ts';
 
 const isRefused = (sql: string): boolean => connectionUse(sql, scanSql(sql).statements).defect !== undefined;
 
-test('texts that need the state of one connection', () => {
+test('rejects SQL that depends on the state of a single connection', () => {
   const refused = [
     'SELECT LAST_INSERT_ROWID ( /* of whom? */ )',
     'WITH x AS (SELECT changes() AS n) SELECT n FROM x',
@@ -18,7 +18,7 @@ test('texts that need the state of one connection', () => {
   for (const sql of refused) assert.ok(isRefused(sql), sql);
 });
 
-test('texts that only look like it', () => {
+test('accepts SQL that only appears to depend on connection state', () => {
   const allowed = [
     "INSERT INTO log VALUES ('changes()') -- changes()",
     'INSERT INTO changes (a, b) VALUES (1, 2)',

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/host/types.ts';
 import type { ServerConnection } from './connection.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 
-test('a member list leads only to servers of the same cluster', async () => {
+test('leader discovery follows a member list only to servers of the same cluster', async () => {
   const clock = { setTimer: () => ({ cancel() {} }) } as unknown as Clock;
   const connection = { close() {} } as ServerConnection;
   const search = (clusterId: string): Promise<ServerConnection> => {

@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { checkParameters } from './parameters.ts';
 import { isDateType, parseDate, sqliteText, timeOfNumber } from './dates.ts';
 
-test('a Date becomes what SQLite writes, and comes back', () => {
+test("a Date round-trips through SQLite's date format", () => {
   assert.equal(sqliteText(new Date('2026-05-05T12:00:00Z')), '2026-05-05 12:00:00');
   assert.equal(sqliteText(new Date('2026-05-05T12:00:00.050Z')), '2026-05-05 12:00:00.050');
   const [min, max] = [new Date('0000-01-01T00:00:00Z'), new Date('9999-12-31T23:59:59.999Z')];
@@ -14,7 +14,7 @@ test('a Date becomes what SQLite writes, and comes back', () => {
   fc.assert(fc.property(date, date, isSorted));
 });
 
-test('offsets in all usual forms', () => {
+test('parses time zone offsets in all common forms', () => {
   const noon = Date.parse('2026-05-05T12:00:00Z');
   const forms = [
     '12:00:00Z',
@@ -30,13 +30,13 @@ test('offsets in all usual forms', () => {
     assert.ok(Number.isNaN(parseDate(text)), text);
 });
 
-test('declared types that hold dates', () => {
+test('recognizes the declared column types that hold dates', () => {
   const types = ['date', 'DATETIME(6)', 'TIMESTAMP (3)', 'timestamptz', 'TIMESTAMP(6) WITH TIME ZONE', 'datetime2(7)'];
   for (const type of types) assert.ok(isDateType(type), type);
   for (const type of [undefined, '', 'TEXT', 'INTEGER', 'dates', 'update', 'DATE TEXT']) assert.ok(!isDateType(type));
 });
 
-test('numbers in date columns: the unit is the one that gives a date of ours', () => {
+test('infers the unit of a numeric date from its magnitude', () => {
   const cases: readonly (readonly [stored: number, date: string])[] = [
     [0, '1970-01-01'],
     [1000, '1970-01-01T00:16:40'],
@@ -67,7 +67,7 @@ test('numbers in date columns: the unit is the one that gives a date of ours', (
   assert.ok(Number.isNaN(timeOfNumber(NaN)));
 });
 
-test('a Date that SQLite would sort before all others is refused', () => {
+test('rejects a Date whose text SQLite would sort before all other dates', () => {
   const never = new Date(8_640_000_000_000_000);
   const message = /^parameter 2 is a Date in the year 275760, .* use null or 9999-12-31 for "never"$/;
   assert.throws(() => checkParameters([1, never], 'sqlite'), { code: 'USAGE', message });

@@ -55,7 +55,7 @@ function contentOf(command: Command): object {
   };
 }
 
-test('FRAMES decode to what was encoded, wherever they were written', () => {
+test('FRAMES commands round-trip at any buffer offset', () => {
   fc.assert(
     fc.property(textBytes, fc.array(page, { minLength: 1, maxLength: 4 }), fc.nat(20), (name, pages, offset) => {
       const bytes = encodeFrames(name, pages, offset);
@@ -68,7 +68,7 @@ test('FRAMES decode to what was encoded, wherever they were written', () => {
   );
 });
 
-test('parts of a transaction say what came before them, and which is the last', () => {
+test('each part of a transaction records what preceded it and whether it is the last', () => {
   const name = encodeUtf8('demo');
   const pages = imagesOf([{ number: 7, fill: 7 }]);
   fc.assert(
@@ -87,7 +87,7 @@ test('parts of a transaction say what came before them, and which is the last', 
   assert.equal((decodeCommand(whole) as FramesCommand).part, undefined);
 });
 
-test('decoded pages are views, and can be encoded again as they are', () => {
+test('decoded pages are views that can be re-encoded unchanged', () => {
   const bytes = encodeFrames(encodeUtf8('demo'), [
     { number: 2, fill: 2 },
     { number: 1, fill: 1 },
@@ -100,7 +100,7 @@ test('decoded pages are views, and can be encoded again as they are', () => {
   assert.deepEqual(again, new Uint8Array(bytes));
 });
 
-test('the other commands', () => {
+test('decodes CHECKPOINT, OPEN and UNDO commands', () => {
   const name = encodeUtf8('demo');
   const checkpoint = encodeCheckpoint(name);
   assert.deepEqual(checkpoint, new Uint8Array([1, 4, 0, 0, 0, 0, 0, 0, 0x64, 0x65, 0x6d, 0x6f, 0, 0, 0, 0]));
@@ -111,7 +111,7 @@ test('the other commands', () => {
   assert.deepEqual(decodeCommand(checkpoint), { kind: 'undo', transactionId: 0x6f6d6564n });
 });
 
-test('damaged commands give a command or a DecodeError', () => {
+test('decoding a corrupt command returns a command or throws a DecodeError', () => {
   const frames = encodeFrames(encodeUtf8('demo'), [
     { number: 1, fill: 0 },
     { number: 7, fill: 1 },
@@ -137,7 +137,7 @@ function changed(offset: number, ...values: number[]): Uint8Array {
   return bytes;
 }
 
-test('what a FRAMES command must not be', () => {
+test('rejects a FRAMES command with an invalid format, type, page size or page number', () => {
   const rejected: Record<string, Uint8Array> = {
     'another format': changed(0, 2),
     'an unknown type': changed(1, 5),
@@ -161,7 +161,7 @@ test('what a FRAMES command must not be', () => {
   assert.doesNotThrow(() => decodeCommand(changed(40, 254, 255, 255, 255)));
 });
 
-test('garbage in unused fields is ignored on read and zero when written', () => {
+test('unused fields are ignored when read and zeroed when written', () => {
   const expected = contentOf(decodeCommand(changed(0)));
   for (const [offset, size] of [
     [2, 6],
@@ -180,7 +180,7 @@ test('garbage in unused fields is ignored on read and zero when written', () => 
   }
 });
 
-test('programmer errors are assertions', () => {
+test('invalid arguments to the command encoder fail an assertion', () => {
   const name = encodeUtf8('demo');
   const pages = imagesOf([{ number: 1, fill: 0 }]);
   const target = new Uint8Array(framesSize(name, 1));
@@ -211,7 +211,7 @@ function capturedCommands(): Uint8Array[] {
   return commands;
 }
 
-test('FRAMES commands of C dqlite 1.11.1', () => {
+test('decodes FRAMES commands written by C dqlite 1.11.1', () => {
   const found = capturedCommands().map(bytes => {
     const command = decodeCommand(bytes);
     assert.ok(command instanceof FramesCommand);

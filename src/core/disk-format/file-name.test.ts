@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { type FileName, formatFileName, parseFileName } from './file-name.ts';
 
-test('names that C dqlite writes', () => {
+test('parses and formats the file names that C dqlite writes', () => {
   const cases: [string, FileName][] = [
     ['0000000000000002-0000000000000985', { kind: 'closed', first: 2, last: 985 }],
     ['0000000000000001-0000000000000001', { kind: 'closed', first: 1, last: 1 }],
@@ -19,7 +19,7 @@ test('names that C dqlite writes', () => {
   }
 });
 
-test('names that are not ours', () => {
+test('does not recognize unrelated or malformed file names', () => {
   for (const text of [
     '',
     'metadata1',
@@ -45,7 +45,7 @@ test('names that are not ours', () => {
   }
 });
 
-test('every name parses back to itself', () => {
+test('every file name round-trips', () => {
   const nat = fc.maxSafeNat();
   const snapshot = { term: nat, index: nat, timestampMs: nat };
   const record = <T extends object>(fields: { [Key in keyof T]: fc.Arbitrary<T[Key]> }): fc.Arbitrary<T> =>
@@ -62,7 +62,7 @@ test('every name parses back to itself', () => {
   fc.assert(fc.property(name, value => assert.deepEqual(parseFileName(formatFileName(value)), value)));
 });
 
-test('any text is parsed, and what is recognised is the canonical name', () => {
+test('the file name parser accepts any string and recognizes only canonical names', () => {
   const text = fc.oneof(fc.string(), fc.stringMatching(/^(open-|snapshot-|0{15})?[0-9.metao-]{0,40}$/));
   fc.assert(
     fc.property(text, value => {

@@ -121,7 +121,7 @@ function assertWholeImage({ pages, pageCount }: DatabaseImage): void {
 
 const unused = { entryCount: 0, batchOffsets: [], verdict: { kind: 'unused' } };
 
-test('three-node-clean: closed segments with the same 68 entries', () => {
+test('the three-node-clean fixture has closed segments with the same 68 entries on each node', () => {
   const segments = { node1: ['1-1', '2-68'], node2: ['1-65', '66-68'], node3: ['1-68'] };
   for (const [node, closed] of Object.entries(segments)) {
     const directory = readDirectory(fileURLToPath(fixtureUrl(`three-node-clean/${node}/`)));
@@ -131,7 +131,7 @@ test('three-node-clean: closed segments with the same 68 entries', () => {
   }
 });
 
-test('installed-snapshot-node: a snapshot at 96 and what came after', () => {
+test('the installed-snapshot-node fixture has a snapshot at index 96 and the entries after it', () => {
   const directory = readDirectory(fileURLToPath(fixtureUrl('installed-snapshot-node/')));
   assert.deepEqual(directory.closed, ['97-104']);
   const database = onlyDatabase(directory.snapshots[0]);
@@ -140,7 +140,7 @@ test('installed-snapshot-node: a snapshot at 96 and what came after', () => {
   assertWholeImage(database);
 });
 
-test('follower-killed-no-snapshot: everything is in an open segment', () => {
+test('the follower-killed-no-snapshot fixture has all its entries in an open segment', () => {
   const directory = readDirectory(extract('follower-killed-no-snapshot.tar.gz'));
   assert.deepEqual(directory.metadata, { version: 3, term: 2, vote: 3287592638544079449n });
   assert.deepEqual(directory.closed, []);
@@ -150,7 +150,7 @@ test('follower-killed-no-snapshot: everything is in an open segment', () => {
   assert.deepEqual(directory.open.get(3), unused);
 });
 
-test('leader-killed-two-snapshots: the open segment of raft and disk spec section 8.13', () => {
+test('the leader-killed-two-snapshots fixture has the open segment in Raft and disk spec section 8.13', () => {
   const directory = readDirectory(extract('leader-killed-two-snapshots.tar.gz'));
   assert.deepEqual(directory.closed, ['65-96']);
   assert.deepEqual(directory.open.get(4), {
@@ -174,7 +174,7 @@ for (const [archive, closed, openEntries] of [
   ['snapshot-1203-clean.tar.gz', ['1-1', '2-985', '986-1024', '1025-1204', '1205-1207'], undefined],
   ['snapshot-1200-crash.tar.gz', ['1-1', '2-985', '986-1024'], 1204 - 1024],
 ] as const) {
-  test(`${archive}: a snapshot at 1024 with main file and WAL`, () => {
+  test(`${archive} has a snapshot at index 1024 with a main file and a WAL`, () => {
     const directory = readDirectory(extract(archive));
     assert.deepEqual(directory.closed, closed);
     assert.equal(directory.open.get(3)?.entryCount, openEntries);

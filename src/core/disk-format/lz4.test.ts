@@ -50,7 +50,7 @@ function frameOf(flags: number, content: Uint8Array, blocks: readonly Uint8Array
   return Buffer.concat(pieces);
 }
 
-test('the snapshot of raft and disk spec section 8.14', () => {
+test('decompresses the snapshot in Raft and disk spec section 8.14', () => {
   for (const [bytes, expected] of [
     [snapshotOfC, true],
     [snapshotOfC.subarray(0, 4), true],
@@ -65,7 +65,7 @@ test('the snapshot of raft and disk spec section 8.14', () => {
   assert.equal(xxhash32(content), 0xe8957841);
 });
 
-test('stored frames: header, blocks of 64 KiB, end mark, checksum', () => {
+test('an uncompressed LZ4 frame has a header, 64 KiB blocks, an end mark and a checksum', () => {
   const content = new Uint8Array(70_000).fill(7);
   const frame = store(content);
   assert.equal(frame.subarray(0, 14).toString('hex'), '04224d186c407011010000000000');
@@ -76,7 +76,7 @@ test('stored frames: header, blocks of 64 KiB, end mark, checksum', () => {
   assert.equal(isLz4Frame(frame), true);
 });
 
-test('stored frames have the announced size and decode to their content, however both are split', () => {
+test('an uncompressed LZ4 frame has the predicted size and round-trips, however the data is split', () => {
   for (const size of [0, 1, 65_535, 65_536, 65_537, 131_072, 200_000]) {
     const content = Uint8Array.from({ length: size }, (_, i) => i ^ (i >>> 8));
     const frame = store(content);
@@ -88,7 +88,7 @@ test('stored frames have the announced size and decode to their content, however
   }
 });
 
-test('content is not copied into a stored frame', () => {
+test('writing an uncompressed LZ4 frame does not copy the content', () => {
   const chunk = new Uint8Array(100_000);
   const pieces: Uint8Array[] = [];
   new StoredFrameWriter(chunk.length).push(chunk, piece => pieces.push(piece));
@@ -96,7 +96,7 @@ test('content is not copied into a stored frame', () => {
   assert.deepEqual([first?.buffer, second?.buffer], [chunk.buffer, chunk.buffer]);
 });
 
-test('stored blocks of content exceeds the declared size are refused', () => {
+test('rejects uncompressed blocks whose content exceeds the declared size', () => {
   const frame = store(new Uint8Array(70_000));
   const header = store(new Uint8Array(69_999)).subarray(0, 15);
   assert.throws(
@@ -105,19 +105,19 @@ test('stored blocks of content exceeds the declared size are refused', () => {
   );
 });
 
-test('writing another size than announced is a programmer error', () => {
+test('writing more or less than the declared size fails an assertion', () => {
   const writer = new StoredFrameWriter(10);
   assert.throws(() => writer.push(new Uint8Array(11), () => {}), AssertionError);
   writer.push(new Uint8Array(9), () => {});
   assert.throws(() => writer.finish(), AssertionError);
 });
 
-test('any split of the compressed bytes gives the same content', () => {
+test('decompression returns the same content however the input is split', () => {
   const content = decode(snapshotOfC);
   for (const chunkSize of [1, 2, 3, 7, 100, 4096]) assert.deepEqual(decode(snapshotOfC, chunkSize), content);
 });
 
-test('every shorter frame ends too early, every longer one too late', () => {
+test('rejects an LZ4 frame that is truncated or has trailing bytes', () => {
   for (let size = 0; size < snapshotOfC.length; size += 13) {
     assert.throws(() => decode(snapshotOfC.subarray(0, size)), {
       name: 'DecodeError',
@@ -127,7 +127,7 @@ test('every shorter frame ends too early, every longer one too late', () => {
   assert.throws(() => decode(Buffer.concat([snapshotOfC, Buffer.of(0)])), /unexpected trailing bytes at offset 5539/);
 });
 
-test('blocks: literals, overlapping matches, history, checksums', () => {
+test('decodes LZ4 blocks with literals, overlapping matches, history and checksums', () => {
   const content = Buffer.from('abababababcabababababc');
   // "ab", then 8 bytes from 2 back, then "c".
   const first = Buffer.from([0x24, 0x61, 0x62, 2, 0, 0x10, 0x63]);
@@ -140,7 +140,7 @@ test('blocks: literals, overlapping matches, history, checksums', () => {
   assert.throws(() => decode(frameOf(0x6c, content, [first, linked])), /invalid match distance 11 at offset 31/);
 });
 
-test('refuses what is not a frame that dqlite reads', () => {
+test('rejects LZ4 frames that dqlite cannot read', () => {
   const content = Buffer.from('aaaaa');
   const valid = frameOf(0x4c, content, [Buffer.from('506161616161', 'hex')]);
   const patched = (offset: number, byte: number): Buffer => {
@@ -188,7 +188,7 @@ test('refuses what is not a frame that dqlite reads', () => {
   }
 });
 
-test('any bytes give content or a DecodeError', () => {
+test('decompressing arbitrary bytes returns content or throws a DecodeError', () => {
   const decodeOrRefuse = (bytes: Uint8Array): void => {
     try {
       decode(bytes, 1000);
@@ -209,7 +209,7 @@ test('any bytes give content or a DecodeError', () => {
   );
 });
 
-test('agrees with the lz4 program', t => {
+test('the LZ4 codec is compatible with the lz4 command', t => {
   if (spawnSync('lz4', ['--version']).error !== undefined) {
     t.skip('the lz4 program is not installed');
     return;

@@ -11,7 +11,7 @@ function file(version: number, term = 2, vote = 0n): Uint8Array {
   return encodeMetadata({ version, term, vote });
 }
 
-test('the files of raft and disk spec section 8.10', () => {
+test('metadata files match Raft and disk spec section 8.10', () => {
   const metadata1 = Buffer.from('01000000000000000300000000000000020000000000000059ea9b1a16e09f2d', 'hex');
   const metadata2 = Buffer.from('0100000000000000020000000000000002000000000000000000000000000000', 'hex');
   const voted: Metadata = { version: 3, term: 2, vote: nodeId };
@@ -21,7 +21,7 @@ test('the files of raft and disk spec section 8.10', () => {
   assert.deepEqual(chooseMetadata(metadata1, metadata2), { kind: 'current', metadata: voted });
 });
 
-test('the files of the three-node fixture are in term 4', () => {
+test('the metadata files of the three-node fixture decode to term 4', () => {
   for (const node of ['node1', 'node2', 'node3']) {
     const read = (name: string): Buffer => readFixture(`three-node-clean/${node}/${name}`);
     const choice = chooseMetadata(read('metadata1'), read('metadata2'));
@@ -29,7 +29,7 @@ test('the files of the three-node fixture are in term 4', () => {
   }
 });
 
-test('what is encoded decodes to itself', () => {
+test('metadata round-trips', () => {
   const metadata = fc.record(
     {
       version: fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
@@ -41,7 +41,7 @@ test('what is encoded decodes to itself', () => {
   fc.assert(fc.property(metadata, value => assert.deepEqual(decodeMetadata(encodeMetadata(value)), value)));
 });
 
-test('any bytes give metadata or a DecodeError, and two files always a choice', () => {
+test('decoding arbitrary bytes returns metadata or throws a DecodeError, and any two files yield a decision', () => {
   assertTotal(decodeMetadata, file(3));
   const content = fc.option(
     fc.oneof(
@@ -60,7 +60,7 @@ test('odd versions are in metadata1, even ones in metadata2, and there is no ver
   assert.throws(() => file(0), AssertionError);
 });
 
-test('the higher version is current, whatever the gap', () => {
+test('the metadata file with the higher version is current, regardless of the gap', () => {
   const versionOf = (first: Uint8Array | undefined, second: Uint8Array | undefined): number | undefined => {
     const choice = chooseMetadata(first, second);
     return choice.kind === 'current' ? choice.metadata.version : undefined;
@@ -72,11 +72,11 @@ test('the higher version is current, whatever the gap', () => {
   assert.equal(versionOf(undefined, file(6)), 6);
 });
 
-test('no files: a brand-new server', () => {
+test('a server without metadata files is treated as new', () => {
   assert.deepEqual(chooseMetadata(undefined, undefined), { kind: 'brandNew' });
 });
 
-test('a short file is an interrupted creation if it can be, else damage', () => {
+test('a short metadata file is treated as an interrupted creation if plausible, otherwise as damage', () => {
   const empty = new Uint8Array(0);
   const part = file(2).subarray(0, 31);
   assert.deepEqual(chooseMetadata(empty, undefined), { kind: 'short', file: 'metadata1' });
@@ -92,7 +92,7 @@ test('a short file is an interrupted creation if it can be, else damage', () => 
   }
 });
 
-test('damage is named', () => {
+test('reports which metadata file is damaged and why', () => {
   const patched = (offset: number, byte: number): Uint8Array => {
     const copy = file(4);
     copy[offset] = byte;

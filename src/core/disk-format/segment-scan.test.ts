@@ -53,7 +53,7 @@ test('batches are read back as they were written', () => {
   );
 });
 
-test('a segment cut anywhere ends at a batch, or is truncated there', () => {
+test('a segment truncated at any offset scans up to its last complete batch', () => {
   for (let size = 0; size < three.length; size++) {
     const { batches, verdict } = scanFile(three.subarray(0, size));
     const end = size < 8 ? 0 : 8 + 56 * batches.length;
@@ -63,7 +63,7 @@ test('a segment cut anywhere ends at a batch, or is truncated there', () => {
   }
 });
 
-test('one verdict for each way to end', () => {
+test('the scanner returns a distinct verdict for each way a segment can end', () => {
   const data = new Uint8Array(24);
   const badType = encodeBatchHeader([{ term: 1, type: 'command', data }]);
   badType[24] = 7;
@@ -104,7 +104,7 @@ test('one verdict for each way to end', () => {
   for (const [name, file, verdict] of cases) assert.deepEqual(scanFile(file).verdict, verdict, name);
 });
 
-test('a batch larger than what is read at once', () => {
+test('scans a batch that is larger than the read buffer', () => {
   const size = 3 * 1024 * 1024;
   const file = segmentOf([[command(8)], [command(size), command(8)], [command(8)]], 4096);
   const { batches, verdict } = scanFile(file);
@@ -123,7 +123,7 @@ test('a batch larger than what is read at once', () => {
   assert.equal(laterBatch(damaged, 56), batches[2]?.offset);
 });
 
-test('a file is read in few pieces, hardly any byte twice', () => {
+test('the scanner uses few reads and rarely reads a byte twice', () => {
   const batches = Array.from({ length: 1000 }, () => [command(4096), command(8)]);
   const file = segmentOf(batches, 3 * 1024 * 1024);
   let readSize = 0;
@@ -140,7 +140,7 @@ test('a file is read in few pieces, hardly any byte twice', () => {
   assert.ok(requestCount <= 12 && readSize < 1.5 * file.length, `${requestCount} requests, ${readSize} bytes`);
 });
 
-test('the search finds a batch after a damaged one, and nothing after a torn one', () => {
+test('the batch search finds a batch after a damaged one, but none after a torn one', () => {
   const file = segmentOf([[command(24)], [command(4096), command(64)], [command(24)], [command(8)]], 65_536);
   const { batches } = scanFile(file);
   const [, second, third, fourth] = batches.map(batch => batch.offset);
@@ -163,7 +163,7 @@ test('the search finds a batch after a damaged one, and nothing after a torn one
   assert.equal(laterBatch(torn, 8), 8, 'from the start on, it finds the first batch');
 });
 
-test('a copy of a batch inside the data of an intact header is not taken for a later batch', () => {
+test('a batch copy inside the data of a batch with an intact header is not mistaken for a later batch', () => {
   const inner = segmentOf([[command(24)]]).subarray(8);
   const file = segmentOf([[{ term: 1, type: 'command', data: Buffer.concat([Buffer.alloc(64), inner]) }]], 4096);
   const torn = patched(file, 48, 1);
@@ -172,7 +172,7 @@ test('a copy of a batch inside the data of an intact header is not taken for a l
   assert.equal(laterBatch(torn, verdict.resumeOffset), undefined);
 });
 
-test('a batch at the edge between two readings is found', () => {
+test('the batch search finds a batch that spans two reads', () => {
   const window = 1024 * 1024;
   const batch = segmentOf([[command(0)]]).subarray(8);
   for (let offset = window - 48; offset <= window + 8; offset += 8) {
@@ -187,14 +187,14 @@ test('a batch at the edge between two readings is found', () => {
   assert.equal(laterBatch(last, last.length - batch.length + 8), undefined);
 });
 
-test('a later batch can begin with an entry of any type', () => {
+test('the batch search finds a later batch that begins with an entry of any type', () => {
   for (const type of ['command', 'barrier', 'change'] as const) {
     const file = Buffer.concat([Buffer.alloc(64, 0xff), encodeBatchHeader([{ ...command(0), type }])]);
     assert.equal(laterBatch(file, 8), 64);
   }
 });
 
-test('a later batch is one that the scanner would accept, and any bytes give an answer', () => {
+test('the batch search accepts arbitrary bytes and finds only batches that the scanner would accept', () => {
   const damage = fc.array(fc.tuple(fc.nat(three.length - 1), fc.nat(255)), { maxLength: 3 });
   fc.assert(
     fc.property(damage, fc.nat(three.length), fc.nat(3), (changes, size, zeroWords) => {
@@ -216,7 +216,7 @@ test('a later batch is one that the scanner would accept, and any bytes give an 
   fc.assert(fc.property(fc.uint8Array({ maxLength: 300 }), file => void [scanFile(file), laterBatch(file, 8)]));
 });
 
-test('the largest batch is read, in pieces no larger than its header', () => {
+test('reads the largest possible batch in chunks no larger than its header', () => {
   const most = Array.from({ length: 262_144 }, () => command(8));
   const file = segmentOf([most]);
   const { batches, verdict } = scanFile(file);

@@ -14,7 +14,7 @@ import {
 
 const bootstrap = readFixture('three-node-clean/node1/0000000000000001-0000000000000001');
 
-test('the segment of raft and disk spec section 8.11 is written byte for byte', () => {
+test('writes the segment in Raft and disk spec section 8.11 byte for byte', () => {
   const golden =
     '01000000000000002d99f986f10c38ec0100000000000000010000000000000003000000280000000101000000000000' +
     '00be55318c8571c12d3132372e302e302e313a32393030310001310000000000';
@@ -23,7 +23,7 @@ test('the segment of raft and disk spec section 8.11 is written byte for byte', 
   assert.deepEqual(segmentOf([[entry]]), bootstrap);
 });
 
-test('the segment of raft and disk spec section 8.12: two batches, garbage after the entry types', () => {
+test('reads the segment in Raft and disk spec section 8.12, with two batches and garbage padding', () => {
   const file = readFixture('three-node-clean/node2/0000000000000066-0000000000000068');
   const { batches, verdict } = scanFile(file);
   assert.deepEqual(verdict, { kind: 'complete', end: 24_832 });
@@ -52,7 +52,7 @@ test('the segment of raft and disk spec section 8.12: two batches, garbage after
   assert.equal(written.readUInt32LE(12), 0x9a951cfb);
 });
 
-test('the header has the CRC of itself and that of all data', () => {
+test('a batch header contains one CRC for the header and one for the data', () => {
   const entries: SegmentEntry[] = [
     { term: Number.MAX_SAFE_INTEGER, type: 'command', data: new Uint8Array(16).fill(1) },
     { term: 1, type: 'barrier', data: new Uint8Array(8) },
@@ -71,7 +71,7 @@ test('the header has the CRC of itself and that of all data', () => {
   assert.equal(isBatchHeaderIntact(header), false);
 });
 
-test('refuses descriptors of impossible entries', () => {
+test('rejects descriptors of invalid entries', () => {
   const header = encodeBatchHeader([{ term: 1, type: 'command', data: new Uint8Array(8) }]);
   const patched = (offset: number, byte: number): Uint8Array => {
     const copy = header.slice();
@@ -85,7 +85,7 @@ test('refuses descriptors of impossible entries', () => {
   assert.equal(decodeDescriptors(patched(25, 0xff), 0).length, 1, 'garbage after the type');
 });
 
-test('batches that C would refuse are programmer errors', () => {
+test('encoding a batch that C dqlite would reject fails an assertion', () => {
   const entry: SegmentEntry = { term: 1, type: 'command', data: new Uint8Array(0) };
   assert.throws(() => encodeBatchHeader([]), AssertionError);
   assert.throws(() => encodeBatchHeader([{ ...entry, data: new Uint8Array(7) }]), AssertionError);

@@ -70,13 +70,13 @@ const twoDatabases = snapshotOf(
   ),
 );
 
-test('headers as C writes them (raft and disk spec sections 5.9 and 8.9)', () => {
+test('snapshot headers match those of C dqlite (Raft and disk spec sections 5.9 and 8.9)', () => {
   assert.equal(Buffer.from(encodeSnapshotHeader(1)).toString('hex'), '01000000000000000100000000000000');
   const header = encodeDatabaseHeader({ name: encodeUtf8('test.db'), pageCount: 1 });
   assert.equal(Buffer.from(header).toString('hex'), '746573742e64620000100000000000000000000000000000');
 });
 
-test('the announced size is the size', () => {
+test('the predicted snapshot size equals the actual size', () => {
   const extents = fc.array(fc.tuple(fc.nat(20), fc.nat(3)), { maxLength: 4 });
   fc.assert(
     fc.property(extents, pairs => {
@@ -91,7 +91,7 @@ test('the announced size is the size', () => {
   );
 });
 
-test('databases come with their main pages, then the frames of the WAL; the last commit gives the size', () => {
+test('the snapshot reader yields main pages, then WAL frames, and takes the database size from the last commit', () => {
   const [first, second, ...others] = readSnapshotContent(twoDatabases);
   assert.deepEqual(others, []);
   assert.ok(first !== undefined && second !== undefined);
@@ -104,26 +104,26 @@ test('databases come with their main pages, then the frames of the WAL; the last
   ]);
 });
 
-test('a snapshot without databases, and a WAL without frames', () => {
+test('reads a snapshot without databases and a WAL without frames', () => {
   assert.deepEqual(readSnapshotContent(snapshotOf()), []);
   const [database] = readSnapshotContent(snapshotOf(databaseOf('a', [1, 2], walOf([]))));
   assert.equal(database?.pageCount, 2);
 });
 
-test('a WAL of a big-endian machine', () => {
+test('reads a WAL written on a big-endian machine', () => {
   const wal = walOf([{ pageNumber: 2, commitPages: 2, fill: 9 }], 0x377f0683);
   const [database] = readSnapshotContent(snapshotOf(databaseOf('a', [1], wal)));
   assert.equal(database?.pageCount, 2);
 });
 
-test('any split gives the same databases', () => {
+test('reads the same databases however the snapshot is split', () => {
   const whole = readSnapshotContent(twoDatabases);
   for (const chunkSize of [1, 7, 1000, 4096, 4097, 10_000]) {
     assert.deepEqual(readSnapshotContent(twoDatabases, chunkSize), whole);
   }
 });
 
-test('every shorter snapshot ends too early, every longer one too late', () => {
+test('rejects a snapshot that is truncated or has trailing bytes', () => {
   for (let size = 0; size < twoDatabases.length; size += 37) {
     assert.throws(() => readSnapshotContent(twoDatabases.subarray(0, size), 1000), {
       name: 'DecodeError',
@@ -133,7 +133,7 @@ test('every shorter snapshot ends too early, every longer one too late', () => {
   assert.throws(() => readSnapshotContent(Buffer.concat([twoDatabases, Buffer.of(0)])), /bytes after the snapshot/);
 });
 
-test('refuses what cannot be a snapshot', () => {
+test('rejects malformed snapshot content', () => {
   const valid = snapshotOf(databaseOf('demo', [1], walOf([{ pageNumber: 1, commitPages: 1, fill: 2 }])));
   const nameOffset = 16;
   const mainSize = 24;
@@ -192,13 +192,13 @@ test('refuses what cannot be a snapshot', () => {
   }
 });
 
-test('names from none to the 511 bytes that dqlite opens at most', () => {
+test("accepts database names from 0 bytes up to dqlite's limit of 511 bytes", () => {
   for (const size of [0, 1, 7, 8, 504, 511]) {
     const name = 'n'.repeat(size);
     assert.equal(readSnapshotContent(snapshotOf(databaseOf(name, [1])))[0]?.name, name);
   }
 });
 
-test('any bytes give databases or a DecodeError', () => {
+test('reading arbitrary bytes returns databases or throws a DecodeError', () => {
   assertTotal(content => readSnapshotContent(content, 1000), twoDatabases);
 });

@@ -19,13 +19,13 @@ function patched(offset: number, byte: number): Buffer {
   return copy;
 }
 
-test('the file of raft and disk spec section 8.14', () => {
+test('snapshot metadata matches Raft and disk spec section 8.14', () => {
   assert.equal(ofC.readUInt32LE(8), 0xe3a631cb);
   assert.deepEqual(decodeSnapshotMeta(ofC), meta);
   assert.deepEqual(Buffer.from(encodeSnapshotMeta(meta)), ofC);
 });
 
-test('refuses what cannot be snapshot metadata', () => {
+test('rejects malformed snapshot metadata', () => {
   const cases: [string, Uint8Array, RegExp][] = [
     ['format', patched(0, 2), /format 2 at offset 0/],
     ['checksum', Buffer.concat([ofC.subarray(0, 8), Buffer.of(0), ofC.subarray(9)]), /checksum .* at offset 8/],
@@ -39,11 +39,11 @@ test('refuses what cannot be snapshot metadata', () => {
   }
 });
 
-test('a configuration over 1 MiB is not written', () => {
+test('refuses to write a configuration larger than 1 MiB', () => {
   const servers = [{ id: 1n, address: 'x'.repeat(1024 * 1024), role: 'voter' as const }];
   assert.throws(() => encodeSnapshotMeta({ configurationIndex: 1, configuration: { servers } }), AssertionError);
 });
 
-test('any bytes give metadata or a DecodeError', () => {
+test('decoding arbitrary bytes returns snapshot metadata or throws a DecodeError', () => {
   assertTotal(decodeSnapshotMeta, ofC);
 });

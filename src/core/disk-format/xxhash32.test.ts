@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { XxHash32, xxhash32 } from './xxhash32.ts';
 
-test('published check values', () => {
+test('xxHash32 matches the published check values', () => {
   const cases: [string, number][] = [
     ['', 0x02cc5d05],
     ['a', 0x550d7456],
@@ -18,7 +18,7 @@ test('published check values', () => {
   for (const [text, expected] of cases) assert.equal(xxhash32(encodeUtf8(text)), expected, text);
 });
 
-test('any split gives the same hash', () => {
+test('the hash is the same however the input is split', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 60 })), pieces => {
       const hash = new XxHash32();
@@ -28,7 +28,7 @@ test('any split gives the same hash', () => {
   );
 });
 
-test('a digest in between does not disturb what follows', () => {
+test('computing an intermediate digest does not affect the final hash', () => {
   const bytes = encodeUtf8('Nobody inspects the spammish repetition');
   const hash = new XxHash32();
   for (let i = 0; i < bytes.length; i++) {

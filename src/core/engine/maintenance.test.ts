@@ -23,7 +23,7 @@ function start(): { maintenance: Maintenance; turns: (() => void)[] } {
   return { maintenance: new Maintenance({ clock } as unknown as MaintenanceEngine, silentLogger), turns };
 }
 
-test('busy databases take turns in giving back the pages that they have replaced', () => {
+test('busy databases take turns freeing their replaced pages', () => {
   const { maintenance, turns } = start();
   const slabs = new PagePool();
   const stores = [1, 2, 3].map(() => new PageStore(slabs));
@@ -38,7 +38,7 @@ test('busy databases take turns in giving back the pages that they have replaced
   }
 });
 
-test('a database that is written several times within one turn of the event loop takes one turn', () => {
+test('a database written several times in one event loop iteration gets only one maintenance turn', () => {
   const { maintenance, turns } = start();
   const store = new PageStore(new PagePool());
   for (let write = 0; write < 3; write++) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ChangedPages } from './changed-pages.ts';
 
-test('keeps its pages when it becomes a bitmap, and holds more than a Set can', () => {
+test('the set of changed pages keeps its contents when it becomes a bitmap, and can exceed the size limit of a Set', () => {
   const changed = new ChangedPages();
   const some = Array.from({ length: 20_000 }, (_, i) => 3 * i + 1);
   changed.addAll(some.toReversed());

@@ -34,7 +34,7 @@ const RANDOM_TIMES = 40 * TIMES;
 /** Seeds for each operation of a short sweep. */
 const SWEEP_SEEDS = 4 * TIMES;
 
-test(`a crash or kill at one of ${STRIDE} operations and one of each kind`, async () => {
+test(`the log recovers from a crash or kill at 1 in ${STRIDE} file operations and at each kind of operation`, async () => {
   const isTried = await sample(STRIDE);
   let operation = 0;
   for (let over = false; !over;) {
@@ -60,7 +60,7 @@ test(`a crash or kill at one of ${STRIDE} operations and one of each kind`, asyn
   assert.ok(operation > 100, `${operation} operations`);
 });
 
-test('a crash or kill at any time, with operations that take their time', async () => {
+test('the log recovers from a crash or kill at a random time, with disk latency', async () => {
   let latest = 0;
   for (let seed = 1; seed <= RANDOM_TIMES; seed++) {
     const random = new SeededRandom(seed);
@@ -113,7 +113,7 @@ async function sweepWork(
   }
 }
 
-test('a crash while a start closes several open segments', async () => {
+test('the log recovers from a crash while startup closes several open segments', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 512 });
   files.inject({ code: 'EIO', at: 1, kinds: ['rename'] });
@@ -132,7 +132,7 @@ test('a crash while a start closes several open segments', async () => {
   });
 });
 
-test('a crash while a snapshot removes all closed segments', async () => {
+test('the log recovers from a crash while a snapshot removes all closed segments', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 512 });
   for (let i = 2; i <= 6; i++) await log.append([entryOf(i, 400)]);
@@ -151,7 +151,7 @@ test('a crash while a snapshot removes all closed segments', async () => {
   });
 });
 
-test('a crash while votes are stored: a vote that was read once does not change', async () => {
+test('a vote that has been read once does not change after a crash during vote writes', async () => {
   const files = new SimulatedFiles();
   await (await newLog(files)).close();
   const work = async (running: SimulatedFiles): Promise<void> => {

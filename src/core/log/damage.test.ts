@@ -209,12 +209,12 @@ function assertAllThere(outcome: Outcome, what: string): void {
   assert.equal(database, 'db-2', what);
 }
 
-test('the directory that these tests damage opens without damage', async () => {
+test('the undamaged test directory opens successfully', async () => {
   assertAllThere(await openWith('metadata1', bytes => bytes), 'unchanged');
   assert.equal((await fileNames(/^\d/)).length, 4);
 });
 
-test('closed segments: damage is refused, with file, offset and entries, unless no needed entry is affected', async () => {
+test('damage to needed entries in a closed segment is rejected with the file, offset and entries', async () => {
   await forEachChange(/^\d/, 50, (name, outcome, unchanged, what) => {
     if (unchanged) return assertAllThere(outcome, what);
     if (outcome.kind === 'opened' && /zeros after the last entry/.test(outcome.lines.join())) {
@@ -234,7 +234,7 @@ test('closed segments: damage is refused, with file, offset and entries, unless 
   });
 });
 
-test('the newest snapshot is damaged: the one before and the log have the same state', async () => {
+test('recovers the same state from the older snapshot and the log if the newest snapshot is damaged', async () => {
   await forEachChange(/^snapshot-1-8/, 50, (_name, outcome, unchanged, what) => {
     if (unchanged) return assertAllThere(outcome, what);
     assert.equal(outcome.kind, 'opened', what);
@@ -247,7 +247,7 @@ test('the newest snapshot is damaged: the one before and the log have the same s
   });
 });
 
-test('the newest snapshot is damaged, and the log does not reach back to the one before: refused', async () => {
+test('fails to open if the newest snapshot is damaged and the log does not reach back to the older one', async () => {
   const check = (name: string, outcome: Outcome, unchanged: boolean, what: string): void => {
     if (unchanged) return;
     assert.equal(outcome.kind, 'refused', what);
@@ -261,7 +261,7 @@ test('the newest snapshot is damaged, and the log does not reach back to the one
   await forEachChange(/^snapshot-1-8/, 50, check, withoutHistory);
 });
 
-test('all snapshots damaged: the log from its beginning has the same state', async () => {
+test('recovers the same state from a complete log if all snapshots are damaged', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   for (const index of [2, 3]) {
@@ -279,7 +279,7 @@ test('all snapshots damaged: the log from its beginning has the same state', asy
   assert.deepEqual(aside.sort(), damaged.map(name => `damaged-${name}`).sort());
 });
 
-test('the log does not replace a damaged snapshot if its entry there has another term', async () => {
+test('the log cannot replace a damaged snapshot if its entry at that index has a different term', async () => {
   const files = killed(example.files);
   for (const name of await fileNames(/^snapshot-1-8/)) {
     const { length } = name;
@@ -289,7 +289,7 @@ test('the log does not replace a damaged snapshot if its entry there has another
   await assertDamaged(openLog(files), /snapshot-2-8.*cannot be rebuilt from older snapshots and the log/);
 });
 
-test('a start that fails while it moves a damaged snapshot aside can be repeated', async () => {
+test('startup can be retried after it fails while moving a damaged snapshot aside', async () => {
   const [data] = await fileNames(/^snapshot-1-8.*\d$/);
   for (let operation = 1, isReached = true; isReached; operation++) {
     const files = killed(example.files);
@@ -307,11 +307,11 @@ test('a start that fails while it moves a damaged snapshot aside can be repeated
   }
 });
 
-test('a damaged older snapshot does not matter', async () => {
+test('a damaged older snapshot does not prevent startup', async () => {
   await forEachChange(/^snapshot-1-4/, 10, (_name, outcome, _unchanged, what) => assertAllThere(outcome, what));
 });
 
-test('an open segment: refused, or what is missing looks like a torn write', async () => {
+test('damage to an open segment is either rejected or handled as a torn write', async () => {
   const { openName, openBatches, entries } = example;
   const [, lastBatch, used] = openBatches as [number, number, number];
   await forEachChange(/^open-/, 150, (_name, outcome, unchanged, what) => {
@@ -338,7 +338,7 @@ test('an open segment: refused, or what is missing looks like a torn write', asy
   });
 });
 
-test('torn bytes are kept in a separate file until a start finds none', async () => {
+test('torn bytes are kept in a separate file until the next clean startup', async () => {
   const files = killed(example.files);
   const { openName, openBatches } = example;
   const bytes = await readFile(files, openName);
@@ -361,7 +361,7 @@ test('torn bytes are kept in a separate file until a start finds none', async ()
   assert.ok(!(await files.list(DIRECTORY)).includes(torn));
 });
 
-test('a torn first write whose first sector is missing', async () => {
+test('recovers from a torn first write whose first sector is missing', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await log.append([entryOf(2, 2000)]);
@@ -374,7 +374,7 @@ test('a torn first write whose first sector is missing', async () => {
   assert.ok((await after.list(DIRECTORY)).includes('torn-open-2002'));
 });
 
-test('only the last batch can be torn: a damaged batch before others is damage', async () => {
+test('a damaged batch followed by other batches is corruption, not a torn write', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 4096 });
   for (let i = 2; i < 5; i++) await log.append([entryOf(i, 600)]);
@@ -408,7 +408,7 @@ test('only the last batch can be torn: a damaged batch before others is damage',
   );
 });
 
-test('metadata: damage that can be seen is refused', async () => {
+test('rejects metadata files with detectable damage', async () => {
   let refused = 0;
   let count = 0;
   await forEachChange(/^metadata/, 32, (name, outcome, unchanged, what) => {
@@ -427,7 +427,7 @@ test('metadata: damage that can be seen is refused', async () => {
   assert.ok(refused > count * 0.6, `${refused} of ${count}`);
 });
 
-test('metadata older than the log, or missing, is refused', async () => {
+test('rejects metadata that is missing or older than the log', async () => {
   const files = killed(example.files);
   for (const name of ['metadata1', 'metadata2']) await files.remove(files.join(DIRECTORY, name));
   await assertDamaged(
@@ -436,7 +436,7 @@ test('metadata older than the log, or missing, is refused', async () => {
   );
 });
 
-test('missing files', async () => {
+test('a missing file is rejected unless the remaining files contain the full state', async () => {
   const closed = await fileNames(/^\d/);
   for (const name of closed.slice(1)) {
     const outcome = await openWith(name, () => undefined);
@@ -479,7 +479,7 @@ test('the entries of an open segment are not numbered from an old snapshot if th
   );
 });
 
-test('the segment before an open one is missing, however many entries it had', async () => {
+test('detects a missing segment before an open segment, regardless of its entry count', async () => {
   for (const count of [1, 3, 4096, 8192]) {
     const lost = `${String(2).padStart(16, '0')}-${String(count + 1).padStart(16, '0')}`;
     const entries = Array.from({ length: count }, (_, position) => entryOf(position, 8));
@@ -501,7 +501,7 @@ test('the segment before an open one is missing, however many entries it had', a
   }
 });
 
-test('an open segment that is put back after it was closed is refused', async () => {
+test('rejects an open segment that was restored after it had been closed', async () => {
   for (const laterSegments of [0, 1, 3]) {
     const files = new SimulatedFiles();
     let log = await newLog(files);
@@ -534,7 +534,7 @@ test('a segment that was prepared before a truncation is not used after it', asy
   assertEntries((await readAll(again)).slice(1), [entryOf(7, 104)]);
 });
 
-test('segments that overlap or leave a gap', async () => {
+test('rejects segments that overlap or leave a gap', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 100 });
   for (let i = 2; i < 6; i++) await log.append([entryOf(i, 80)]);

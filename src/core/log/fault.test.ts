@@ -128,11 +128,13 @@ async function sweep(code: Code, repeat: boolean): Promise<void> {
 }
 
 for (const code of ['ENOSPC', 'EIO'] as const) {
-  test(`${code} once, at one of ${STRIDE} operations and one of each kind`, () => sweep(code, false));
-  test(`${code} from one of ${REPEATED_STRIDE} operations on`, () => sweep(code, true));
+  test(`the log handles a single ${code} at 1 in ${STRIDE} file operations and at each kind of operation`, () =>
+    sweep(code, false));
+  test(`the log handles persistent ${code} errors that start at 1 in ${REPEATED_STRIDE} file operations`, () =>
+    sweep(code, true));
 }
 
-test('a disk of any capacity: acknowledged entries are there', async () => {
+test('acknowledged entries survive on a disk of any capacity', async () => {
   for (let capacity = 0; capacity < 20_000; capacity += 700) {
     const files = new SimulatedFiles();
     files.disk.capacity = capacity;
@@ -162,7 +164,7 @@ test('a batch whose sync failed is written again by the next process', async () 
   assert.ok(found > 5, `${found}`);
 });
 
-test('a batch that did not fit on a full disk does not come back, even if only the zeros after it did not fit', async () => {
+test('a batch that failed on a full disk does not reappear, even if only its trailing zeros did not fit', async () => {
   for (let seed = 0; seed < 40; seed++) {
     const files = new SimulatedFiles({ random: new SeededRandom(seed) });
     const log = await newLog(files);
@@ -177,7 +179,7 @@ test('a batch that did not fit on a full disk does not come back, even if only t
   }
 });
 
-test('the log does not go on after a failure that it could not repair', async () => {
+test('the log rejects further writes after a failure that it could not repair', async () => {
   const files = new SimulatedFiles({ random: new SeededRandom(3) });
   const log = await newLog(files);
   files.inject({ code: 'ENOSPC', at: 2, kinds: ['write'] });
@@ -194,7 +196,7 @@ test('the log does not go on after a failure that it could not repair', async ()
   assertEntries((await readAll(await openLog(files))).slice(1), [entryOf(2, 8)]);
 });
 
-test('a segment whose sync failed stays open, and so do those after it, until the next start', async () => {
+test('a segment whose sync failed stays open until the next startup, as do all later segments', async () => {
   const files = new SimulatedFiles();
   const logger = new RecordingLogger();
   const log = await newLog(files, { segmentSize: 512, logger });
@@ -230,7 +232,7 @@ test('a segment that could not be closed on a full disk is closed once there is 
   await log.close();
 });
 
-test('old files that cannot be removed do no harm', async () => {
+test('failing to delete old files does not affect the log', async () => {
   const files = new SimulatedFiles();
   const logger = new RecordingLogger();
   const log = await newLog(files, { segmentSize: 512, logger });
@@ -250,7 +252,7 @@ test('old files that cannot be removed do no harm', async () => {
   assert.equal(names.filter(name => /^\d/.test(name)).length, 0, names.join());
 });
 
-test('an open that fails says why and leaves the directory free', async () => {
+test('a failed open reports the cause and releases the directory lock', async () => {
   const files = new SimulatedFiles();
   await (await newLog(files)).close();
   files.inject({ code: 'EIO', at: 1, kinds: ['read'] });

@@ -171,7 +171,7 @@ const directories: readonly Expected[] = [
 ];
 
 for (const expected of directories) {
-  test(`${expected.fixture} opens, goes on and opens again`, async () => {
+  test(`${expected.fixture} opens, accepts appends and reopens`, async () => {
     const directory = copyOf(expected.fixture);
     const logger = new RecordingLogger();
     const log = await openLog(files, { directory, logger });
@@ -192,7 +192,7 @@ for (const expected of directories) {
   });
 }
 
-test('an open segment of C dqlite becomes the closed one of raft and disk spec section 8.13', async () => {
+test('closing an open C dqlite segment produces the file in Raft and disk spec section 8.13', async () => {
   const directory = copyOf('leader-killed-two-snapshots.tar.gz');
   await (await openLog(files, { directory })).close();
   assert.equal(statSync(path.join(directory, '0000000000000097-0000000000000104')).size, 25_256);

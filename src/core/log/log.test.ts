@@ -36,7 +36,7 @@ function closedName(first: number, last: number): string {
   return `${String(first).padStart(16, '0')}-${String(last).padStart(16, '0')}`;
 }
 
-test('bootstrap writes the bytes of raft and disk spec sections 5.5 and 8.11', async () => {
+test('bootstrap writes the bytes in Raft and disk spec sections 5.5 and 8.11', async () => {
   const files = new SimulatedFiles();
   const log = await openLog(files);
   assert.ok(log.isNew);
@@ -72,7 +72,7 @@ test('bootstrap needs a directory without entries or votes', async () => {
   assert.ok(!voted.isNew);
 });
 
-test('an interrupted bootstrap can be done again', async () => {
+test('an interrupted bootstrap can be retried', async () => {
   const files = new SimulatedFiles();
   const first = await openLog(files);
   await first.storeTermAndVote(1, undefined);
@@ -83,7 +83,7 @@ test('an interrupted bootstrap can be done again', async () => {
   assertEntries(await readAll(log), [firstEntry]);
 });
 
-test('entries are there after a clean close, and no open segment', async () => {
+test('a clean close keeps all entries and leaves no open segment', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   const entries = entriesOf(2, [8, 0, 4096, 24]);
@@ -111,7 +111,7 @@ test('a log without appends leaves no files behind', async () => {
   assert.deepEqual(await listDirectory(files), [closedName(1, 1), 'metadata1', 'metadata2']);
 });
 
-test('an append starts after the turn of its caller, and asks whether it may block when it is ready to write', async () => {
+test('an append starts after its caller yields, and checks whether it may block just before writing', async () => {
   const log = await newLog(new SimulatedFiles());
   const { term, type, data } = entryOf(2, 8);
   const events: string[] = [];
@@ -131,7 +131,7 @@ test('an append starts after the turn of its caller, and asks whether it may blo
   await log.close();
 });
 
-test('zeros follow the last batch of an open segment, at least 16 bytes', async () => {
+test('at least 16 zero bytes follow the last batch of an open segment', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   const step = 256 * 1024;
@@ -153,7 +153,7 @@ test('zeros follow the last batch of an open segment, at least 16 bytes', async 
   }
 });
 
-test('while a segment fills up, the next one is allocated as a whole', async () => {
+test('the next segment is fully preallocated while the current one fills up', async () => {
   const files = new SimulatedFiles();
   const scheduler = new Scheduler();
   const log = await newLog(files, { clock: new SimulatedClock(scheduler) });
@@ -213,7 +213,7 @@ test('a batch that is too large for a segment gets one of its own', async () => 
   assertEntries(await readAll(await openLog(files)), entries);
 });
 
-test('entries are read across segments, at least one and at most as many as fit', async () => {
+test('a read spans segments and returns as many entries as fit, but at least one', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 4096 });
   const entries = entriesOf(2, [1000, 1000, 1000, 1000, 1000, 3000, 2000, 1000]);
@@ -233,7 +233,7 @@ async function reopened(log: { close(): Promise<void> }, files: SimulatedFiles):
   return openLog(files, { segmentSize: 4096 });
 }
 
-test('several reads and appends at once', async () => {
+test('reads and appends can run concurrently', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 2048 });
   const entries: Entry[] = [];
@@ -252,7 +252,7 @@ test('several reads and appends at once', async () => {
   await Promise.all(reads);
 });
 
-test('entries read back are checked', async () => {
+test('entries are verified when they are read back', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await log.append(entriesOf(2, [100 * 8]));
@@ -273,14 +273,14 @@ test('entries read back are checked', async () => {
   );
 });
 
-test('a segment that somebody removes while the log is open is damage', async () => {
+test('a segment deleted while the log is open is reported as damage', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await files.remove(files.join(DIRECTORY, closedName(1, 1)));
   await assertDamaged(log.readEntries(1, 1, 1), /0000000000000001-0000000000000001 at offset 0: the file is missing/);
 });
 
-test('terms and votes that come while another is being written follow it', async () => {
+test('term and vote updates that arrive during a metadata write are written after it', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await Promise.all([3, 4, 5].map(term => log.storeTermAndVote(term, BigInt(term))));
@@ -289,7 +289,7 @@ test('terms and votes that come while another is being written follow it', async
   assert.equal((await openLog(files)).term, 6);
 });
 
-test('term and vote alternate between two files', async () => {
+test('term and vote writes alternate between two metadata files', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await log.storeTermAndVote(2, undefined);
@@ -334,7 +334,7 @@ test('if one metadata file is missing, the next start creates it if there is spa
   assert.equal((await openLog(files)).term, 2);
 });
 
-test('the state that the core starts with: terms, and the last two configurations', async () => {
+test('opening the log returns the entry terms and the last two configurations', async () => {
   const files = new SimulatedFiles();
   let log = await newLog(files);
   const two: Configuration = { servers: [...configuration.servers, { id: 2n, address: 'b:1', role: 'spare' }] };
@@ -375,7 +375,7 @@ test('the state that the core starts with: terms, and the last two configuration
   );
 });
 
-test('a configuration that cannot be decoded is damage', async () => {
+test('an undecodable configuration is reported as damage', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await log.append([entryOf(7, 40, 1, 'change')]);
@@ -384,7 +384,7 @@ test('a configuration that cannot be decoded is damage', async () => {
   await assertDamaged(again.loadState(), /0000000000000002-0000000000000002 at offset 40: .*entry 2, a cluster/);
 });
 
-test('one process at a time', async () => {
+test('only one process can open the log at a time', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   const isLocked = (error: unknown): boolean => error instanceof DqliteError && error.code === 'LOCKED';
@@ -393,7 +393,7 @@ test('one process at a time', async () => {
   await (await openLog(files)).close();
 });
 
-test('one append at a time', async () => {
+test('only one append can run at a time', async () => {
   const log = await newLog();
   const first = log.append([entryOf(2, 8)]);
   assert.throws(() => log.append([entryOf(3, 8)]), /one append at a time/);
@@ -401,7 +401,7 @@ test('one append at a time', async () => {
   await log.append([entryOf(3, 8)]);
 });
 
-test('a close during an append waits for it', async () => {
+test('close waits for an append in progress', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   const appending = log.append([entryOf(2, 8)]);
@@ -410,7 +410,7 @@ test('a close during an append waits for it', async () => {
   assert.deepEqual(await listDirectory(files), [closedName(1, 1), closedName(2, 2), 'metadata1', 'metadata2']);
 });
 
-test('any sequence of batches, restarts and sizes gives the same log', async () => {
+test('the log preserves its entries across any sequence of batches, restarts and segment sizes', async () => {
   const step = fc.oneof(
     { weight: 5, arbitrary: fc.array(fc.nat(700), { minLength: 1, maxLength: 5 }) },
     { weight: 1, arbitrary: fc.constant('restart' as const) },

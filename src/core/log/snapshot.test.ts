@@ -57,7 +57,7 @@ test('a snapshot is read back after a restart', async () => {
   assert.deepEqual([state.log.firstIndex, state.log.lastIndex], [1, 6]);
 });
 
-test('the files of a snapshot are those of raft and disk spec section 5.8', async () => {
+test('snapshot files match Raft and disk spec section 5.8', async () => {
   const files = new SimulatedFiles();
   const clock = new SimulatedClock(new Scheduler());
   const log = await newLog(files, { clock });
@@ -96,7 +96,7 @@ async function reopened(log: Log, files: SimulatedFiles): Promise<Log> {
   return openLog(files);
 }
 
-test('before a snapshot, entries stay up to a number and a size, in whole segments', async () => {
+test('compaction keeps trailing entries up to a count and size limit, in whole segments', async () => {
   // Segments: 1-1, then four entries of 1000 bytes each: 2-5, 6-9, 10-13, 14-17, and 18-19 in the active one.
   const firstKept = async (
     entries: number,
@@ -158,7 +158,7 @@ test('before a snapshot is written, the segment with its entries is closed, even
   assertEntries(await again.readEntries(12, 13, Infinity), [entryOf(12, 8), entryOf(13, 8)]);
 });
 
-test('a snapshot that cannot be written leaves the one before and its segments', async () => {
+test('a failed snapshot write keeps the previous snapshot and its segments', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await appendMany(log, 3);
@@ -179,7 +179,7 @@ test('a snapshot that cannot be written leaves the one before and its segments',
   assert.equal((await readSnapshotOf(again)).name, 'db-1');
 });
 
-test('single files of unfinished or removed snapshots are removed', async () => {
+test('leftover files of unfinished or deleted snapshots are removed', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await appendMany(log, 3);
@@ -198,7 +198,7 @@ test('single files of unfinished or removed snapshots are removed', async () => 
   await again.close();
 });
 
-test('a missing .meta file is damage, because older state must not be used silently', async () => {
+test('a missing .meta file is reported as damage instead of silently using older state', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await appendMany(log, 3);
@@ -215,7 +215,7 @@ test('a missing .meta file is damage, because older state must not be used silen
   await assertDamaged(openLog(files), /snapshot-1-4-\d+: its .meta file is missing; it holds the state up to entry 4/);
 });
 
-test('segments that a snapshot has replaced are removed before there is a new open segment', async () => {
+test('segments replaced by a snapshot are deleted before a new open segment is created', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await appendMany(log, 9);
@@ -240,7 +240,7 @@ test('segments that a snapshot has replaced are removed before there is a new op
   assert.deepEqual([third.firstIndex, third.lastIndex], [31, 31]);
 });
 
-test('an open segment with entries between old segments and a newer snapshot is damage', async () => {
+test('a non-empty open segment between old segments and a newer snapshot is reported as damage', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await appendMany(log, 4);
@@ -262,7 +262,7 @@ test('an open segment with entries between old segments and a newer snapshot is 
   );
 });
 
-test('any sequence of appends, snapshots, restarts and kills', async () => {
+test('the log keeps its entries and snapshot across any sequence of appends, snapshots, restarts and kills', async () => {
   const step = fc.oneof(
     { weight: 6, arbitrary: fc.integer({ min: 1, max: 6 }) },
     { weight: 2, arbitrary: fc.record({ back: fc.nat(10), entries: fc.nat(20), bytes: fc.nat(4000) }) },

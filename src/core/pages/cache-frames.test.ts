@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { allocateFrames, CacheFrames } from './cache-frames.ts';
 
-test('frames that one thread releases are taken once by another, before any new frame', () => {
+test('cache frames released by one thread are reused once by another before new frames are allocated', () => {
   const words = allocateFrames(100);
   const [first, second] = [new CacheFrames(words, 100), new CacheFrames(words, 100)];
   for (let frame = 0; frame < 98; frame++) assert.equal(first.take(), frame);

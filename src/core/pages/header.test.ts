@@ -22,7 +22,7 @@ function template(): Uint8Array {
   return page;
 }
 
-test('numbers are big-endian and unsigned', () => {
+test('header integers are big-endian and unsigned', () => {
   fc.assert(
     fc.property(fc.nat(100), fc.integer({ min: 0, max: 0xffffffff }), (offset, number) => {
       const bytes = new Uint8Array(104).fill(0xaa);
@@ -34,7 +34,7 @@ test('numbers are big-endian and unsigned', () => {
   );
 });
 
-test('the template is a valid page 1 without a valid size, wherever it is written', () => {
+test('the template is a valid page 1 with its size marked invalid, at any buffer offset', () => {
   const page = template();
   assert.equal(headerDefect(page), undefined);
   assert.equal(statedSize(page), 1);
@@ -47,7 +47,7 @@ test('the template is a valid page 1 without a valid size, wherever it is writte
   assert.equal(headerDefect(bytes, PAGE_SIZE), undefined);
 });
 
-test('a size is valid if it is not 0 and the two counters agree', () => {
+test('the database size in the header is valid if it is nonzero and the two counters match', () => {
   const page = template();
   writeUint32(page, 28, 77);
   assert.equal(statedSize(page), 77);
@@ -60,7 +60,7 @@ test('a size is valid if it is not 0 and the two counters agree', () => {
   assert.equal(statedSize(page), undefined);
 });
 
-test('headerDefect says why bytes cannot be page 1', () => {
+test('header validation reports why bytes are not a valid page 1', () => {
   for (const [offset, bytes, defect] of [
     [0, [0x73], /magic/],
     [15, [1], /magic/],
@@ -74,7 +74,7 @@ test('headerDefect says why bytes cannot be page 1', () => {
   }
 });
 
-test('any part of a page is presented like the whole: only format, counters and size change', () => {
+test('a partial read of page 1 matches a full read, with only the format, counters and size rewritten', () => {
   const page = Uint8Array.from({ length: PAGE_SIZE }, (_, i) => i * 7);
   const whole = page.slice();
   present(whole, 0, 0, PAGE_SIZE, 0x01020304, 0x05060708);
@@ -99,7 +99,7 @@ test('any part of a page is presented like the whole: only format, counters and 
   }
 });
 
-test('the writer reads back its own counters', () => {
+test('a writer reads back the header counters that it wrote', () => {
   const page = Uint8Array.from({ length: PAGE_SIZE }, (_, i) => i * 7);
   const read = page.slice();
   present(read, 0, 0, PAGE_SIZE, undefined, 99);
@@ -111,7 +111,7 @@ test('the writer reads back its own counters', () => {
   assert.deepEqual([read[18], read[19]], [2, 2]);
 });
 
-test('headers are the same if they differ in counters and format only', () => {
+test('headers compare as equal if they differ only in counters and format', () => {
   const ignored = new Set([18, 19, 24, 25, 26, 27, 92, 93, 94, 95, 96, 97, 98, 99]);
   const bytes = new Uint8Array(3 * PAGE_SIZE);
   writeTemplate(bytes, PAGE_SIZE);

@@ -158,7 +158,7 @@ const history = fc.array(
   { maxLength: 150, size: 'max' },
 );
 
-test('any history of transactions, pins, batches, undos and recycling reads as in a simple model', () => {
+test('the page store matches a simple model for any sequence of transactions, pins, batches, undos and recycling', () => {
   fc.assert(
     fc.property(history, steps => {
       const model = new Model();
@@ -172,7 +172,7 @@ test('any history of transactions, pins, batches, undos and recycling reads as i
   );
 });
 
-test('version numbers are not used again after an undo', () => {
+test('version numbers are not reused after an undo', () => {
   const model = new Model();
   model.transaction([[1, 0]]);
   const undone = model.store.newest;
@@ -189,7 +189,7 @@ test('an undo fails while an uncommitted version is pinned', () => {
   assert.throws(() => model.store.undo(), /is pinned and cannot be undone/);
 });
 
-test('a long pin keeps one image per page, however often the page changes', () => {
+test('a long-lived pin keeps one image per page, however often the page changes', () => {
   const model = new Model();
   model.transaction([[1, 1]]);
   const pin = model.store.pin(model.store.newest);
@@ -204,7 +204,7 @@ test('a long pin keeps one image per page, however often the page changes', () =
   model.store.unpin(pin);
 });
 
-test('releasing a pin that protects many images examines them in slices', () => {
+test('releasing a pin that protects many page images processes them incrementally', () => {
   const slabs = new PageSlabs();
   const store = new PageStore(new PagePool(slabs));
   const fill = (): void => {
@@ -228,7 +228,7 @@ test('releasing a pin that protects many images examines them in slices', () => 
   assert.equal(slabs.used, 5000);
 });
 
-test('a store that is destroyed frees each image once, also if some are still to be examined', () => {
+test('destroying a store frees each page image once, even while cleanup is pending', () => {
   const slabs = new PageSlabs();
   const store = new PageStore(new PagePool(slabs));
   const write = (size: number): void => {
@@ -281,7 +281,7 @@ class ThinSlabs extends PageSlabs {
   readonly #page = new Uint8Array(PAGE_SIZE);
 }
 
-test('a database larger than a gibibyte: each page can be read, the lock-byte page stays here', () => {
+test('every page of a database over 1 GiB is readable, and the lock-byte page is not replicated', () => {
   const store = new PageStore(new PagePool(new ThinSlabs()));
   const grow = (size: number, ...pages: number[]): void => {
     const set = store.begin();

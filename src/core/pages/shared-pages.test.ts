@@ -179,13 +179,13 @@ function reordered(recording: Recording, order: (version: readonly Step[]) => St
   return recording;
 }
 
-test('a read that is intact has seen one version, the newest one', () => {
+test('a read that passes validation has seen only the newest version', () => {
   const { right, repeated, wrong } = play(new Recording(), 3);
   assert.equal(wrong, 0);
   assert.ok(right > 1000 && repeated > 1000, `${right} reads were right, ${repeated} must be repeated`);
 });
 
-test('each rule of the shared table is needed', () => {
+test('disabling any rule of the shared page table causes a detectable error', () => {
   assert.ok(play(new Recording(), 2, false).wrong > 0, 'the reader does not look again at the end');
   assert.ok(play(new Recording(true), 2).wrong > 0, 'images are free before the table is changed');
   const first = (kind: Step['kind']) => (steps: readonly Step[]) => [
@@ -196,7 +196,7 @@ test('each rule of the shared table is needed', () => {
   assert.ok(play(reordered(new Recording(), first('version')), 2).wrong > 0, 'the version is stored first');
 });
 
-test('a reader finds each page, however the database grows, shrinks and counts', () => {
+test('a reader finds every page as the database grows, shrinks and advances its version', () => {
   const random = new SeededRandom(25);
   const store = new PageStore(new PagePool());
   const notices: TableNotice[] = [];

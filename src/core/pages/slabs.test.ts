@@ -6,7 +6,7 @@ import { PAGE_SIZE, PageSlabs, SLAB_IMAGES } from './slabs.ts';
 const wordsOf = (slabs: PageSlabs, image: number): Int32Array =>
   new Int32Array(slabs.bytesOf(image).buffer, slabs.offsetOf(image), PAGE_SIZE / 4);
 
-test('images that are in use never overlap, whatever is allocated and freed', () => {
+test('page images in use never overlap after any sequence of allocations and frees', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.boolean(), fc.nat(700)), { maxLength: 40 }), steps => {
       const slabs = new PageSlabs();
@@ -33,7 +33,7 @@ test('images that are in use never overlap, whatever is allocated and freed', ()
   );
 });
 
-test('freed images are used again before more memory is taken', () => {
+test('freed page images are reused before more memory is allocated', () => {
   const slabs = new PageSlabs();
   const images = Array.from({ length: 3 * SLAB_IMAGES }, () => slabs.allocate());
   assert.equal(slabs.heldBytes, images.length * PAGE_SIZE);
@@ -45,14 +45,14 @@ test('freed images are used again before more memory is taken', () => {
   assert.equal(slabs.heldBytes, images.length * PAGE_SIZE);
 });
 
-test('an image cannot be freed twice', () => {
+test('a page image cannot be freed twice', () => {
   const slabs = new PageSlabs();
   const image = slabs.allocate();
   slabs.free(image);
   assert.throws(() => slabs.free(image), /freed twice/);
 });
 
-test('bytes and view are the same memory', () => {
+test('the bytes and the view of a page image share the same memory', () => {
   const slabs = new PageSlabs();
   slabs.allocate();
   const image = slabs.allocate();

@@ -7,7 +7,7 @@ import { WriteSet } from './write-set.ts';
 
 const BASE = 10;
 
-test('writes, truncations and drops are those of a plain map', () => {
+test('a write set behaves like a plain map under writes, truncations and drops', () => {
   const step = fc.tuple(fc.constantFrom('write', 'write', 'truncate', 'drop'), fc.integer({ min: 1, max: 25 }));
   fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), steps => {
@@ -46,6 +46,6 @@ test('writes, truncations and drops are those of a plain map', () => {
   );
 });
 
-test('a database keeps one page', () => {
+test('rejects truncating a database to zero pages', () => {
   assert.throws(() => new WriteSet(new PagePool(), BASE).truncate(0), /at least one page/);
 });

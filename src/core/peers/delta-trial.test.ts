@@ -15,11 +15,11 @@ function deltasAmong(trial: DeltaTrial, messages: number, share: number): number
   return count;
 }
 
-test('keeps sending deltas that pay', () => {
+test('keeps sending deltas while they save enough bytes', () => {
   assert.equal(deltasAmong(new DeltaTrial(), 500, 0.7), 500);
 });
 
-test('pauses deltas that do not pay, and resumes when the workload changes', () => {
+test('pauses deltas that save too little, and resumes when the workload changes', () => {
   const trial = new DeltaTrial();
   assert.equal(deltasAmong(trial, 264, 0.9), 8);
   assert.equal(deltasAmong(trial, 100, 0.1), 100);

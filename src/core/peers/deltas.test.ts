@@ -118,7 +118,7 @@ test('sends no deltas to C nodes and earlier versions', async () => {
   }
 });
 
-test('negotiates again on a new connection, and starts with empty bases', async () => {
+test('renegotiates deltas on a new connection and starts with empty base pages', async () => {
   const pair = await Pair.withDeltas();
   await pair.disconnect();
   assert.equal(await pair.write(), 'full');
@@ -126,7 +126,7 @@ test('negotiates again on a new connection, and starts with empty bases', async 
   assert.deepEqual([await pair.write(), await pair.write(), pair.warnings], ['delta', 'delta', []]);
 });
 
-test('a message that the link drops leaves the bases unchanged', async () => {
+test('a dropped message leaves the delta base pages unchanged', async () => {
   const pair = await Pair.withDeltas();
   pair.pendingBytes = Infinity;
   assert.equal(await pair.write(), 'lost');
@@ -134,7 +134,7 @@ test('a message that the link drops leaves the bases unchanged', async () => {
   assert.deepEqual([await pair.write(), pair.warnings], ['delta', []]);
 });
 
-test('discards an entry with a wrong base, and requests full pages for 10 minutes', async () => {
+test('discards an entry with a wrong delta base, and requests full pages for 10 minutes', async () => {
   const pair = await Pair.withDeltas();
   pair.losesBytes = true;
   await pair.write();

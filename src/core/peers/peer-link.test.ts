@@ -45,7 +45,7 @@ class World {
   }
 }
 
-test('if the peer stays silent, the connection is replaced, after a longer time each time', async () => {
+test('reconnects to a silent peer with increasing timeouts', async () => {
   const world = new World();
   await world.sendFor(SILENCE_MS);
   assert.equal(world.connections, 1);
@@ -58,7 +58,7 @@ test('if the peer stays silent, the connection is replaced, after a longer time 
   assert.equal(world.connections, 8, 'after a message of the peer, the allowed silence is the shortest again');
 });
 
-test('a connection is not replaced if the peer answers, or if there was nothing to answer', async () => {
+test('does not reconnect if the peer responds or no response is expected', async () => {
   const world = new World();
   await world.sendFor(10 * SILENCE_MS, () => world.link.heard());
   await world.scheduler.runFor(10 * SILENCE_MS);
@@ -66,7 +66,7 @@ test('a connection is not replaced if the peer answers, or if there was nothing 
   assert.deepEqual([world.connections, world.lost], [1, 0]);
 });
 
-test('a peer has time to receive a large message', async () => {
+test('does not time out a peer while it receives a large message', async () => {
   const world = new World();
   await world.sendFor(100);
   const entries = [{ term: 1, type: 'command', data: new Uint8Array(5_000_000) }] as const;
@@ -77,7 +77,7 @@ test('a peer has time to receive a large message', async () => {
   assert.equal(world.connections, 2);
 });
 
-test('when the peer opens a new connection, this node replaces its own, unless that is new too', async () => {
+test('reconnects when the peer opens a new connection, unless the outgoing connection is also new', async () => {
   const world = new World();
   await world.sendFor(100);
   world.link.peerConnected();

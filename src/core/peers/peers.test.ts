@@ -62,7 +62,7 @@ function entry(size: number): Uint8Array {
   return bytes;
 }
 
-test('connections of strangers do not displace those of members', () => {
+test('connections from non-members do not displace connections from members', () => {
   const all = peers(MIB);
   const member = new FakeConnection();
   all.accept(member, MEMBER, undefined);
@@ -78,7 +78,7 @@ test('connections of strangers do not displace those of members', () => {
   all.close();
 });
 
-test('incomplete messages may hold limited memory; beyond it the connection that holds most is closed', () => {
+test('closes the largest consumer when incomplete messages exceed the memory limit', () => {
   const all = peers(10 * MIB);
   const connections = Array.from({ length: 4 }, () => new FakeConnection());
   const inbound = connections.map(connection => all.accept(connection, MEMBER, undefined));
@@ -102,7 +102,7 @@ test('incomplete messages may hold limited memory; beyond it the connection that
   all.close();
 });
 
-test('after the node has closed its connections it opens no new one', () => {
+test('a node opens no new peer connections after closing', () => {
   const dialled: string[] = [];
   const net: Net = {
     listen: () => Promise.reject(new Error('not here')),
@@ -121,7 +121,7 @@ test('after the node has closed its connections it opens no new one', () => {
   assert.deepEqual(dialled, [MEMBER.address]);
 });
 
-test('a snapshot whose last bytes wait for the disk is complete, although its connection has ended', async () => {
+test('a fully received snapshot completes if its connection closes while the last bytes are being written', async () => {
   const configuration = { servers: [{ ...MEMBER, role: 'voter' as const }] };
   const message = { term: 1, lastIndex: 1, lastTerm: 1, configurationIndex: 1, configuration };
   const header = encodeInstallSnapshot({ kind: 'installSnapshot', ...message }, 4096);

@@ -30,7 +30,7 @@ function write(single: Single): number {
   return index;
 }
 
-test('the leader announces a commit to followers that want that, once', () => {
+test('the leader announces a commit once to each follower that requests announcements', () => {
   const single = leader();
   const index = write(single);
   assert.equal(single.raft.hasUnannounced, true);
@@ -41,7 +41,7 @@ test('the leader announces a commit to followers that want that, once', () => {
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
-test('entries that leave in time carry the commit index', () => {
+test('entries sent before the announcement is due carry the commit index instead', () => {
   const single = leader();
   const index = write(single);
   single.step({ kind: 'propose', entries: [COMMAND] });
@@ -49,7 +49,7 @@ test('entries that leave in time carry the commit index', () => {
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
-test('a commit is announced only if it is as old as the one that is due', () => {
+test('a due announcement is skipped if a later entry has already carried its commit index', () => {
   const single = leader();
   const first = write(single);
   const second = write(single);
@@ -58,7 +58,7 @@ test('a commit is announced only if it is as old as the one that is due', () => 
   assert.equal(single.step({ kind: 'announce', index: second }).length, 1);
 });
 
-test('nothing is announced while nobody asks', () => {
+test('the leader announces no commits if no follower requests announcements', () => {
   const single = new Single();
   single.lead();
   const last = single.raft.log.lastIndex;
@@ -73,7 +73,7 @@ test('nothing is announced while nobody asks', () => {
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
-test('a follower says in its answers whether its copy is read', () => {
+test("a follower's responses indicate whether its replica has readers", () => {
   const single = new Single();
   const asks = (): boolean => {
     const [answer] = sent(single.receive(2, append(1, 1, 1)));

@@ -38,7 +38,7 @@ const configurations: fc.Arbitrary<Configuration> = fc
   .filter(servers => new Set(servers.map(server => server.address)).size === servers.length)
   .map(servers => ({ servers }));
 
-test('bytes of a configuration that C wrote, but for its garbage padding (raft and disk spec section 8.4)', () => {
+test("a configuration encodes to C dqlite's bytes, except for garbage padding (Raft and disk spec section 8.4)", () => {
   const prefix = '010100000000000000be55318c8571c12d3132372e302e302e313a32393030310001';
   assert.equal(hex(encodeConfiguration({ servers: [one] })), `${prefix}000000000000`);
   const garbage = Buffer.from(`${prefix}310000000000`, 'hex');
@@ -53,7 +53,7 @@ test('role codes are 0 standby, 1 voter, 2 spare', () => {
   assert.deepEqual(roles, [0, 1, 2]);
 });
 
-test('what is encoded decodes to itself, a multiple of 8 bytes', () => {
+test('a configuration round-trips and encodes to a multiple of 8 bytes', () => {
   fc.assert(
     fc.property(configurations, configuration => {
       const bytes = encodeConfiguration(configuration);
@@ -63,7 +63,7 @@ test('what is encoded decodes to itself, a multiple of 8 bytes', () => {
   );
 });
 
-test('refuses what cannot be a configuration', () => {
+test('rejects a malformed configuration', () => {
   const valid = encodeConfiguration({ servers: [one, two, three] });
   const patched = (offset: number, ...bytes: number[]): Uint8Array => {
     const copy = valid.slice();
@@ -90,7 +90,7 @@ test('refuses what cannot be a configuration', () => {
   }
 });
 
-test('any bytes give a configuration or a DecodeError', () => {
+test('decoding arbitrary bytes returns a configuration or throws a DecodeError', () => {
   const decode = (bytes: Uint8Array): void => {
     try {
       decodeConfiguration(bytes);
@@ -109,7 +109,7 @@ test('any bytes give a configuration or a DecodeError', () => {
   );
 });
 
-test('changes keep the order and leave the original alone', () => {
+test('configuration changes preserve server order and do not modify the original', () => {
   const before: Configuration = { servers: [one, two] };
   assert.deepEqual(withServer(before, three), { servers: [one, two, three] });
   assert.deepEqual(withRole(before, one.id, 'spare'), { servers: [{ ...one, role: 'spare' }, two] });
@@ -120,7 +120,7 @@ test('changes keep the order and leave the original alone', () => {
   assert.equal(findServer(before, three.id), undefined);
 });
 
-test('impossible changes are programmer errors', () => {
+test('invalid configuration changes fail an assertion', () => {
   const before: Configuration = { servers: [one, two] };
   assert.throws(() => withServer(before, { ...three, id: one.id }), AssertionError);
   assert.throws(() => withServer(before, { ...three, address: one.address }), AssertionError);

@@ -52,7 +52,7 @@ class Leader {
   }
 }
 
-test('the leader asks all voters first, and then as many as it needs: the quickest', () => {
+test('the leader first probes all voters, then only the fastest ones needed for a quorum', () => {
   const leader = new Leader(5);
   const all = leader.read();
   assert.deepEqual(asked(all), [2, 3, 4, 5]);
@@ -67,7 +67,7 @@ test('the leader asks all voters first, and then as many as it needs: the quicke
   assert.deepEqual(leader.answer(few[1]!, 1), [2]);
 });
 
-test('after a heartbeat it asks all of them once, and finds one that has become quicker', () => {
+test('after a heartbeat, the leader probes all voters once to find a faster one', () => {
   const leader = new Leader(3);
   const [two, three] = leader.read() as [Probe, Probe];
   leader.answer(two, 1);
@@ -83,7 +83,7 @@ test('after a heartbeat it asks all of them once, and finds one that has become 
   assert.deepEqual(asked(leader.read()), [3]);
 });
 
-test('a voter that does not answer in time is replaced by one that does', () => {
+test('the leader probes another voter if one does not respond in time', () => {
   const leader = new Leader(3);
   const [two, three] = leader.read() as [Probe, Probe];
   leader.answer(two, 1);
@@ -97,7 +97,7 @@ test('a voter that does not answer in time is replaced by one that does', () => 
   assert.deepEqual(asked(leader.read()), [3]);
 });
 
-test('keeps asking a voter until another one is twice as fast', () => {
+test('the leader keeps probing the same voter until another one is twice as fast', () => {
   const leader = new Leader(3);
   const [two, three] = leader.read() as [Probe, Probe];
   leader.answer(two, 2);

@@ -9,7 +9,7 @@ import { append, command, ELECTION_TIMEOUT_MS, kinds, offerSnapshot, peer, sent,
 
 const OURS = encodeFeatures(ELECTION_TIMEOUT_MS);
 
-test('a follower compares its log anew with each leader', () => {
+test('a follower checks its log again against each new leader', () => {
   const single = new Single({ term: 2, terms: [2, 2, 2] });
   single.receive(2, append(2, 4, 2));
   single.receive(3, append(3, 2, 2, [], 4));
@@ -17,7 +17,7 @@ test('a follower compares its log anew with each leader', () => {
   assert.equal(single.raft.commitIndex, 2);
 });
 
-test('a C member may acknowledge entries that it has not compared: they do not count', () => {
+test("the leader ignores a C node's acknowledgement of entries that the node has not matched", () => {
   const single = new Single({ term: 3, terms: [2, 2] });
   single.lead();
   single.step({ kind: 'stored', index: 4 });
@@ -38,7 +38,7 @@ test('a membership change waits until an entry of the term is committed', () => 
   assert.deepEqual(kinds(outputs).slice(0, 3), ['commit', 'append', 'configurationChanged']);
 });
 
-test('one membership change at a time, until it is committed', () => {
+test('a membership change blocks other changes until it is committed', () => {
   const single = new Single();
   single.lead();
   single.step({ kind: 'stored', index: 2 });
@@ -51,7 +51,7 @@ test('one membership change at a time, until it is committed', () => {
   assert.ok(kinds(single.step(second)).includes('append'));
 });
 
-test('a leader that removes itself does not count itself: not for reads, leases or entries', () => {
+test('a leader that removes itself does not count itself in quorums for reads, leases or commits', () => {
   const single = new Single();
   single.lead();
   single.step({ kind: 'stored', index: 2 });
@@ -87,7 +87,7 @@ test('a leader answers no read before the barrier is committed', () => {
   );
 });
 
-test('a leader that hears from no majority steps down', () => {
+test('a leader that does not hear from a majority steps down', () => {
   const single = new Single({ voters: 5 });
   single.lead();
   let ticks = 0;
@@ -111,7 +111,7 @@ test('a snapshot whose data stops arriving does not block the next one', () => {
   assert.deepEqual(offerSnapshot(single), ['receiveSnapshot']);
 });
 
-test('a server that catches up during a transfer becomes a voter when the transfer has failed', () => {
+test('a server that catches up during a leadership transfer is promoted after the transfer fails', () => {
   const single = new Single({ settings: { seed: 3 } });
   single.lead();
   single.step({ kind: 'stored', index: 2 });
@@ -151,20 +151,20 @@ function handedOver(): { single: Single; outputs: Output[] } {
 const finishedIn = (outputs: readonly Output[]): unknown[] =>
   outputs.flatMap(output => (output.kind === 'finished' ? [[output.request, output.error]] : []));
 
-test('a transfer is answered when the next leader is known', () => {
+test('a leadership transfer completes when the next leader is known', () => {
   const { single, outputs } = handedOver();
   assert.deepEqual(finishedIn(outputs), []);
   assert.deepEqual(finishedIn(single.receive(2, append(single.raft.term, 2, single.raft.term - 1))), [[7, undefined]]);
 });
 
-test('a transfer is answered after an election timeout if there is no new leader', () => {
+test('a leadership transfer returns after an election timeout if there is no new leader', () => {
   const { single } = handedOver();
   single.nowMs += ELECTION_TIMEOUT_MS - 200;
   assert.deepEqual(finishedIn(single.tick()), []);
   assert.deepEqual(finishedIn(single.tick()), [[7, undefined]]);
 });
 
-test('a server that is down keeps no other change waiting for long', () => {
+test('an offline server does not block other membership changes for long', () => {
   const single = new Single();
   single.lead();
   const commit = (): void => {
@@ -186,7 +186,7 @@ test('a server that is down keeps no other change waiting for long', () => {
   assert.ok(single.nowMs - startMs > 10_000);
 });
 
-test('a member that cannot apply parts of transactions gets the entries before them, and then a snapshot', () => {
+test('a member that cannot apply multi-part transactions receives the preceding entries, then a snapshot', () => {
   const isPart = (data: Uint8Array): boolean => data[0] === 9;
   const old = OURS & ~1n;
   const single = new Single({ settings: { isPart } });

@@ -65,7 +65,7 @@ function grants(single: Single, from: number, message: RequestVote): boolean {
   return answer.kind === 'requestVoteResult' && answer.granted;
 }
 
-test('a lease lasts 0.8 election timeouts from when the probe was sent that a majority answered', () => {
+test('a lease lasts 0.8 election timeouts from the send time of the probe that a majority answered', () => {
   const single = leaderWith([DQLITE_NODE, DQLITE_NODE]);
   assert.equal(hasLease(single), true);
   single.nowMs += 0.8 * ELECTION_TIMEOUT_MS - 1;
@@ -74,12 +74,12 @@ test('a lease lasts 0.8 election timeouts from when the probe was sent that a ma
   assert.equal(hasLease(single), false);
 });
 
-test('an option switches leases off', () => {
+test('leader leases can be disabled with an option', () => {
   const options = { settings: { leases: false } };
   assert.equal(hasLease(leaderWith([DQLITE_NODE, DQLITE_NODE], options)), false);
 });
 
-test('TimeoutNow ends the leases of the term, even if the transfer fails', () => {
+test('TimeoutNow ends leases for the rest of the term, even if the transfer fails', () => {
   const single = leaderWith([DQLITE_NODE, DQLITE_NODE]);
   const outputs = single.step({ kind: 'transfer', request: 7, target: 2n });
   assert.ok(kinds(outputs).includes('timeoutNow'));
@@ -126,7 +126,7 @@ test('a voter with a different election timeout does not count towards the lease
   assert.equal(hasLease(leaderWith([other, DQLITE_NODE])), true);
 });
 
-test('the answer to a probe of an earlier term is ignored', () => {
+test('a response to a probe from an earlier term is ignored', () => {
   const single = leaderWith([DQLITE_NODE, DQLITE_NODE]);
   single.nowMs += ELECTION_TIMEOUT_MS;
   const number = probeIn(single.step({ kind: 'read', request: 2 }));
@@ -157,7 +157,7 @@ test('a node that heard from a leader refuses to vote for an election timeout, e
   assert.equal(grants(single, 3, vote(5, 3)), true);
 });
 
-test('a node that heard from a leader votes for this leader in a later term, and for a candidate that it chose', () => {
+test('a node that recently heard from a leader still votes for that leader, or for its chosen successor', () => {
   const single = new Single();
   single.receive(2, append(1, 1, 1));
   assert.equal(grants(single, 3, { ...vote(2, 3), preVote: true }), false);
@@ -165,7 +165,7 @@ test('a node that heard from a leader votes for this leader in a later term, and
   assert.equal(grants(single, 3, { ...vote(2, 3), disruptLeader: true }), true);
 });
 
-test('a node that an uncommitted change made the only voter waits for an election timeout, once', () => {
+test('a node that became the only voter through an uncommitted change waits one election timeout', () => {
   const settings = { leases: false };
   // The other nodes may use leases even though this one does not.
   const single = new Single({ term: 3, settings });

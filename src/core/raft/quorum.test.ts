@@ -6,11 +6,11 @@ import { Configurations } from './membership.ts';
 import { Progress } from './progress.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
 
-test('more than half', () => {
+test('a majority is more than half of the voters', () => {
   assert.deepEqual([1, 2, 3, 4, 5, 6, 7].map(majorityOf), [1, 2, 2, 3, 3, 4, 4]);
 });
 
-test('what a majority has reached: so many have it, and no more could', () => {
+test('computes the highest value that a majority has reached', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), values => {
       const reached = reachedByMajority(values);
@@ -26,14 +26,14 @@ test('majorities of configurations that differ by one voter overlap', () => {
   for (let count = 1; count < 20; count++) assert.ok(majorityOf(count) + majorityOf(count + 1) > count + 1);
 });
 
-test('the feature word marks dqlite-node members and holds their election timeout', () => {
+test('the feature word identifies dqlite-node members and encodes their election timeout', () => {
   assert.equal(electionTimeoutOf(encodeFeatures(3000)), 3000);
   assert.equal(electionTimeoutOf(0n), undefined);
   assert.equal(electionTimeoutOf(undefined), undefined);
   assert.equal(electionTimeoutOf(2n ** 64n - 1n), undefined);
 });
 
-test('the newest configuration is in use, after commits and truncations too', () => {
+test('the latest configuration stays in effect across commits and truncations', () => {
   const of = (count: number): { servers: { id: bigint; address: string; role: 'voter' }[] } => ({
     servers: Array.from({ length: count }, (_, i) => ({ id: BigInt(i + 1), address: `n${i}`, role: 'voter' })),
   });
@@ -68,7 +68,7 @@ test('the newest configuration is in use, after commits and truncations too', ()
   );
 });
 
-test('an acknowledgement of a C member counts for the unanswered message that proves least', () => {
+test('an acknowledgement from a C node is matched to the pending message that proves the least progress', () => {
   const progress = new Progress({ id: 2n, address: 'n2' }, 1);
   const barrierIndex = 100;
   progress.sent(40, 10, 80, barrierIndex);

@@ -115,7 +115,7 @@ test('the log behaves like an array of entries', () => {
   );
 });
 
-test('slices hold at least one entry, then as many as fit', () => {
+test('a log slice contains as many entries as fit, but at least one', () => {
   const log = new RaftLog(4, 1);
   for (const size of [5, 1, 1, 1]) log.append(entryOf(2, size));
   const sizes = (first: number, maxBytes: number): number[] =>
@@ -127,7 +127,7 @@ test('slices hold at least one entry, then as many as fit', () => {
   assert.deepEqual(sizes(9, 8), []);
 });
 
-test('the term before the first entry is not known after a start, unless a snapshot ends there', () => {
+test('after startup, the term before the first entry is unknown unless a snapshot ends there', () => {
   assert.equal(new RaftLog(0, 0).termAt(0), 0);
   assert.equal(new RaftLog(7, 0).termAt(7), undefined);
   assert.equal(new RaftLog(7, 3).termAt(7), 3);

@@ -34,7 +34,7 @@ function answerTo(single: Single, from: number, message: RequestVote): { granted
   return { granted: answer.message.granted, term: answer.message.term };
 }
 
-test('5.1: a server with a stale term in a request rejects it', () => {
+test('5.1: a server rejects a request with a stale term', () => {
   const single = new Single({ term: 5 });
   const [answer] = sent(single.receive(2, append(4, 1, 1, [command(4)])));
   assert.deepEqual(answer, {
@@ -70,7 +70,7 @@ test('5.2: servers start up as followers, and remain so while they hear from a l
   assert.equal(single.raft.role, 'follower');
 });
 
-test('5.2: after a random time between one and two election timeouts of silence it stands for election', () => {
+test('5.2: a follower starts an election after a random one to two election timeouts of silence', () => {
   const times = [1, 2, 3, 4, 5, 6].map(seed => {
     const single = new Single({ settings: { seed } });
     single.receive(2, append(1, 1, 1));
@@ -82,7 +82,7 @@ test('5.2: after a random time between one and two election timeouts of silence 
   assert.ok(new Set(times).size > 1);
 });
 
-test('5.2: it increments its term, votes for itself and asks the others, once that is stored', () => {
+test('5.2: a candidate increments its term, votes for itself and requests votes once both are stored', () => {
   const single = new Single();
   single.tickUntilOutput();
   const outputs = single.receive(3, { kind: 'requestVoteResult', term: 2, granted: true, preVote: true });
@@ -124,13 +124,13 @@ test('5.2: each server votes for at most one candidate in a term, first come fir
   assert.equal(answerTo(restarted, 3, vote(3, 3, 9, 1)).granted, true);
 });
 
-test('5.2: the vote is on stable storage before the answer leaves', () => {
+test('5.2: a vote is on stable storage before the response is sent', () => {
   const single = new Single();
   assert.deepEqual(single.receive(2, vote(2, 2, 1, 1)), [{ kind: 'storeTerm', term: 2, votedFor: 2n }]);
   assert.deepEqual(kinds(single.step({ kind: 'termStored' })), ['requestVoteResult']);
 });
 
-test('5.2: a candidate that hears of a leader of its term returns to follower', () => {
+test('5.2: a candidate that hears from a leader of its term reverts to follower', () => {
   const single = new Single();
   single.tickUntilOutput();
   assert.equal(single.raft.role, 'candidate');
@@ -139,12 +139,12 @@ test('5.2: a candidate that hears of a leader of its term returns to follower', 
   assert.equal(single.raft.leader?.id, 2n);
 });
 
-test('5.3: the leader appends the command and asks the others in parallel', () => {
+test('5.3: the leader appends a command and replicates it to followers in parallel', () => {
   const single = new Single();
   assert.deepEqual(kinds(single.lead()), ['roleChanged', 'leaderChanged', 'append', 'appendEntries', 'appendEntries']);
 });
 
-test('5.3: an entry is committed when a majority has it, which includes the leader only when its own disk has it', () => {
+test('5.3: an entry commits once a majority stores it, counting the leader only after its own disk write', () => {
   const single = new Single({ voters: 5 });
   single.tickUntilOutput();
   for (const preVote of [true, false]) {
@@ -180,7 +180,7 @@ test('5.3: if an existing entry conflicts with a new one, it and all that follow
   assert.deepEqual(kinds(single.step({ kind: 'stored', index: 3 })), ['appendEntriesResult']);
 });
 
-test('5.3: entries that are there already are not deleted by an old request', () => {
+test('5.3: a stale request does not delete existing entries', () => {
   const single = new Single({ term: 2, terms: [2, 2, 2] });
   const outputs = single.receive(2, append(2, 1, 1, [command(2)]));
   assert.deepEqual(kinds(outputs), ['leaderChanged', 'appendEntriesResult']);
@@ -194,7 +194,7 @@ test('5.3: entries that are there already are not deleted by an old request', ()
   });
 });
 
-test('5.3: a late answer of the disk to a write that was cut off counts only up to the cut', () => {
+test('5.3: a disk write that completes after a truncation counts only up to the truncation point', () => {
   const single = new Single({ term: 2, terms: [2] });
   single.receive(2, append(2, 2, 2, [command(2), command(2)]));
   const outputs = single.receive(3, append(3, 2, 2, [command(3)]));
@@ -207,7 +207,7 @@ test('5.3: a late answer of the disk to a write that was cut off counts only up 
   assert.equal(single.raft.storedIndex, 3);
 });
 
-test('5.3: the leader decrements next on a rejection and tries again', () => {
+test('5.3: the leader decrements nextIndex and retries after a rejection', () => {
   const single = new Single({ term: 1, terms: [1, 1, 1] });
   single.lead();
   const reject = (rejected: number, lastIndex: number): unknown =>
@@ -236,7 +236,7 @@ test('5.4.1: a voter denies its vote if its own log is more up to date', () => {
   }
 });
 
-test('5.4.2, figure 8: entries of earlier terms are not committed by counting', () => {
+test('5.4.2, figure 8: entries of earlier terms are not committed by counting replicas', () => {
   // A majority has entries 2 and 3 in the end, but only the entry of the current term commits them.
   const single = new Single({ term: 4, terms: [2, 2], settings: { maxBatchBytes: 8 } });
   single.lead();
@@ -256,7 +256,7 @@ test('5.4.2, figure 8: entries of earlier terms are not committed by counting', 
   assert.equal(single.raft.commitIndex, 4);
 });
 
-test('5.3: the follower commits what the leader committed, as far as it was compared and is durable', () => {
+test('5.3: a follower advances its commit index only over entries that are matched and durable', () => {
   const single = new Single({ term: 2, terms: [2, 2] });
   single.receive(2, append(2, 2, 2, [], 9));
   assert.equal(single.raft.commitIndex, 2, 'entry 3 was not compared');
@@ -265,7 +265,7 @@ test('5.3: the follower commits what the leader committed, as far as it was comp
   assert.deepEqual(kinds(single.step({ kind: 'stored', index: 4 })), ['commit', 'appendEntriesResult']);
 });
 
-test('6: a server uses the newest configuration in its log, and the one before when that is deleted', () => {
+test('6: a server uses the latest configuration in its log, and reverts to the previous one if it is truncated', () => {
   const single = new Single({ term: 2 });
   single.receive(2, append(2, 1, 1, [change(2, 4)]));
   assert.equal(single.raft.configuration.servers.length, 4);
@@ -290,7 +290,7 @@ test('7: a snapshot replaces a log that lacks its last entry, and is acknowledge
   assert.deepEqual(kinds(again), ['appendEntriesResult'], 'known already');
 });
 
-test('the snapshot of a new leader takes the place of one whose sender may be gone', () => {
+test("a new leader's snapshot replaces an unfinished snapshot from an earlier leader", () => {
   const single = new Single({ term: 2 });
   const message = snapshotFor(single);
   single.step({ kind: 'snapshotOffered', from: peer(2), message });
@@ -299,7 +299,7 @@ test('the snapshot of a new leader takes the place of one whose sender may be go
   assert.ok(kinds(offered).includes('receiveSnapshot'), 'the new leader would wait for half a minute');
 });
 
-test('a late tick does not count as silence of the other nodes', () => {
+test('a delayed tick is not counted as silence from other nodes', () => {
   const single = new Single();
   single.receive(2, append(1, 1, 1));
   single.nowMs += 60_000;
@@ -307,7 +307,7 @@ test('a late tick does not count as silence of the other nodes', () => {
   assert.equal(single.raft.role, 'follower');
 });
 
-test('a node whose ticks are all late notices in time that the others are silent', () => {
+test('a node whose ticks are all delayed still detects silent peers in time', () => {
   const follower = new Single();
   follower.receive(2, append(1, 1, 1));
   const leader = new Single();
@@ -332,7 +332,7 @@ test('a node that has just started refuses votes for an election timeout, unless
   assert.equal(answerTo(single, 2, { ...vote(3, 2, 9, 2), disruptLeader: true }).granted, true);
 });
 
-test('a node that gets TimeoutNow while it writes takes over after the write, unless more entries have come', () => {
+test('a node that receives TimeoutNow during a write starts its election afterwards, unless more entries arrive', () => {
   for (const isOvertaken of [false, true]) {
     const node = new Single({ terms: [1] });
     node.receive(2, append(1, 2, 1, [command(1)]));

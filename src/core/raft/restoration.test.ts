@@ -36,11 +36,11 @@ function roleUnderNextLeader(isNoted: boolean, later: readonly Entry[] = []): Ro
   return single.raft.configuration.servers[2]!.role;
 }
 
-test('the next leader makes the voter a voter again', () => {
+test('the next leader restores a temporarily demoted voter', () => {
   assert.equal(roleUnderNextLeader(true), 'voter');
 });
 
-test('a server that an operator has made a spare stays one', () => {
+test('a server that an operator demoted to spare stays a spare', () => {
   assert.equal(roleUnderNextLeader(false), 'spare');
   const roles: readonly Role[] = ['voter', 'voter', 'spare', 'spare'];
   const configuration = { servers: roles.map((role, i) => ({ ...peer(i + 1), role })) };

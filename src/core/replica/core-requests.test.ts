@@ -42,7 +42,7 @@ function setUp() {
   return { requests, events, read, turn, answer };
 }
 
-test('the other members are asked before the read of a single caller runs, and after those of many', () => {
+test('leadership confirmation is sent before a single read runs, but after a batch of reads', () => {
   const { events, read, turn, answer } = setUp();
   read('a');
   read('b');
@@ -61,7 +61,7 @@ test('the other members are asked before the read of a single caller runs, and a
   assert.deepEqual(events, ['asks', 'd proven', 'asks', 'e runs']);
 });
 
-test('an early question proves nothing but the read that it was asked for', () => {
+test('an early leadership confirmation is valid only for the read that requested it', () => {
   const { requests, events, turn, answer } = setUp();
   const confirm = (name: string): void => requests.confirmLeadership(() => events.push(`${name} proven`));
   requests.confirmBeside(() => {

@@ -39,7 +39,7 @@ class World {
   }
 }
 
-test('a member is gone, comes back and falls behind: one line for each change', () => {
+test('logs one line each time a member goes down, recovers or falls behind', () => {
   const world = new World();
   world.run(60);
   world.run(60, { isHeard: false });
@@ -54,7 +54,7 @@ test('a member is gone, comes back and falls behind: one line for each change', 
   ]);
 });
 
-test('a member that comes and goes is not logged each time', () => {
+test('a flapping member is not logged on every change', () => {
   const world = new World();
   for (let round = 0; round < 20; round++) {
     world.run(7, { isHeard: false });
@@ -63,7 +63,7 @@ test('a member that comes and goes is not logged each time', () => {
   assert.deepEqual(world.lines, []);
 });
 
-test('the lag in time is the age of the oldest entry that a member lacks, also after days', () => {
+test('time lag is the age of the oldest entry that a member is missing, even after days', () => {
   const world = new World();
   world.run(10);
   assert.equal(world.lagMs(), 0);
@@ -75,7 +75,7 @@ test('the lag in time is the age of the oldest entry that a member lacks, also a
   assert.ok(Math.abs(world.lagMs() - expected) < expected / 50, `${world.lagMs()} ms`);
 });
 
-test('another leadership begins anew', () => {
+test('follower monitoring restarts with each new leadership', () => {
   const world = new World();
   world.run(60, { isHeard: false });
   const { progress } = world;

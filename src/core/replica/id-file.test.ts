@@ -19,7 +19,7 @@ function directoryWith(t: TestContext, text?: string | Uint8Array): { directory:
   return { directory, read: () => readFileSync(file, 'utf8') };
 }
 
-test('the file of version 0.1.0, with lines added and removed', async t => {
+test('reads an ID file from version 0.1.0, and adds and removes lines in it', async t => {
   const { directory, read } = directoryWith(t, '2 127.0.0.1:9002\n');
   const file = await IdFile.open(files, directory);
   assert.deepEqual(file.self, { id: 2n, address: '127.0.0.1:9002' });
@@ -31,14 +31,14 @@ test('the file of version 0.1.0, with lines added and removed', async t => {
   assert.equal(read(), `3 [::1]:1\ncluster ${CLUSTER}\n`);
 });
 
-test('lines that a later version has written are kept', async t => {
+test('preserves ID file lines written by a later version', async t => {
   const { directory, read } = directoryWith(t, '2 a:1\nplace rack 7\n');
   const file = await IdFile.open(files, directory);
   await file.write({ id: 2n, address: 'a:1' }, { state: 'joining' });
   assert.equal(read(), '2 a:1\nplace rack 7\nstate joining\n');
 });
 
-test('a file that was corrected on Windows', async t => {
+test('reads an ID file edited on Windows, with a BOM, CRLF or UTF-16', async t => {
   const text = `\uFEFF2 a:1 \r\ncluster ${CLUSTER}\r\n\r\n`;
   for (const saved of [text, Buffer.from(text, 'utf16le')]) {
     const file = await IdFile.open(files, directoryWith(t, saved).directory);
@@ -47,7 +47,7 @@ test('a file that was corrected on Windows', async t => {
   }
 });
 
-test('a directory without the file, and one with a damaged file', async t => {
+test('a missing ID file means no identity, and a damaged one is rejected', async t => {
   const empty = await IdFile.open(files, directoryWith(t).directory);
   assert.equal(empty.self, undefined);
   const slips = [CLUSTER.slice(1), CLUSTER.slice(2), `${CLUSTER}0`, 'none', CLUSTER.toUpperCase()];

@@ -6,7 +6,7 @@ import { assertEntries, entryOf, newLog, readAll } from '../log/log.test.helpers
 import { SimulatedFiles } from '../../base/simulation/index.ts';
 import { LogWriter, type LogWriterEvents } from './log-writer.ts';
 
-test('entries are taken back once there is space for what stays of their segment', async () => {
+test('a truncation on a full disk is retried until there is space to rewrite the segment', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   await log.append([2, 3, 4].map(number => entryOf(number, 8)));

@@ -165,7 +165,7 @@ test('the row diff equals a comparison of all rows', t => {
   assert.ok(changes > SEEDS * STEPS * 10);
 });
 
-test('malformed pages give an error or a result, after a bounded number of reads', () => {
+test('diffing malformed pages throws or returns a result after a bounded number of reads', () => {
   const random = new SeededRandom(1);
   const subject = new Subject(world);
   subject.run(SETUP);

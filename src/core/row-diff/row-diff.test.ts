@@ -87,7 +87,7 @@ test('reads only a few pages for one changed row of a large table', () => {
   }
 });
 
-test('finds a row whose overflow page is far from its leaf, and remembers where it was', () => {
+test('finds a row whose overflow page is far from its leaf, and caches the location', () => {
   const subject = subjectWith(`CREATE TABLE t (id INTEGER PRIMARY KEY, v, n); INSERT INTO t VALUES (1, 1, 2);
     CREATE TABLE filler AS SELECT zeroblob(3000) FROM ${numbers(500)}; UPDATE t SET v = zeroblob(20000)`);
   const hints = new PageHints();
@@ -108,7 +108,7 @@ test('identifies rows by their primary key, and puts deletes first', () => {
   );
 });
 
-test('classifies tables, and compares only the wanted ones', () => {
+test('classifies tables and compares only the requested ones', () => {
   const subject = subjectWith('CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); CREATE TABLE gone (a)');
   const before = subject.hold();
   const changed = subject.run(`CREATE VIRTUAL TABLE "S" USING fts5 (v); CREATE TABLE s_other (a); DROP TABLE gone;
@@ -129,7 +129,7 @@ test('classifies tables, and compares only the wanted ones', () => {
   );
 });
 
-test('rejects a tree that contains itself', () => {
+test('rejects a B-tree that contains a cycle', () => {
   const subject = subjectWith(`CREATE TABLE t (v); INSERT INTO t SELECT zeroblob(3000) FROM ${numbers(50)}`);
   assert.equal(attempt(subject.connection, 'SELECT rootpage FROM sqlite_schema').rows![0]![0], 2);
   const { view } = subject.hold();

@@ -4,7 +4,7 @@ import { RequestMemory } from './request-memory.ts';
 
 const KIB = 1024;
 
-test('a client that sends a byte now and then loses its request if others need the memory, and one that sends goes on', () => {
+test('under memory pressure, a client that trickles bytes loses its request while an active sender continues', () => {
   const memory = new RequestMemory(1000 * KIB);
   const abandoned: string[] = [];
   const sender = (name: string, size: number): { abandon: () => void } => ({

@@ -36,7 +36,7 @@ beforeEach(() => {
   commitAll(world.store);
 });
 
-describe('denied', () => {
+describe('denied statements', () => {
   const denied = [
     // Wire spec section 6.2.
     'PRAGMA journal_mode = wal',
@@ -101,7 +101,7 @@ describe('denied', () => {
   ];
 
   for (const role of ['session', 'shared'] as const) {
-    test(`on a ${role} connection`, () => {
+    test(`forbidden statements fail without side effects on a ${role} connection`, () => {
       const connection = role === 'session' ? session : world.connect({ role, view: 'committed' });
       const before = stateOf(world.store, world.store.newest);
       for (const sql of denied) {
@@ -118,7 +118,7 @@ describe('denied', () => {
     });
   }
 
-  test('statements that SQLite compiles while another one runs are judged too', () => {
+  test('statements that SQLite compiles while running another statement are also checked', () => {
     for (const sql of [
       'SELECT * FROM pragma_locking_mode',
       'SELECT * FROM pragma_mmap_size',
@@ -130,7 +130,7 @@ describe('denied', () => {
     }
   });
 
-  test('no function compiles a text: pragmas act while they compile', () => {
+  test('table functions that compile SQL are unavailable, because pragmas take effect at compile time', () => {
     const shared = world.connect({ role: 'shared', view: 'committed' });
     for (const connection of [session, shared]) {
       for (const name of ['bytecode', 'tables_used']) {
@@ -142,13 +142,13 @@ describe('denied', () => {
     assert.equal(value(session, 'SELECT a FROM bytecode'), 1);
   });
 
-  test('writable_schema has no effect: connections are defensive', () => {
+  test('writable_schema has no effect because connections are in defensive mode', () => {
     run(session, 'PRAGMA writable_schema = ON');
     assert.ok(failure(session, "UPDATE sqlite_schema SET sql = 'nonsense'").message.includes('may not be modified'));
     assert.ok(failure(session, 'DELETE FROM f_data').message.includes('may not be modified'), 'shadow tables');
   });
 
-  test('SQL of our own is not judged, and what comes after it is', () => {
+  test('internal SQL bypasses the authorizer, but later client SQL does not', () => {
     assert.equal(trusted(session, 'SELECT count(*) FROM sqlite_dbpage').length, 1);
     session.execute('PRAGMA cache_size = 100000');
     assert.equal(failure(session, 'SELECT * FROM sqlite_dbpage').code, SQLITE_AUTH);
@@ -159,7 +159,7 @@ describe('denied', () => {
   });
 });
 
-describe('allowed', () => {
+describe('allowed statements', () => {
   const allowed = [
     'PRAGMA journal_mode',
     'PRAGMA page_size',
@@ -200,12 +200,12 @@ describe('allowed', () => {
     "SELECT * FROM json_each('[1]')",
   ];
 
-  test("on a client's own connection", () => {
+  test('a dedicated connection accepts all permitted statements', () => {
     for (const sql of allowed)
       assert.ok(attempt(session, sql).rows !== undefined, `${sql}: ${attempt(session, sql).message}`);
   });
 
-  test('on a shared connection: all reads that need nothing of a client, virtual tables included', () => {
+  test('a shared connection accepts all stateless reads, including reads of virtual tables', () => {
     const shared = world.connect({ role: 'shared', view: 'committed' });
     for (const sql of [
       'SELECT * FROM t, v',
@@ -225,7 +225,7 @@ describe('allowed', () => {
     }
   });
 
-  test('full-text and R-Tree tables go on working on a shared connection while they change', () => {
+  test('full-text and R-Tree tables keep working on a shared connection while they change', () => {
     const shared = world.connect({ role: 'shared', view: 'committed' });
     for (let i = 1; i <= 20; i++) {
       run(session, `INSERT INTO f VALUES ('word ${i}'); INSERT INTO r VALUES (${100 + i}, ${i}, ${i})`);
@@ -237,7 +237,7 @@ describe('allowed', () => {
   });
 });
 
-describe('facts', () => {
+describe('statement flags', () => {
   const S = FACT_SESSION;
   const P = FACT_SESSION | FACT_PRAGMA;
   const STICKY = FACT_SESSION | FACT_STICKY;
@@ -322,7 +322,7 @@ describe('facts', () => {
     ['EXPLAIN BEGIN', S],
   ];
 
-  test("of statements on a client's own connection", () => {
+  test('each statement on a dedicated connection gets the expected flags', () => {
     run(session, "ATTACH '' AS elsewhere");
     for (const [sql, facts] of table) {
       const statement = prepare(session, sql);
@@ -332,7 +332,7 @@ describe('facts', () => {
     }
   });
 
-  test('a statement that needs or leaves state does not compile on a shared connection, and says why', () => {
+  test('a stateful statement fails to compile on a shared connection, and the reason is reported', () => {
     const shared = world.connect({ role: 'shared', view: 'committed' });
     for (const [sql, facts] of table) {
       if ((facts & FACT_SESSION) === 0) {
@@ -346,7 +346,7 @@ describe('facts', () => {
     }
   });
 
-  test('temporary objects make everything sticky that uses them', () => {
+  test('any statement that uses a temporary object is flagged as sticky', () => {
     run(session, 'CREATE TEMP TABLE x(a); CREATE TEMP VIEW xv AS SELECT * FROM t; CREATE TEMP TABLE t2(a)');
     for (const sql of ['SELECT * FROM x', 'INSERT INTO x VALUES (1)', 'DROP TABLE x', 'CREATE INDEX temp.xi ON x(a)']) {
       const statement = prepare(session, sql);
@@ -358,7 +358,7 @@ describe('facts', () => {
     untouched.finalize();
   });
 
-  test('what SQLite calls read-only does not try to write, but for what may', () => {
+  test('a read-only statement does not try to write unless it is flagged as a possible writer', () => {
     session.file.ticket = false;
     for (const [sql, facts] of table) {
       if (!/^(SELECT|PRAGMA|EXPLAIN)/.test(sql)) continue;

@@ -27,7 +27,7 @@ test('LIKE and GLOB still use indexes, and follow case_sensitive_like', async ()
   assert.match(plan("b LIKE 'x%'"), /USING COVERING INDEX tb \(b>\? AND b<\?\)/);
 });
 
-test('LIKE and GLOB of large values', async () => {
+test('LIKE and GLOB return correct results for large values', async () => {
   const connection = (await World.create()).connect();
   for (const [condition, expected] of [
     [`${LONG} || 'ä%Z' LIKE '%somesomesomeSOME_\\%z' ESCAPE '\\'`, 1],
@@ -54,7 +54,7 @@ test('LIKE and GLOB of large values', async () => {
   assert.equal(failure(connection, `SELECT ${LONG} LIKE ${LONG}`).message, 'LIKE or GLOB pattern too complex');
 });
 
-test('JSON functions with paths', async () => {
+test('JSON functions reject too many paths on a large document', async () => {
   const connection = (await World.create()).connect();
   const columns = (count: number, column: (i: number) => string): string =>
     Array.from({ length: count }, (_, i) => column(i)).join();
@@ -76,7 +76,7 @@ test('JSON functions with paths', async () => {
   assert.deepEqual(run(connection, "SELECT json_extract(NULL, '$'), json_remove(NULL)"), [[null, null]]);
 });
 
-test('json_patch', async () => {
+test('json_patch rejects objects with too many members to merge in time', async () => {
   const connection = (await World.create()).connect();
   const members = (count: number, name: string): string =>
     `(SELECT '{' || group_concat('"${name}' || value || '":1') || '}' FROM ${numbers(count)})`;

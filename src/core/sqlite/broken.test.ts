@@ -40,7 +40,7 @@ function withLittleStack<T>(work: () => T): T {
   return descend(Math.floor(deepest * 0.8));
 }
 
-describe('what SQLite refuses by itself, or manages', () => {
+describe('extreme input that SQLite handles itself', () => {
   const nested = (open: string, middle: string, close: string): string =>
     open.repeat(100_000) + middle + close.repeat(100_000);
   const inputs: readonly (readonly [what: string, sql: string])[] = [
@@ -83,7 +83,7 @@ describe('what SQLite refuses by itself, or manages', () => {
     ],
   ];
 
-  test('deep and long input', async () => {
+  test('deeply nested or very long SQL succeeds or fails cleanly', async () => {
     const world = await World.create({ maxValueBytes: 16 * 1024 * 1024, heapBytes: 512 * 1024 * 1024 });
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a, b); INSERT INTO t VALUES (1, 2); CREATE TABLE c(n)');
@@ -103,7 +103,7 @@ describe('what SQLite refuses by itself, or manages', () => {
     world.closeAndCheck();
   });
 
-  test('a chain of triggers or foreign keys that is too long for the stack', async () => {
+  test('rejects trigger and foreign key chains nested more than 250 levels deep', async () => {
     const refused = /are nested more than 250 levels deep/;
     for (const length of [250, 900]) {
       const world = await World.create();
@@ -126,7 +126,7 @@ describe('what SQLite refuses by itself, or manages', () => {
     }
   });
 
-  test('as deep as it goes in a worker thread, whose own stack is larger than the heap gave to SQLite', async () => {
+  test("maximum recursion works in a worker thread whose native stack is larger than SQLite's WebAssembly stack", async () => {
     const worker = new Worker(new URL('deep-stack.test.helpers.js', import.meta.url), {
       resourceLimits: { stackSizeMb: 16 },
     });
@@ -136,7 +136,7 @@ describe('what SQLite refuses by itself, or manages', () => {
   });
 });
 
-describe('an instance that breaks', () => {
+describe('a crashed SQLite instance', () => {
   /** Breaks the instance while a connection compiles. */
   const exhaust = (sqlite: Sqlite, connection: Connection): void => {
     assert.throws(
@@ -145,7 +145,7 @@ describe('an instance that breaks', () => {
     );
   };
 
-  test('holds nothing once it is abandoned, and a new one has everything that was published', async () => {
+  test('releases its resources when abandoned, and a new instance sees all published data', async () => {
     const world = await World.create();
     const { store } = world;
     const writer = world.connect({ cachePages: 5 });
@@ -186,7 +186,7 @@ describe('an instance that breaks', () => {
     world.closeAndCheck();
   });
 
-  test('does not take along other instances, also not over the same store', async () => {
+  test('does not affect other instances, even those that share its page store', async () => {
     const world = await World.create();
     const other = await Sqlite.create(new TestEnvironment(), testLimits);
     const connection = new Connection(other, world.store, 'session');
@@ -201,7 +201,7 @@ describe('an instance that breaks', () => {
     connection.close();
   });
 
-  test('breaks by traps and overflows; errors of SQLite and of this program pass', async () => {
+  test('results from traps and stack overflows, but not from ordinary SQLite or application errors', async () => {
     const { sqlite } = await World.create();
     const passing = new Error('of this program');
     assert.throws(() => sqlite.run(() => assert.fail(passing)), passing);
@@ -220,7 +220,7 @@ describe('an instance that breaks', () => {
     );
   });
 
-  test('the stack gets little of the heap, and SQLite stays within it', async () => {
+  test('SQLite stays within the small part of the heap reserved for its stack', async () => {
     const { sqlite } = await World.create();
     const { emscripten_stack_get_current: pointer } = sqlite.exports;
     // Above everything that the module has laid out, with room below.

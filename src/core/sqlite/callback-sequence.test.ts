@@ -52,7 +52,7 @@ before(async () => {
   run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b UNIQUE); INSERT INTO t VALUES (1, 1)');
 });
 
-test('an autocommit INSERT on a warm connection', () => {
+test('an autocommit INSERT on a warm connection makes the expected VFS calls', () => {
   const expected = [
     'control PRAGMA',
     ...ENTER,
@@ -67,11 +67,11 @@ test('an autocommit INSERT on a warm connection', () => {
   assert.deepEqual(callbacks('INSERT INTO t VALUES (3, 3)'), expected);
 });
 
-test('a SELECT', () => {
+test('a SELECT makes the expected VFS calls', () => {
   assert.deepEqual(callbacks('SELECT sum(a) FROM t'), [...ENTER, 'unlock NONE']);
 });
 
-test('a SELECT after another connection has written', () => {
+test("a SELECT after another connection's write makes the expected VFS calls", () => {
   const other = world.connect();
   run(other, 'UPDATE t SET b = b + 10');
   assert.deepEqual(callbacks('SELECT sum(b) FROM t NOT INDEXED'), [
@@ -83,7 +83,7 @@ test('a SELECT after another connection has written', () => {
   other.close();
 });
 
-test('BEGIN IMMEDIATE to COMMIT', () => {
+test('a BEGIN IMMEDIATE transaction makes the expected VFS calls', () => {
   run(connection, 'PRAGMA integrity_check'); // all pages are in the cache
   assert.deepEqual(callbacks('BEGIN IMMEDIATE'), ['control PRAGMA', ...ENTER, 'lock RESERVED']);
   assert.deepEqual(callbacks('INSERT INTO t VALUES (4, 4)'), []);
@@ -92,7 +92,7 @@ test('BEGIN IMMEDIATE to COMMIT', () => {
   assert.deepEqual(callbacks('COMMIT'), [...write, ...COMMIT]);
 });
 
-test('a deferred transaction that reads and then writes', () => {
+test('a deferred transaction that reads and then writes makes the expected VFS calls', () => {
   assert.deepEqual(callbacks('BEGIN'), []);
   assert.deepEqual(callbacks('SELECT b FROM t WHERE a = 4'), ENTER);
   assert.deepEqual(callbacks('INSERT INTO t VALUES (5, 5)'), ['lock RESERVED']);
@@ -100,14 +100,14 @@ test('a deferred transaction that reads and then writes', () => {
   assert.deepEqual(callbacks('COMMIT'), [...write, ...COMMIT]);
 });
 
-test('an INSERT that fails, and a ROLLBACK, write nothing', () => {
+test('a failed INSERT and a ROLLBACK write no pages', () => {
   const enter = ['control PRAGMA', ...ENTER, 'lock RESERVED'];
   assert.deepEqual(callbacks('INSERT INTO t VALUES (9, 5)'), [...enter, 'unlock SHARED', 'unlock NONE']);
   callbacks('BEGIN IMMEDIATE; INSERT INTO t VALUES (9, 9)');
   assert.deepEqual(callbacks('ROLLBACK'), ['unlock SHARED', 'unlock NONE']);
 });
 
-test('a write without the ticket', () => {
+test('a write without the write permit stops at the RESERVED lock', () => {
   connection.file.ticket = false;
   assert.deepEqual(callbacks('INSERT INTO t VALUES (9, 9)'), [
     'control PRAGMA',
@@ -118,7 +118,7 @@ test('a write without the ticket', () => {
   connection.file.ticket = true;
 });
 
-test('a DELETE that makes the database smaller: truncation after the journal is final', () => {
+test('a DELETE that shrinks the database truncates it after the journal is finalized', () => {
   world.renew();
   connection = world.connect();
   run(connection, 'PRAGMA auto_vacuum = 1; VACUUM; CREATE TABLE t(a INTEGER PRIMARY KEY, b)');

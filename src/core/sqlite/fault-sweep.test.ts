@@ -136,7 +136,7 @@ function execute(connection: Connection, sql: string): SqliteError | undefined {
 }
 
 for (const [name, script] of Object.entries(scripts)) {
-  test(`${name}: whichever callback fails, all or nothing has happened`, () => {
+  test(`${name} stays atomic whichever VFS callback fails`, () => {
     const { store, sqlite } = world.renew();
     run(world.connect(), script.base);
     commitAll(store);

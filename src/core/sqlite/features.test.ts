@@ -366,7 +366,7 @@ const UTF16_DATABASE =
   'eNrt1z0KAkEMhuEvw2InujcYO21sLGxdxW6bVS+wioKgCDKFN/ROVsY/2MbGUt5nkjBDkgPMsir3aRt3p/OxTnGkrsw0iVFSeOeHeWaNd7P3' +
   'TdBwY+3HcucqDwAAAAAA8LuxtXp5blVSrbUO2ir5CTMtNFehldfotdBU5fOe1PfRgV5/85s8AAAAAADA38ks5BfdAZSEExE=';
 
-test('a database in UTF-16 is refused in words', () => {
+test('rejects a UTF-16 database with a clear message', () => {
   world.renew();
   const set = world.store.begin();
   const bytes = inflateSync(Buffer.from(UTF16_DATABASE, 'base64'));
@@ -378,7 +378,7 @@ test('a database in UTF-16 is refused in words', () => {
   world.renew();
 });
 
-test('a check of the database finds no damage in a full-text table that others have changed', () => {
+test('an integrity check passes on a full-text table that other connections have changed', () => {
   world.renew();
   const [reader, writer] = [world.connect(), world.connect()];
   run(writer, 'CREATE VIRTUAL TABLE "full text" USING fts5 (x)');

@@ -35,7 +35,7 @@ describe('temporary files', () => {
   const sort = (megabytes: number): string =>
     `SELECT count(*) FROM (SELECT value, zeroblob(1000) AS b FROM ${numbers(megabytes * 1000)} ORDER BY b, value DESC)`;
 
-  test('of one connection', async () => {
+  test('are limited per connection', async () => {
     const world = await World.create({ tempBytesPerConnection: 4 * MIB });
     const [connection, other] = [world.connect(), world.connect()];
     for (let round = 0; round < 3; round++) {
@@ -55,7 +55,7 @@ describe('temporary files', () => {
     world.closeAndCheck();
   });
 
-  test('of all connections together', async () => {
+  test('are limited across all connections', async () => {
     const world = await World.create({ tempBytesPerConnection: 4 * MIB, tempBytes: 5 * MIB });
     const [connection, other] = [world.connect(), world.connect()];
     const stream = prepare(connection, sort(3).replace('count(*)', 'value'));
@@ -66,7 +66,7 @@ describe('temporary files', () => {
     world.closeAndCheck();
   });
 
-  test('of temporary tables: an autocommit write to them fails alone, and they keep what they had', async () => {
+  test('an autocommit write to a temporary table fails at the limit and leaves its data intact', async () => {
     const world = await World.create({ tempBytesPerConnection: 6 * MIB });
     const connection = world.connect();
     run(connection, `CREATE TEMP TABLE x(a); INSERT INTO x SELECT zeroblob(1000) FROM ${numbers(1000)}`);
@@ -81,7 +81,7 @@ describe('temporary files', () => {
   });
 });
 
-describe('the size of a transaction', () => {
+describe('transaction size', () => {
   const cases: readonly (readonly [what: string, cachePages: number, sql: string])[] = [
     ['a statement that spills', 10, `INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(600, 100)}`],
     [
@@ -131,7 +131,7 @@ describe('the size of a transaction', () => {
     });
   }
 
-  test('exactly at the limit it goes well, and pages written twice count once', async () => {
+  test('a transaction exactly at the limit succeeds, and pages written twice count once', async () => {
     const world = await World.create({ maxTransactionBytes: 20 * 4 * KIB });
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
@@ -144,7 +144,7 @@ describe('the size of a transaction', () => {
     world.closeAndCheck();
   });
 
-  test('VACUUM', async () => {
+  test('a VACUUM over the limit fails and leaves the database unchanged', async () => {
     const world = await World.create({ maxTransactionBytes: MIB });
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
@@ -161,7 +161,7 @@ describe('the size of a transaction', () => {
 });
 
 describe('values and patterns', () => {
-  test('a value, or a row, larger than allowed', async () => {
+  test('a value or row over the size limit fails with SQLITE_TOOBIG', async () => {
     const world = await World.create({ maxValueBytes: MIB });
     const connection = world.connect();
     run(connection, `CREATE TABLE t(a, b); INSERT INTO t VALUES (zeroblob(${MIB - 100}), NULL)`);
@@ -181,7 +181,7 @@ describe('values and patterns', () => {
     assert.equal(value(connection, 'SELECT length(a) FROM t'), MIB - 100);
   });
 
-  test('LIKE and GLOB patterns, which recurse on the native stack', async () => {
+  test('rejects LIKE and GLOB patterns long enough to overflow the native stack', async () => {
     const connection = (await World.create()).connect();
     for (const [operator, wildcard] of [
       ['LIKE', '%a'],
@@ -199,7 +199,7 @@ describe('values and patterns', () => {
   });
 });
 
-describe('time', () => {
+describe('time limits', () => {
   const CAUSE = 'the statement ran longer than one step may take (maxStepMs)';
 
   /** Runs SQL as the engine does: a time limit, and a clock that goes on while it runs. */
@@ -222,7 +222,7 @@ describe('time', () => {
     });
   }
 
-  test('a statement that runs too long is interrupted, and what it wrote is taken back', async () => {
+  test('a statement that runs too long is interrupted and its writes are rolled back', async () => {
     const world = await World.create();
     const connection = world.connect({ cachePages: 10 });
     run(connection, 'CREATE TABLE t(a)');
@@ -241,7 +241,7 @@ describe('time', () => {
     assert.deepEqual(run(connection, 'SELECT * FROM t'), []);
   });
 
-  test('every kind of long work is interrupted', async () => {
+  test('every kind of long-running statement is interrupted', async () => {
     const world = await World.create();
     const connection = world.connect();
     run(connection, `CREATE TABLE t(a, b); INSERT INTO t SELECT value, value FROM ${numbers(3000)}`);
@@ -263,7 +263,7 @@ describe('time', () => {
     checkIntegrity(world);
   });
 
-  test('what works without end between two instructions, or before the first', async () => {
+  test('long work within a single SQLite instruction, or before the first one, is interrupted', async () => {
     const world = await World.create();
     const connection = world.connect();
     run(
@@ -291,7 +291,7 @@ describe('time', () => {
     world.closeAndCheck();
   });
 
-  test('a time in which the process was stopped does not count', async () => {
+  test('time during which the process was suspended does not count toward the limit', async () => {
     const world = await World.create();
     const connection = world.connect();
     const { environment, sqlite } = world;
@@ -308,7 +308,7 @@ describe('time', () => {
     assert.deepEqual(timed(world, connection, ENDLESS, 2000), { code: SQLITE_INTERRUPT, message: CAUSE });
   });
 
-  test('what is committed is not called an error afterwards', async () => {
+  test('a statement that has committed is not reported as timed out', async () => {
     const world = await World.create();
     const connection = world.connect();
     const columns = (column: (i: number) => string): string => Array.from({ length: 1500 }, (_, i) => column(i)).join();
@@ -323,13 +323,13 @@ describe('time', () => {
     world.closeAndCheck();
   });
 
-  test('0 is no limit', async () => {
+  test('a limit of 0 disables the timeout', async () => {
     const world = await World.create();
     const connection = world.connect();
     assert.deepEqual(timed(world, connection, `SELECT count(*) FROM ${numbers(50_000)}`, 0), { rows: [[50_000]] });
   });
 
-  test('the limit of an earlier statement is over: schemas are read without it, also after a long rest', async () => {
+  test("an earlier statement's deadline does not apply to schema loading, even after a long idle period", async () => {
     const world = await World.create();
     const writer = world.connect();
     run(writer, Array.from({ length: 400 }, (_, i) => `CREATE TABLE t${i}(a, b)`).join(';'));
@@ -351,7 +351,7 @@ describe('time', () => {
     assert.equal(value(reader, 'SELECT count(*) FROM t7'), 0);
   });
 
-  test('work that is to be looked after runs at each look at the clock, and its failure stops the statement only', async () => {
+  test('the progress callback runs at each deadline check, and its failure aborts only the statement', async () => {
     const world = await World.create();
     const connection = world.connect();
     let looks = 0;
@@ -369,7 +369,7 @@ describe('time', () => {
 });
 
 describe('memory', () => {
-  test('who asks for too much gets an error; the others go on, and the memory is there again', async () => {
+  test('a statement that needs too much memory fails, releases its memory and does not affect others', async () => {
     const world = await World.create({ heapBytes: 24 * MIB });
     const [connection, other, writer] = [world.connect(), world.connect(), world.connect()];
     run(writer, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -412,7 +412,7 @@ describe('memory', () => {
     world.closeAndCheck();
   });
 
-  test('connections are opened until the heap is full; one that could not be opened holds nothing', async () => {
+  test('a connection that fails to open on a full heap leaks nothing', async () => {
     const world = await World.create({ heapBytes: 16 * MIB });
     const { sqlite } = world;
     const open = (): number => {
@@ -439,7 +439,7 @@ describe('memory', () => {
     world.closeAndCheck();
   });
 
-  test('a text that does not fit', async () => {
+  test('an SQL string too large for the heap fails with SQLITE_NOMEM', async () => {
     const world = await World.create({ heapBytes: 24 * MIB });
     const connection = world.connect();
     const error = failure(connection, `SELECT 1 ${' '.repeat(24 * MIB)} + 1`);
@@ -449,8 +449,8 @@ describe('memory', () => {
   });
 });
 
-describe('long texts', () => {
-  test('a script is copied once, whatever is compiled in between, and runs to its end', async () => {
+describe('long SQL strings', () => {
+  test('a script is copied to the heap once and runs to its end, even if other SQL is compiled in between', async () => {
     const world = await World.create();
     const [connection, other] = [world.connect(), world.connect({ ticket: false })];
     run(connection, 'CREATE TABLE t(a, b)');
@@ -473,7 +473,7 @@ describe('long texts', () => {
     assert.deepEqual(run(other, 'SELECT count(*), sum(a) FROM t'), [[2000, 1_999_000]]);
   });
 
-  test('the copy is kept while its text goes on, and not longer', async () => {
+  test('the heap copy of a long SQL string is reused for its later statements, but not for another string', async () => {
     const { sqlite } = await World.create();
     const long = utf8('x'.repeat(200 * KIB));
     const start = sqlite.takeText(long, 0);
@@ -488,7 +488,7 @@ describe('long texts', () => {
     assert.deepEqual([...sqlite.heap.bytes.subarray(short, short + 2)], [0x31, 0]);
   });
 
-  test('sizes around that of the scratch memory', async () => {
+  test('SQL strings around the size of the scratch buffer run correctly', async () => {
     const connection = (await World.create()).connect();
     for (let size = 64 * KIB - 3; size <= 64 * KIB + 3; size++) {
       const sql = `SELECT ${'1'.padStart(size - 7)}`;
@@ -499,8 +499,8 @@ describe('long texts', () => {
   });
 });
 
-describe('causes', () => {
-  test('a cause is told once, and only by errors of callbacks', async () => {
+describe('error causes', () => {
+  test('a recorded cause is reported only once, and only for VFS callback errors', async () => {
     const world = await World.create();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES (1)');

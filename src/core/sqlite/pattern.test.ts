@@ -85,7 +85,7 @@ function blurred(random: SeededRandom, text: string, glob: boolean): string {
 
 const bytesOf = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text, 'hex'));
 
-test('results are those of SQLite', async () => {
+test('LIKE and GLOB matching returns the same results as SQLite', async () => {
   const connection = (await World.create()).connect();
   const random = new SeededRandom(5);
   let found = 0;
@@ -120,7 +120,7 @@ test('results are those of SQLite', async () => {
   assert.ok(found > 5000, `${found} matches`);
 });
 
-test('a long comparison ends when mayGoOn returns false', () => {
+test('a long pattern match aborts when its progress callback returns false', () => {
   const text = utf8('a'.repeat(100_000));
   const pattern = utf8(`%${'a'.repeat(500)}b`);
   let questions = 0;

@@ -44,7 +44,7 @@ function literal(random: SeededRandom): string {
   }
 }
 
-test('results and types are those of SQLite', async () => {
+test('the string functions return the same values and types as SQLite', async () => {
   const [ours, theirs] = [(await World.create()).connect(), await stock()];
   const random = new SeededRandom(11);
   for (let round = 0; round < 5000; round++) {
@@ -62,7 +62,7 @@ test('results and types are those of SQLite', async () => {
   }
 });
 
-test('randomblob', async () => {
+test('randomblob returns random bytes of the requested length and rejects oversized requests', async () => {
   const connection = (await World.create()).connect();
   assert.deepEqual(
     run(
@@ -85,23 +85,27 @@ test('the string functions can be used in indexes and generated columns', async 
   world.closeAndCheck();
 });
 
-test('values for which SQLite would need hours', { timeout: 120_000 }, async () => {
-  const world = await World.create();
-  const connection = world.connect();
-  assert.equal(value(connection, "SELECT instr(zeroblob(2000000), zeroblob(1000000) || x'01')"), 0);
-  assert.equal(value(connection, 'SELECT length(randomblob(1e8))'), 100_000_000);
-  const zeros = (count: number): string => `hex(zeroblob(${count}))`;
-  assert.equal(value(connection, `SELECT length(replace(${zeros(1e6)}, ${zeros(5e5)} || '1', 'x'))`), 2_000_000);
-  assert.equal(value(connection, `SELECT length(replace(${zeros(1e7)}, '0', '12'))`), 40_000_000);
-  const dashes = `replace(${zeros(2e5)}, '0', '-')`;
-  assert.equal(value(connection, `SELECT length(unhex(${dashes}, replace(${zeros(2e5)}, '0', '_') || '-'))`), 0);
-  assert.equal(value(connection, `SELECT trim(${zeros(2e5)}, replace(${zeros(2e5)}, '0', 'a') || '0')`), '');
-  const many = "(SELECT group_concat(char(value), '') FROM " + numbers(20_000, 256) + ')';
-  const error = failure(connection, `SELECT trim(${zeros(2e5)}, ${many} || '0')`);
-  assert.equal(error.message, 'too many characters to trim from a string of this size: it would take too long');
-  assert.equal(
-    failure(connection, `SELECT replace(${zeros(1e6)}, '0', ${zeros(1e6)})`).message,
-    'string or blob too big',
-  );
-  world.closeAndCheck();
-});
+test(
+  'string functions finish quickly or fail on inputs that would take SQLite hours',
+  { timeout: 120_000 },
+  async () => {
+    const world = await World.create();
+    const connection = world.connect();
+    assert.equal(value(connection, "SELECT instr(zeroblob(2000000), zeroblob(1000000) || x'01')"), 0);
+    assert.equal(value(connection, 'SELECT length(randomblob(1e8))'), 100_000_000);
+    const zeros = (count: number): string => `hex(zeroblob(${count}))`;
+    assert.equal(value(connection, `SELECT length(replace(${zeros(1e6)}, ${zeros(5e5)} || '1', 'x'))`), 2_000_000);
+    assert.equal(value(connection, `SELECT length(replace(${zeros(1e7)}, '0', '12'))`), 40_000_000);
+    const dashes = `replace(${zeros(2e5)}, '0', '-')`;
+    assert.equal(value(connection, `SELECT length(unhex(${dashes}, replace(${zeros(2e5)}, '0', '_') || '-'))`), 0);
+    assert.equal(value(connection, `SELECT trim(${zeros(2e5)}, replace(${zeros(2e5)}, '0', 'a') || '0')`), '');
+    const many = "(SELECT group_concat(char(value), '') FROM " + numbers(20_000, 256) + ')';
+    const error = failure(connection, `SELECT trim(${zeros(2e5)}, ${many} || '0')`);
+    assert.equal(error.message, 'too many characters to trim from a string of this size: it would take too long');
+    assert.equal(
+      failure(connection, `SELECT replace(${zeros(1e6)}, '0', ${zeros(1e6)})`).message,
+      'string or blob too big',
+    );
+    world.closeAndCheck();
+  },
+);

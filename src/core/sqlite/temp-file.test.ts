@@ -27,7 +27,7 @@ function diskFor(chunks: number): ReturnType<typeof simulatedTemporaryFile> {
   return { ...simulatedTemporaryFile('/', () => undefined), reserve };
 }
 
-test('reads, writes and truncations anywhere are those of one array of bytes', () => {
+test('a temporary file behaves like a byte array under arbitrary reads, writes and truncations', () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), fc.option(position), fc.nat(12), (steps, afterBytes, room) => {
       const budget = new Budget(Infinity);
@@ -72,7 +72,7 @@ test('reads, writes and truncations anywhere are those of one array of bytes', (
   );
 });
 
-test('a file continues on disk, then in memory when the disk is full, and fails when both are', () => {
+test('a temporary file spills to disk, falls back to memory on a full disk, and fails when both are full', () => {
   const budget = new Budget(2 * CHUNK);
   const file = new TempFile(budget, { afterBytes: CHUNK, open: () => diskFor(5) });
   const chunk = Buffer.alloc(CHUNK, 1);
@@ -97,7 +97,7 @@ test('holes in a temporary file need no memory', () => {
   assert.equal(budget.used, 0);
 });
 
-test('a write that does not fit any more leaves what was there, and the file can be freed', () => {
+test('a write over the budget keeps the existing data, and the file can still be freed', () => {
   const budget = new Budget(3 * CHUNK);
   const file = new TempFile(budget);
   assert.ok(file.write(Buffer.alloc(2 * CHUNK, 1), 0, 2 * CHUNK, 0));
@@ -112,7 +112,7 @@ test('a write that does not fit any more leaves what was there, and the file can
   assert.ok(file.write(Buffer.alloc(3 * CHUNK), 0, 3 * CHUNK, 0));
 });
 
-test('a budget and its parent count the same bytes, and a refusal by either takes nothing', () => {
+test('a budget and its parent are charged together, and neither is charged if one rejects the request', () => {
   const node = new Budget(100);
   const [first, second] = [new Budget(80, node), new Budget(80, node)];
   assert.ok(first.take(60));
@@ -128,7 +128,7 @@ test('a budget and its parent count the same bytes, and a refusal by either take
   assert.ok(first.take(80), 'exactly the limit');
 });
 
-test('threads share a budget, and one that has ended gives its part back', () => {
+test("threads share a budget, and a thread's share is released when it ends", () => {
   const used = new Int32Array(new SharedArrayBuffer(8));
   const first = new SharedBudget(4 * CHUNK, used, 0);
   const second = new SharedBudget(4 * CHUNK, used, 1);
@@ -142,7 +142,7 @@ test('threads share a budget, and one that has ended gives its part back', () =>
   assert.ok(files[1]!.write(bytes, 0, bytes.length, 0));
 });
 
-test("a file never shows another one's bytes, not even those of a failed write", () => {
+test("a temporary file never exposes another file's bytes, even from a failed write", () => {
   const failed = new TempFile(new Budget(CHUNK));
   assert.equal(failed.write(Buffer.alloc(2 * CHUNK, 1), 0, 2 * CHUNK, 0), false);
   failed.close();

@@ -30,7 +30,7 @@ async function runSeed(seed: number, total: Counts): Promise<void> {
   }
 }
 
-test('whatever connections do, each reads the version it looks at, and followers have the same pages', async () => {
+test('under random operations, each connection reads its own snapshot and followers have identical pages', async () => {
   const total: Counts = {};
   if (seed !== undefined) {
     await runSeed(Number(seed), total);

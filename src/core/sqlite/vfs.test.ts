@@ -52,7 +52,7 @@ const fresh = (): World => world.renew();
 after(() => world.closeAll());
 
 describe('open and close', () => {
-  test('a database is born with one page, and the first table needs no more than the second', () => {
+  test('a new database has one page, and its first table adds only one more', () => {
     const { store } = fresh();
     const connection = world.connect();
     assert.deepEqual(run(connection, 'PRAGMA page_count; PRAGMA page_size; PRAGMA schema_version'), [[1], [4096], [0]]);
@@ -61,7 +61,7 @@ describe('open and close', () => {
     assert.equal(store.size, 2);
   });
 
-  test('a named file cannot be attached, also not past the authorizer', () => {
+  test('a named file cannot be attached, even if the authorizer is bypassed', () => {
     fresh();
     const connection = world.connect();
     for (const name of ['other', 'dqlite', '/tmp/x', 'file:other']) {
@@ -70,7 +70,7 @@ describe('open and close', () => {
     assert.equal(world.sqlite.vfs.openFiles, 1);
   });
 
-  test('closing in the middle of a transaction gives back its pages, its version and its temporary files', () => {
+  test('closing during a transaction releases its pages, version and temporary files', () => {
     const { store } = fresh();
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a, b)');
@@ -104,7 +104,7 @@ describe('open and close', () => {
     assert.equal(store.retainedImages, 0);
   });
 
-  test('what virtual tables have compiled is theirs: closing does not free it twice', () => {
+  test('closing does not double-free statements owned by virtual tables', () => {
     fresh();
     const writer = world.connect();
     run(writer, 'CREATE VIRTUAL TABLE f USING fts5(a); CREATE VIRTUAL TABLE r USING rtree(id, x, y)');
@@ -122,7 +122,7 @@ describe('open and close', () => {
     world.closeAndCheck();
   });
 
-  test('an open that fails leaves no file behind', () => {
+  test('a failed open leaves no file behind', () => {
     fresh();
     const { vfs } = world.sqlite;
     vfs.fault = callback => (callback === 'open' ? SQLITE_CANTOPEN : undefined);
@@ -133,7 +133,7 @@ describe('open and close', () => {
     assert.equal(value(world.connect(), 'SELECT 1'), 1);
   });
 
-  test('a connection whose first steps fail is closed', () => {
+  test('a connection whose initialization fails is closed', () => {
     fresh();
     const { vfs } = world.sqlite;
     vfs.fault = callback => (callback === 'read' ? SQLITE_IOERR : undefined);
@@ -145,7 +145,7 @@ describe('open and close', () => {
 });
 
 describe('read', () => {
-  test('page 1 is presented with our version as its counters, the size of the version and rollback format', () => {
+  test('page 1 is returned in rollback format, with the counters and size of the current version', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -160,7 +160,7 @@ describe('read', () => {
     assert.equal(readUint32(stored, 28), store.size);
   });
 
-  test('any part of page 1 is presented the same way', () => {
+  test('a partial read of page 1 matches a full read', () => {
     fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -187,7 +187,7 @@ describe('read', () => {
     file.free();
   });
 
-  test('what C wrote without vouching for its size is presented with the number of its pages', () => {
+  test('a C dqlite header without a valid size is returned with the actual page count', () => {
     const { store } = fresh();
     run(world.connect(), 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     world.closeAll();
@@ -206,7 +206,7 @@ describe('read', () => {
     assert.equal(readUint32(store.firstPage(store.newest), 28), 2, 'the next transaction repairs it');
   });
 
-  test('beyond the end there is nothing: a short read, filled with zeros', () => {
+  test('a read past the end of the file is a zero-filled short read', () => {
     fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -223,7 +223,7 @@ describe('read', () => {
     file.free();
   });
 
-  test('a writer reads what it wrote, zeros where it grew without writing, and nothing beyond its own end', () => {
+  test('a writer reads its own writes, zeros in unwritten gaps, and nothing past the end', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -251,7 +251,7 @@ describe('read', () => {
     assert.equal(store.size, 2);
   });
 
-  test('a writer reads back page 1 as it wrote it, and it counts only if it differs from that of the base', () => {
+  test('a writer reads back page 1 as written, and it counts as changed only if it differs from the base version', () => {
     fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -279,7 +279,7 @@ describe('read', () => {
     file.free();
   });
 
-  test('a read across pages is refused', () => {
+  test('rejects a read that spans pages', () => {
     fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -290,7 +290,7 @@ describe('read', () => {
     world.sqlite.vfs.cause = undefined;
   });
 
-  test('overflow pages of large values come whole, from the cache or around it', () => {
+  test('overflow pages of large values are read whole, with or without the cache', () => {
     fresh();
     const writer = world.connect();
     run(writer, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
@@ -319,7 +319,7 @@ describe('read', () => {
 });
 
 describe('write', () => {
-  test('only whole pages, and only under RESERVED', () => {
+  test('accepts only whole pages, and only under a RESERVED lock', () => {
     fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -341,7 +341,7 @@ describe('write', () => {
     ['page size', 16, [0x20, 0], /page size 8192 is not 4096/],
     ['reserved bytes', 20, [8], /8 reserved bytes per page/],
   ] as const) {
-    test(`a page 1 with a wrong ${what} is refused while SQLite can roll back`, () => {
+    test(`rejects a page 1 with a wrong ${what} while SQLite can still roll back`, () => {
       const { store } = fresh();
       const connection = world.connect();
       run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -362,7 +362,7 @@ describe('write', () => {
     });
   }
 
-  test('shrinking is refused while an old member could not follow, and growing is not', () => {
+  test('rejects shrinking, but not growth, while an older member could not replicate it', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, `CREATE TABLE t(a, b); INSERT INTO t SELECT value, zeroblob(2000) FROM ${numbers(50)}`);
@@ -390,7 +390,7 @@ describe('write', () => {
 });
 
 describe('truncate and size', () => {
-  test('the size is that of the version that is looked at, and that of the write set while one is open', () => {
+  test('the file size comes from the open write set, or else from the version being read', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, `CREATE TABLE t(a); INSERT INTO t SELECT zeroblob(3000) FROM ${numbers(20)}`);
@@ -406,7 +406,7 @@ describe('truncate and size', () => {
     assert.equal(value(reader, 'PRAGMA page_count'), store.size);
   });
 
-  test('a header that states another size than the transaction leaves is not published, and the connection must go', () => {
+  test('a header whose size contradicts the transaction is not published, and the connection must be closed', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -431,7 +431,7 @@ describe('truncate and size', () => {
 });
 
 describe('lock and unlock', () => {
-  test('a reader stays at its version, whatever is published and recycled, until its statement ends', () => {
+  test('a reader keeps its version until its statement ends, whatever is published or recycled', () => {
     const { store } = fresh();
     const writer = world.connect();
     run(writer, `CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t SELECT value, 0 FROM ${numbers(3000)}`);
@@ -460,7 +460,7 @@ describe('lock and unlock', () => {
     world.closeAndCheck();
   });
 
-  test('the committed view does not see what is executed, the newest view does', () => {
+  test('uncommitted writes are visible in the newest view but not in the committed view', () => {
     const { store } = fresh();
     const writer = world.connect();
     const committed = world.connect({ view: 'committed', ticket: false });
@@ -479,7 +479,7 @@ describe('lock and unlock', () => {
     assert.deepEqual(run(committed, 'SELECT * FROM t'), run(newest, 'SELECT * FROM t'));
   });
 
-  test('one connection that looks at both views by turns compiles and reads right on each', () => {
+  test('a connection that alternates between both views compiles and reads correctly in each', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -499,7 +499,7 @@ describe('lock and unlock', () => {
     }
   });
 
-  test('a statement that read the schema of the other view as it ran does not mislead the next compilation', () => {
+  test('a schema loaded from the other view during execution does not affect the next compilation', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -518,7 +518,7 @@ describe('lock and unlock', () => {
     }
   });
 
-  test('a schema that could not be read is read again by the next statement', () => {
+  test('the next statement retries a failed schema load', () => {
     fresh();
     const writer = world.connect();
     const reader = world.connect({ cachePages: 1 });
@@ -533,7 +533,7 @@ describe('lock and unlock', () => {
     statement.finalize();
   });
 
-  test('RESERVED needs the write ticket', () => {
+  test('a RESERVED lock requires the write permit', () => {
     const { store } = fresh();
     run(world.connect(), 'CREATE TABLE t(a)');
     const connection = world.connect({ ticket: false });
@@ -563,7 +563,7 @@ describe('lock and unlock', () => {
     assert.equal(store.newest, size);
   });
 
-  test('RESERVED needs a snapshot that is the newest version', () => {
+  test('a RESERVED lock requires a snapshot of the newest version', () => {
     const { store } = fresh();
     const writer = world.connect();
     run(writer, 'CREATE TABLE t(a)');
@@ -583,7 +583,7 @@ describe('lock and unlock', () => {
     assert.deepEqual(run(writer, 'SELECT * FROM t'), [[1], [2]]);
   });
 
-  test('nobody is ever told of a RESERVED lock: there are no hot journals', () => {
+  test('the VFS never reports a RESERVED lock, because hot journals do not exist', () => {
     fresh();
     const writer = world.connect();
     run(writer, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
@@ -598,7 +598,7 @@ describe('lock and unlock', () => {
 });
 
 describe('file control', () => {
-  test('everything but the end of a commit is unknown to the VFS', () => {
+  test('file controls return SQLITE_NOTFOUND and publish nothing outside a commit', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -612,7 +612,7 @@ describe('file control', () => {
     assert.ok(FCNTL_SIZE_HINT < 60 && FCNTL_PRAGMA < 60 && FCNTL_COMMIT_PHASETWO < 60);
   });
 
-  test('a transaction is published exactly once, when SQLite has made it durable, and is visible at once', () => {
+  test('a transaction is published exactly once, when SQLite has made it durable, and is visible immediately', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a)');
@@ -632,7 +632,7 @@ describe('file control', () => {
     assert.equal(connection.file.published, before + 1);
   });
 
-  test('a commit without the ticket is a defect, and nothing is published', () => {
+  test('a commit without the write permit is an internal error and publishes nothing', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
@@ -659,7 +659,7 @@ describe('page 1', () => {
     return [...batch.pages].sort((a, b) => a - b);
   };
 
-  test('is left out of a batch when nothing but counters changed', () => {
+  test('is omitted from a batch if only its counters changed', () => {
     fresh();
     world.connect();
     assert.deepEqual(batchOf('CREATE TABLE t(a INTEGER PRIMARY KEY, b)'), [1, 2]);
@@ -672,7 +672,7 @@ describe('page 1', () => {
     assert.deepEqual(batchOf('CREATE INDEX i ON t(b)')?.slice(0, 1), [1], 'the schema cookie changed');
   });
 
-  test('a transaction that leaves everything as it was publishes nothing', () => {
+  test('a transaction that changes nothing publishes nothing', () => {
     const { store } = fresh();
     world.connect();
     batchOf('CREATE TABLE t(a); INSERT INTO t VALUES (1); PRAGMA user_version = 5');
@@ -684,7 +684,7 @@ describe('page 1', () => {
     assert.equal(store.newest, before);
   });
 
-  test('no page cache outlives a transaction that published nothing', () => {
+  test('the page cache is invalidated after a transaction that published nothing', () => {
     const { store } = fresh();
     const connections = [world.connect(), world.connect()];
     run(connections[0]!, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 0)');
@@ -704,7 +704,7 @@ describe('page 1', () => {
     }
   });
 
-  test('no page cache outlives an undo, although stored counters come back', () => {
+  test('the page cache is invalidated after an undo, although the stored counters repeat', () => {
     const { store } = fresh();
     run(world.connect(), 'CREATE TABLE t(a); INSERT INTO t VALUES (0)');
     commitAll(store);
@@ -765,7 +765,7 @@ describe('holes', () => {
     checkIntegrity(world);
   });
 
-  test('ROLLBACK after a spill leaves exactly the version before', () => {
+  test('ROLLBACK after a cache spill restores exactly the previous version', () => {
     const { store } = fresh();
     const connection = world.connect({ cachePages: 5 });
     run(connection, `CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t SELECT value, value FROM ${numbers(500)}`);
@@ -803,7 +803,7 @@ class ThinSlabs extends PageSlabs {
 }
 
 describe('the lock-byte page', () => {
-  test('is never written, whichever way a database grows over it, and shrinks', () => {
+  test('is never written when a database grows or shrinks across it', () => {
     fresh();
     const slabs = new ThinSlabs();
     const store = new PageStore(new PagePool(slabs));
@@ -844,8 +844,8 @@ describe('the lock-byte page', () => {
   });
 });
 
-describe('what comes from outside', () => {
-  test('the time and random numbers are those of the environment', async () => {
+describe('the host environment', () => {
+  test('SQLite gets the time and random numbers from the host environment', async () => {
     const [first, second] = [(await World.create()).connect(), (await World.create()).connect()];
     const random = 'SELECT hex(randomblob(32)), random()';
     assert.deepEqual(run(second, random), run(first, random), 'the same seed');
@@ -855,7 +855,7 @@ describe('what comes from outside', () => {
     assert.equal(value(first, "SELECT strftime('%Y-%m-%d %H:%M:%f', 'now')"), '2031-02-03 04:05:06.789');
   });
 
-  test('an environment that fails is an error, not an exception through SQLite', async () => {
+  test('a failure in the host environment becomes an SQLite error instead of unwinding through SQLite', async () => {
     const broken = await World.create();
     const connection = broken.connect();
     broken.environment.wallMs = () => {

@@ -10,7 +10,7 @@ const root = fs.realpathSync(fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-patte
 after(() => fs.rmSync(root, { recursive: true }));
 const at = (file: string): string => path.join(root, file);
 
-test('maps files to databases and back', () => {
+test('maps file paths to database names and back', () => {
   const given = new ReplicatedFiles(['app.db', 'main=old/app.db', 'users/*', 't=tenants/**/*.db'], root);
   const files = new ReplicatedFiles(String(given).split(','), '/elsewhere');
   const names = {
@@ -33,7 +33,7 @@ test('recognizes a file through a symbolic link', () => {
   assert.deepEqual(new ReplicatedFiles(['link/*.db'], root).existing(), [{ database: 'a.db', file: at('real/a.db') }]);
 });
 
-test('rejects invalid lists, and two files with one database name', () => {
+test('rejects invalid file lists, and two files that map to the same database name', () => {
   const rejected = [['a/x.db', 'b/x.db'], ['data/'], ['data/**'], ['x?.db'], ['x.db-wal'], [':memory:'], ['.']];
   for (const patterns of rejected) assert.throws(() => new ReplicatedFiles(patterns, root), TypeError, patterns.join());
   const files = new ReplicatedFiles(['a/*.db', 'b/*.db'], root);

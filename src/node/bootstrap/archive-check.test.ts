@@ -48,7 +48,7 @@ const CASES: readonly (readonly [string, ArchivedCluster[], string, string])[] =
 ];
 
 for (const [name, clusters, ...expected] of CASES) {
-  test(`decides on a bootstrap for ${name}`, () => {
+  test(`decides whether to allow a bootstrap for ${name}`, () => {
     const outcomes = [false, true].map(autoRestore => {
       try {
         return chooseCluster(clusters, ['n1:1', 'n2:1'], 'backup', autoRestore)?.cluster[0] ?? 'bootstrap';

@@ -24,7 +24,7 @@ function killedAfter(count: number): Files {
   });
 }
 
-test('a start that is killed while it moves damaged files aside is finished by the next one', async t => {
+test('the next startup finishes moving damaged files aside if the previous one was killed', async t => {
   for (let count = 0; count <= DATA.length; count++) {
     const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-test-'));
     t.after(() => rmSync(directory, { recursive: true }));

@@ -38,7 +38,7 @@ const CASES: readonly (readonly [Given, Beginning | RegExp])[] = [
   [{ isEmpty: false, id: 5n, new: true }, /already belongs to a node/],
 ];
 
-test('what a start does with a directory', async t => {
+test('startup accepts or rejects each combination of directory state and options', async t => {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-identity-'));
   t.after(() => rmSync(directory, { recursive: true }));
   for (const [{ isEmpty = true, file, info, ...options }, expected] of CASES) {
@@ -60,7 +60,7 @@ test('what a start does with a directory', async t => {
 
 const VOTERS = [5n, 6n, 7n].map(id => ({ id, address: `n${id}:1`, role: 'voter' }) as const);
 
-test('a node with another address is told how it keeps its data', async t => {
+test('the error for a changed node address explains how to keep the data', async t => {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-identity-'));
   t.after(() => rmSync(directory, { recursive: true }));
   const recover = `dqlite-node recover --dir ${directory} --member 5,new:1,voter`;
@@ -89,7 +89,7 @@ test('a node with another address is told how it keeps its data', async t => {
   assert.match(await hintFor(undefined, {}, 3), /start the node with the --id \(id\) and address of the member/);
 });
 
-test('a command that may found a second cluster one day', () => {
+test('warns if the startup options could later bootstrap a second cluster', () => {
   const warnings = (options: Partial<NodeOptions>, ids: readonly bigint[]): object[] => {
     const lines: object[] = [];
     const logger = { ...silentLogger, warn: (fields: object) => void lines.push(fields) };

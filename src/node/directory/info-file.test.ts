@@ -10,7 +10,7 @@ import { readInfo } from './info-file.ts';
 
 const { files } = nodeHost();
 
-test('the fields name the node, or refuse another one', async t => {
+test('info.yaml identifies the node, and is rejected if it is invalid or describes another node', async t => {
   const directory = mkdtempSync(path.join(tmpdir(), 'dqlite-node-info-'));
   t.after(() => rmSync(directory, { recursive: true }));
   const check = async (text: string, address: string): Promise<void> => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeBase64 } from './base64.ts';
 
-test('base64 is read with and without padding, in both alphabets, and in lines', () => {
+test('decodes base64 with or without padding, in both alphabets, and with line breaks', () => {
   for (let length = 0; length < 20; length++) {
     const bytes = Buffer.from(Array.from({ length }, (_, index) => 255 - index * 13));
     const padded = bytes.toString('base64');
@@ -17,7 +17,7 @@ test('base64 is read with and without padding, in both alphabets, and in lines',
   }
 });
 
-test('what is no base64 is refused', () => {
+test('rejects invalid base64', () => {
   const wrong = [
     'A',
     'AQI=A',

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parsed } from './body.ts';
 
-test('a body with millions of objects is refused before it is parsed; texts may have any content', () => {
+test('rejects a body with millions of objects before parsing it, without counting the content of strings', () => {
   const many = '{},'.repeat(4_000_000);
   assert.throws(() => parsed(Buffer.from(`{"requests":[${many}{}]}`)), { code: 'LIMIT' });
   const sql = `"${many}\\`;

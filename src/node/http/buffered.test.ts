@@ -14,7 +14,7 @@ function buffered(bytes: number): Buffered {
   return results;
 }
 
-test('results have room for themselves and for all clients, until they are released', () => {
+test('buffered results count toward a per-result limit and a shared limit until they are released', () => {
   const tooLarge = buffered(65 * MIB);
   assert.throws(() => tooLarge.flush(), /use a cursor/);
   tooLarge.release();

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { sharedCall } from './shared-call.ts';
 
-test('those who ask at the same time share a call, and none gets an older result', async () => {
+test('concurrent callers share one call, and none receives a result older than its request', async () => {
   const calls: ((result: number) => void)[] = [];
   const turn = (): Promise<void> => new Promise(resolve => setImmediate(resolve));
   const ask = sharedCall(() => new Promise<number>(resolve => calls.push(resolve)));
@@ -19,7 +19,7 @@ test('those who ask at the same time share a call, and none gets an older result
   assert.deepEqual(new Set(await Promise.all(later)), new Set([2]));
 });
 
-test('a call that fails does not keep the next one from running', async () => {
+test('a failed call does not block the next one', async () => {
   let count = 0;
   const ask = sharedCall(() => (++count === 1 ? Promise.reject(new Error('first')) : Promise.resolve(count)));
   await assert.rejects(ask(), /first/);

@@ -13,7 +13,7 @@ import { Turns } from './turns.ts';
 
 const COUNT = 100;
 
-test('others have their turn between two statements, or two requests, when 10 ms have passed', async () => {
+test('yields to the event loop between statements or requests after 10 ms', async () => {
   let nowMs = 0;
   let turns = 0;
   const clock = {

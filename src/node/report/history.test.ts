@@ -5,7 +5,7 @@ import { Histogram } from '../../base/lib/histogram.ts';
 import { quantile } from './history.ts';
 import { Journal } from './journal.ts';
 
-test('a quantile lies within the bucket that has it', () => {
+test('an estimated quantile lies within the histogram bucket that contains it', () => {
   const histogram = new Histogram();
   assert.equal(quantile(histogram.counts, 0.99), 0);
   for (let i = 0; i < 98; i++) histogram.add(2);
@@ -17,7 +17,7 @@ test('a quantile lies within the bucket that has it', () => {
   assert.equal(quantile(histogram.counts, 1), 10_000);
 });
 
-test('a journal has the latest messages, each with a number of its own', () => {
+test('the journal keeps the latest messages, each with a unique sequence number', () => {
   const clock = { wallMs: () => 1000 } as ConstructorParameters<typeof Journal>[1];
   const journal = new Journal(silentLogger, clock);
   journal.debug({}, 'not kept');

@@ -7,7 +7,7 @@ const RENEWAL = {
   ...{ listen: 'a:80', failure: 'exited with code 1', isEverywhere: false, released: 0, stays: false },
 };
 
-test('accepts a renewal, and drops unknown fields', () => {
+test('accepts a lease renewal and drops unknown fields', () => {
   assert.deepEqual(readLeaseRequest({ ...RENEWAL, later: 1 }), RENEWAL);
 });
 

@@ -140,7 +140,7 @@ test('delivers the bytes of each channel in order, however the stream is split',
   }
 });
 
-test('a channel has the identity of its socket', () => {
+test('a channel inherits the authenticated identity of its socket', () => {
   const pair = new Pair();
   pair.open();
   pair.settle();
@@ -173,7 +173,7 @@ test('a small message overtakes a large one', () => {
   assert.ok(large.bytes.size <= 6 * MAX_PAYLOAD_BYTES, `${large.bytes.size} bytes arrived first`);
 });
 
-test('the window widens for an expected message, but not beyond it', () => {
+test('the flow control window grows to fit an expected message, but no further', () => {
   const pair = new Pair();
   const sender = pair.open();
   pair.settle();
@@ -256,7 +256,7 @@ test('an invalid frame closes the socket and its channels', () => {
   assert.ok(pair.up.isDestroyed, 'a server cannot open channels');
 });
 
-test('closes a socket whose peer provokes frames without reading them', () => {
+test('closes a socket whose peer triggers response frames without reading them', () => {
   const pair = new Pair();
   for (let id = 1; !pair.down.isDestroyed; id++) {
     pair.server.received(header(frameType.open, id, 0));

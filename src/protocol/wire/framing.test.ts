@@ -36,7 +36,7 @@ function takeAll(parser: FrameParser): Frame[] {
   return taken;
 }
 
-test('pipelined messages come out of any split of the stream', () => {
+test('parses pipelined messages however the stream is split', () => {
   fc.assert(
     fc.property(frames, fc.array(fc.nat()), fc.boolean(), (frames, cuts, takeEarly) => {
       const stream = encode(frames);
@@ -56,7 +56,7 @@ test('pipelined messages come out of any split of the stream', () => {
   );
 });
 
-test('one byte at a time: a message comes with its last byte, not before', () => {
+test('when fed one byte at a time, the parser returns a message only after its last byte', () => {
   fc.assert(
     fc.property(frames, frames => {
       const stream = encode(frames);
@@ -80,7 +80,7 @@ test('one byte at a time: a message comes with its last byte, not before', () =>
   );
 });
 
-test('views handed out stay as they are while more bytes arrive', () => {
+test('returned message views stay unchanged while more bytes arrive', () => {
   const message = encode([{ type: 1, schema: 0, body: new Uint8Array(8).fill(1) }]);
   const parser = new FrameParser(Infinity);
   for (const byte of message) parser.push(new Uint8Array([byte]));
@@ -89,7 +89,7 @@ test('views handed out stay as they are while more bytes arrive', () => {
   assert.deepEqual(frame?.body, new Uint8Array(8).fill(1));
 });
 
-test('a message of 4 MiB in pieces of 64 bytes', () => {
+test('reassembles a 4 MiB message from 64-byte chunks', () => {
   const message = encode([{ type: 5, schema: 0, body: new Uint8Array(4 * 2 ** 20) }]);
   const parser = new FrameParser(Infinity);
   for (let start = 0; start < message.length; start += 64) {
@@ -99,7 +99,7 @@ test('a message of 4 MiB in pieces of 64 bytes', () => {
   assert.equal(parser.next()?.body.length, 4 * 2 ** 20);
 });
 
-test('small chunks that wait do not hold on to the memory they came in', () => {
+test('buffered small chunks do not retain their source buffers', () => {
   const chunk = new Uint8Array(encode([{ type: 5, schema: 0, body: new Uint8Array(8) }]));
   const parser = new FrameParser(Infinity);
   for (let i = 0; i < chunk.length; i++) parser.push(chunk.subarray(i, i + 1));
@@ -124,7 +124,7 @@ test('a message inside one chunk is not copied', () => {
   );
 });
 
-test('peek shows the next whole message and leaves it', () => {
+test('peek returns the next complete message without consuming it', () => {
   const stream = encode([
     { type: 5, schema: 0, body: new Uint8Array(16) },
     { type: 10, schema: 1, body: new Uint8Array(8) },
@@ -139,7 +139,7 @@ test('peek shows the next whole message and leaves it', () => {
   assert.equal(parser.next()?.type, 10);
 });
 
-test('the handshake is taken before the first message, raft takes over what is left', () => {
+test('the parser consumes the handshake first and can hand its remaining bytes to Raft', () => {
   const writer = new Writer();
   writer.uint64(protocolVersion.legacy);
   const stream = new Uint8Array([
@@ -157,7 +157,7 @@ test('the handshake is taken before the first message, raft takes over what is l
   assert.equal(parser.bufferedBytes, 0);
 });
 
-test('a body of exactly the limit passes; a larger one is refused by its header alone, again and again', () => {
+test('accepts a body exactly at the size limit, and keeps rejecting a larger one based on its header', () => {
   const parser = new FrameParser(16);
   parser.push(encode([{ type: 5, schema: 0, body: new Uint8Array(16) }]));
   assert.equal(parser.next()?.body.length, 16);
@@ -168,7 +168,7 @@ test('a body of exactly the limit passes; a larger one is refused by its header 
   assert.throws(() => parser.next(), isTooLarge);
 });
 
-test('2^32 - 1 words are 34 GB, not an overflow and not an allocation', () => {
+test('a length of 2^32 - 1 words is reported as 34 GB without overflowing or allocating', () => {
   const header = new Uint8Array([255, 255, 255, 255, 5, 0, 0, 0]);
   const limited = new FrameParser(2 ** 30);
   limited.push(header);
@@ -178,13 +178,13 @@ test('2^32 - 1 words are 34 GB, not an overflow and not an allocation', () => {
   assert.equal(unlimited.next(), undefined);
 });
 
-test('no words are an empty body', () => {
+test('a length of zero words yields an empty body', () => {
   const parser = new FrameParser(16);
   parser.push(new Uint8Array([0, 0, 0, 0, 7, 0, 0, 0]));
   assert.deepEqual(parser.next(), { type: 7, schema: 0, body: new Uint8Array(0) });
 });
 
-test('a message that is empty, not of whole words or too long is not sent', () => {
+test('refuses to encode a message that is empty, too long or not word-aligned', () => {
   const writer = new Writer();
   const start = beginMessage(writer, 8);
   assert.throws(() => endMessage(writer, start), AssertionError);

@@ -266,7 +266,7 @@ for (const [name, { requests = [], responses = [] }] of Object.entries(examples)
   });
 }
 
-test('connect: handshake and CONNECT on one stream', () => {
+test('parses the handshake and CONNECT request of the connect fixture from one stream', () => {
   const [dump] = readDumps('connect');
   const bytes = bytesOf(dump ?? assert.fail());
   const parser = new FrameParser(Infinity);
@@ -282,7 +282,7 @@ function checkPieces(message: Uint8Array, { size, pieces }: Dump): void {
   for (const { offset, bytes } of pieces) assert.deepEqual(message.slice(offset, offset + bytes.length), bytes);
 }
 
-test('rows-in-parts: 170 rows and PART, 130 rows and DONE', () => {
+test('the rows-in-parts fixture has 170 rows ending in PART, then 130 rows ending in DONE', () => {
   const [request, first, second] = readDumps('rows-in-parts');
   const frame = framesOf([request ?? assert.fail()], true)[0] ?? assert.fail();
   checkRequest(frame, sqlRequest('querySql', 'SELECT id, s FROM big ORDER BY id'));
@@ -298,7 +298,7 @@ test('rows-in-parts: 170 rows and PART, 130 rows and DONE', () => {
   }
 });
 
-test('dump: two files in one message', () => {
+test('the dump fixture has two files in one message', () => {
   const [request, response] = readDumps('dump');
   const frame = framesOf([request ?? assert.fail()], true)[0] ?? assert.fail();
   checkRequest(frame, { kind: 'dump', name: encodeUtf8('test.db') });
@@ -321,6 +321,6 @@ test('dump: two files in one message', () => {
   assert.deepEqual(decodeResponse(9, 0, message.subarray(8)), files);
 });
 
-test('every fixture has an example', () => {
+test('every protocol fixture has an expected message', () => {
   assert.deepEqual(dumpNames(), [...Object.keys(examples), 'connect', 'dump', 'rows-in-parts'].sort());
 });

@@ -21,7 +21,7 @@ function nulls(count: number): ParameterValue[] {
   return Array.from({ length: count }, () => ({ type: valueType.null, value: null }));
 }
 
-test('every tuple decodes to what was encoded, in both schemas', () => {
+test('every parameter tuple round-trips in both schemas', () => {
   fc.assert(
     fc.property(fc.array(parameterValue), fc.constantFrom(0, 1), (values, schema) => {
       const bytes = encoded(ParameterTuple.of(values, schema));
@@ -31,7 +31,7 @@ test('every tuple decodes to what was encoded, in both schemas', () => {
   );
 });
 
-test('damaged tuples give values or a DecodeError', () => {
+test('decoding a corrupt tuple returns values or throws a DecodeError', () => {
   const bytes = fc
     .tuple(fc.array(parameterValue, { minLength: 1, maxLength: 10 }), fc.constantFrom(0, 1))
     .map(([values, schema]) => encoded(ParameterTuple.of(values, schema)));
@@ -43,27 +43,27 @@ test('damaged tuples give values or a DecodeError', () => {
   );
 });
 
-test('the header is padded together with the count', () => {
+test('tuple header padding includes the count field', () => {
   const sizes = (schema: number, counts: number[]): number[] =>
     counts.map(count => ParameterTuple.of(nulls(count), schema).valuesOffset);
   assert.deepEqual(sizes(0, [0, 1, 7, 8, 15, 16, 255]), [0, 8, 8, 16, 16, 24, 256]);
   assert.deepEqual(sizes(1, [0, 1, 4, 5, 12, 13, 255]), [0, 8, 8, 16, 16, 24, 264]);
 });
 
-test('schema 0 up to 255 parameters, schema 1 from 256', () => {
+test('uses schema 0 for up to 255 parameters and schema 1 for more', () => {
   assert.equal(ParameterTuple.of(nulls(255)).schema, 0);
   const tuple = ParameterTuple.of(nulls(256));
   assert.equal(tuple.schema, 1);
   assert.equal(parameterValues(decoded(encoded(tuple), 1)).length, 256);
 });
 
-test('no parameters are no bytes; a header with count 0 means the same', () => {
+test('an empty parameter list encodes to no bytes, and a header with count 0 decodes to an empty list', () => {
   assert.equal(encoded(ParameterTuple.of([])).length, 0);
   assert.deepEqual(parameterValues(decoded(new Uint8Array(0), 1)), []);
   assert.deepEqual(parameterValues(decoded(new Uint8Array(8), 0)), []);
 });
 
-test('a cursor gives the place of each payload in the message', () => {
+test('the parameter cursor returns the offset of each payload in the message', () => {
   const tuple = ParameterTuple.of([
     { type: valueType.text, value: 'abcdefgh' },
     { type: valueType.blob, value: new Uint8Array([1, 2, 3]) },
@@ -84,12 +84,12 @@ test('a cursor gives the place of each payload in the message', () => {
   ]);
 });
 
-test('a boolean is every word but 0', () => {
+test('any nonzero word decodes as the boolean true', () => {
   const bytes = new Uint8Array([1, valueType.boolean, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
   assert.deepEqual(parameterValues(decoded(bytes, 0)), [{ type: valueType.boolean, value: true }]);
 });
 
-test('UNIXTIME, unknown codes and truncated values are errors of the value, not of the header', () => {
+test('UNIXTIME, unknown type codes and truncated values cause value errors, not header errors', () => {
   const bytes = encoded(ParameterTuple.of([{ type: valueType.integer, value: 1n }]));
   for (const type of [0, 6, 7, 8, 9, 12, 255]) {
     bytes[1] = type;
@@ -104,29 +104,29 @@ test('UNIXTIME, unknown codes and truncated values are errors of the value, not 
   );
 });
 
-test('a blob as long as 64 bits allow is truncated, not allocated', () => {
+test('a blob with the maximum 64-bit length is reported as truncated without allocating it', () => {
   const bytes = new Uint8Array(16).fill(255);
   bytes.set([1, valueType.blob, 0, 0, 0, 0, 0, 0]);
   assert.throws(() => parameterValues(decoded(bytes, 0)), DecodeError);
 });
 
-test('a header of 2^32 - 1 parameters is an overrun, as is one that is cut short', () => {
+test('a truncated header, or one that claims 2^32 - 1 parameters, is reported as an overrun', () => {
   assert.throws(() => decoded(new Uint8Array(64).fill(255), 1), ParameterHeaderError);
   assert.throws(() => decoded(new Uint8Array(2), 1), ParameterHeaderError);
 });
 
-test('a decoded blob is a copy, also out of a Node Buffer', () => {
+test('a decoded blob is a copy, even if the source is a Node.js Buffer', () => {
   const bytes = Buffer.from(encoded(ParameterTuple.of([{ type: valueType.blob, value: new Uint8Array([7]) }])));
   const values = parameterValues(decoded(bytes, 0));
   bytes.fill(0);
   assert.deepEqual(values, [{ type: valueType.blob, value: new Uint8Array([7]) }]);
 });
 
-test('a byte order mark is a character like any other', () => {
+test('a byte order mark in a text parameter is preserved', () => {
   const values = [{ type: valueType.text, value: '\ufeffa' }];
   assert.deepEqual(parameterValues(ParameterTuple.of(values)), values);
 });
 
-test('text with a NUL inside is refused', () => {
+test('rejects a text parameter with an embedded NUL', () => {
   assert.throws(() => ParameterTuple.of([{ type: valueType.text, value: 'a\0b' }]), DqliteError);
 });

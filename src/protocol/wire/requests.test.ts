@@ -23,7 +23,7 @@ function decoded(message: Uint8Array): Request {
   return decodeRequest(frame.type, frame.schema, frame.body);
 }
 
-test('every request decodes to what was encoded, and encodes to the same bytes again', () => {
+test('every request round-trips to the same value and the same bytes', () => {
   fc.assert(
     fc.property(request, request => {
       const message = encoded(request);
@@ -35,7 +35,7 @@ test('every request decodes to what was encoded, and encodes to the same bytes a
   );
 });
 
-test('damaged requests give a value or a DecodeError', () => {
+test('decoding a corrupt request returns a value or throws a DecodeError', () => {
   const body = request.map(request => [requestType[request.kind], encoded(request).slice(8)] as const);
   const input = body.chain(([type, bytes]) =>
     fc.tuple(
@@ -52,7 +52,7 @@ test('damaged requests give a value or a DecodeError', () => {
   );
 });
 
-test('bytes behind the known fields are ignored, an absent role included', () => {
+test('ignores trailing bytes after the known fields and tolerates a missing role', () => {
   const body = new Uint8Array(24).fill(7);
   assert.deepEqual(decodeRequest(requestType.leader, 0, body), { kind: 'leader' });
   assert.deepEqual(decodeRequest(requestType.remove, 0, body), { kind: 'remove', id: 0x0707070707070707n });
@@ -69,7 +69,7 @@ function failureOf(type: number, schema: number): unknown {
   return undefined;
 }
 
-test('unknown types and schemas carry the failure to answer', () => {
+test('errors for unknown request types and schemas include the failure response to send', () => {
   const unknownType = { code: 1005, message: 'unrecognized request type' };
   for (const type of [requestType.heartbeat, 20, 255]) assert.deepEqual(failureOf(type, 0), unknownType);
 
@@ -83,7 +83,7 @@ test('unknown types and schemas carry the failure to answer', () => {
   }
 });
 
-test('undecodable fixed fields are neither an unsupported request nor a bad parameter header', () => {
+test('invalid fixed fields are not reported as an unsupported request or a bad parameter header', () => {
   const isPlain = (error: unknown): boolean =>
     error instanceof DecodeError &&
     !(error instanceof UnsupportedRequestError) &&
@@ -95,7 +95,7 @@ test('undecodable fixed fields are neither an unsupported request nor a bad para
   assert.throws(() => decodeRequest(requestType.execSql, 0, sqlWithoutEnd), isPlain);
 });
 
-test('a parameter header that does not fit has an error of its own', () => {
+test('a parameter header that overruns the message has a distinct error', () => {
   const body = new Uint8Array(16);
   body[8] = 8;
   assert.throws(() => decodeRequest(requestType.exec, 0, body), ParameterHeaderError);
@@ -103,14 +103,14 @@ test('a parameter header that does not fit has an error of its own', () => {
   assert.doesNotThrow(() => decodeRequest(requestType.exec, 0, body));
 });
 
-test('a database id above 2^53 is still not 0', () => {
+test('a database ID above 2^53 is not decoded as 0', () => {
   const body = new Uint8Array(16).fill(255);
   body[15] = 0;
   const request = decodeRequest(requestType.querySql, 0, body.fill(0, 8));
   assert.ok(request.kind === 'querySql' && request.database > Number.MAX_SAFE_INTEGER);
 });
 
-test('text with a NUL inside is refused before it can displace what follows', () => {
+test('rejects request text with an embedded NUL, which would shift later fields', () => {
   const sql = encodeUtf8('SELECT 1\0');
   const parameters = ParameterTuple.of([]);
   assert.throws(

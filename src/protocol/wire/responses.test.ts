@@ -31,7 +31,7 @@ function variantOf({ kind }: Response): ResponseVariant | undefined {
   return kind === 'legacyServer' || kind === 'serversV0' ? kind : undefined;
 }
 
-test('every response decodes to what was encoded', () => {
+test('every response round-trips', () => {
   fc.assert(
     fc.property(response, response => {
       const parser = new FrameParser(Infinity);
@@ -45,7 +45,7 @@ test('every response decodes to what was encoded', () => {
   );
 });
 
-test('damaged responses give a value or a DecodeError', () => {
+test('decoding a corrupt response returns a value or throws a DecodeError', () => {
   const input = response.chain(response =>
     fc.tuple(
       fc.oneof(
@@ -65,7 +65,7 @@ test('damaged responses give a value or a DecodeError', () => {
   );
 });
 
-test('only STMT has a schema 1', () => {
+test('only the STMT response supports schema 1', () => {
   const body = new Uint8Array(24);
   assert.deepEqual(decodeResponse(responseType.stmt, 1, body), {
     kind: 'stmt',
@@ -79,23 +79,23 @@ test('only STMT has a schema 1', () => {
   assert.throws(() => decodeResponse(11, 0, body), DecodeError);
 });
 
-test('a variant does not stand in the way of a failure', () => {
+test('a FAILURE response decodes even if a variant of another response is expected', () => {
   const failure: Response = { kind: 'failure', code: 1, message: '' };
   assert.deepEqual(decodeResponse(responseType.failure, 0, encoded(failure).subarray(8), 'legacyServer'), failure);
 });
 
-test('a file that does not consist of whole words would displace what follows it and is not sent', () => {
+test('refuses to encode a file that is not word-aligned, which would shift later fields', () => {
   const files = [12, 4].map(size => ({ name: new Uint8Array(0), content: new Uint8Array(size) }));
   assert.throws(() => encoded({ kind: 'files', files }), AssertionError);
 });
 
-test('a list is not believed to be as long as it claims', () => {
+test('the decoder does not trust the declared length of a list', () => {
   const body = new Uint8Array(8).fill(255);
   assert.throws(() => decodeResponse(responseType.servers, 0, body), DecodeError);
   assert.throws(() => decodeResponse(responseType.files, 0, body), DecodeError);
 });
 
-test('the direct writers give the bytes of the general encoder', () => {
+test('the specialized response writers produce the same bytes as the general encoder', () => {
   const failure: Response = { kind: 'failure', code: 10250, message: 'not leader' };
   const result: Response = { kind: 'result', lastInsertId: -(2n ** 63n), rowsAffected: 2 ** 31 };
   assert.deepEqual(
@@ -109,12 +109,12 @@ test('the direct writers give the bytes of the general encoder', () => {
   assert.deepEqual(written(writeEmpty), encoded({ kind: 'empty' }));
 });
 
-test('a failure message is cut at its first NUL', () => {
+test('a failure message is truncated at its first NUL', () => {
   const message = written(writer => writeFailure(writer, 1, 'near "\0": syntax error'));
   assert.deepEqual(decodeFailure(message.subarray(8)), { code: 1, message: 'near "' });
 });
 
-test('code and message of a failure are found behind any whole words', () => {
+test('finds the code and message of a failure after any number of leading words', () => {
   const prefix = fc.uint8Array({ maxLength: 64 }).map(bytes => bytes.subarray(0, bytes.length - (bytes.length % 8)));
   fc.assert(
     fc.property(prefix, fc.maxSafeNat(), text, (prefix, code, message) => {
@@ -124,7 +124,7 @@ test('code and message of a failure are found behind any whole words', () => {
   );
 });
 
-test('a failure body without code or without end of text is a DecodeError', () => {
+test('a failure body without a code or a string terminator causes a DecodeError', () => {
   for (const body of [new Uint8Array(0), new Uint8Array(8), new Uint8Array(16).fill(65)]) {
     assert.throws(() => decodeFailure(body), DecodeError);
   }

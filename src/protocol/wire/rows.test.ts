@@ -18,7 +18,7 @@ function words(...words: (number | Uint8Array)[]): Uint8Array {
   return body;
 }
 
-test('every rows body decodes to what was encoded', () => {
+test('every ROWS body round-trips', () => {
   fc.assert(
     fc.property(rowsPart, part => {
       assert.deepEqual(decodeRows(encodeRows(part)), part);
@@ -27,7 +27,7 @@ test('every rows body decodes to what was encoded', () => {
   );
 });
 
-test('damaged rows give rows or a DecodeError', () => {
+test('decoding a corrupt ROWS body returns rows or throws a DecodeError', () => {
   fc.assert(
     fc.property(damaged(rowsPart.map(encodeRows)), body => {
       assertTotal(decodeRows, body);
@@ -36,11 +36,11 @@ test('damaged rows give rows or a DecodeError', () => {
   );
 });
 
-test('a row header has 16 columns a word', () => {
+test('a row header packs 16 column types into each word', () => {
   assert.deepEqual([0, 1, 16, 17, 32, 33].map(rowHeaderSize), [0, 8, 8, 16, 16, 24]);
 });
 
-test('a row that was begun can be dropped, and its header does not shine through the next', () => {
+test('discarding a partly written row leaves no header bits in the next row', () => {
   const writer = new Writer();
   const start = beginRow(writer, 1);
   setColumnType(writer, start, 0, valueType.blob);
@@ -51,20 +51,20 @@ test('a row that was begun can be dropped, and its header does not shine through
   assert.deepEqual(writer.copy(), words(0xb1));
 });
 
-test('a column name is cut at its first NUL', () => {
+test('a column name is truncated at its first NUL', () => {
   const writer = new Writer();
   writeColumns(writer, [encodeUtf8('a\0bcdefghij')]);
   assert.deepEqual(writer.copy(), words(1, 'a'.charCodeAt(0)));
 });
 
-test('parts without rows and results without columns', () => {
+test('decodes result parts without rows and results without columns', () => {
   const part = new RowsReader(words(1, 65, new Uint8Array(8).fill(0xee)));
   assert.deepEqual([part.columnNames(), part.done, part.nextRow()], [['A'], false, false]);
   const write = new RowsReader(words(0, done));
   assert.deepEqual([write.columnNames(), write.done, write.nextRow()], [[], true, false]);
 });
 
-test('values that were not read are passed over', () => {
+test('the row reader skips values that were not read', () => {
   const integer = (value: bigint) => ({ type: valueType.integer, value }) as const;
   const text = { type: valueType.text, value: 'a text of some words' } as const;
   const rows = [1n, 2n, 3n].map(value => [integer(value), text]);
@@ -76,7 +76,7 @@ test('values that were not read are passed over', () => {
   assert.equal(reader.nextValue(), false);
 });
 
-test('empty text in a date column is null; the raw bytes of a text are at hand', () => {
+test('empty text in a date column decodes as null, and the raw bytes of a text value are accessible', () => {
   const row = [
     { type: valueType.iso8601, value: null },
     { type: valueType.text, value: '' },
@@ -87,7 +87,7 @@ test('empty text in a date column is null; the raw bytes of a text are at hand',
   assert.deepEqual(reader.payload(), new Uint8Array([0xc3, 0x28]));
 });
 
-test('what is not exactly one marker at the end is an error', () => {
+test('rejects a ROWS body that does not end with exactly one marker', () => {
   const halfMarker = new Uint8Array([255, 255, 255, 255, 238, 238, 238, 238]);
   for (const body of [
     new Uint8Array(0),
@@ -104,7 +104,7 @@ test('what is not exactly one marker at the end is an error', () => {
   }
 });
 
-test('2^60 columns are not allocated', () => {
+test('a declared count of 2^60 columns does not cause an allocation', () => {
   assert.throws(() => new RowsReader(words(new Uint8Array([0, 0, 0, 0, 0, 0, 0, 16]), 65, done)), DecodeError);
   assert.throws(() => new RowsReader(words(new Uint8Array([0, 0, 0, 0, 0, 1]), 65, done)), DecodeError);
 });

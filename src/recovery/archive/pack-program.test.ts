@@ -18,7 +18,7 @@ test('the worker frees the large arguments of a job, whether it succeeds or fail
   assert.deepEqual([content.length, garbage.length], [0, 0]);
 });
 
-test('a snapshot part must have the pages that the index lists', () => {
+test('rejects a snapshot part that does not contain the pages listed in the index', () => {
   const page = new Uint8Array(PAGE_SIZE).fill(7);
   const packed = { source: 'x', bytes: packPart(1, page, 1, undefined), keys: [] };
   assert.deepEqual(new Jobs().sumPart(packed, 1, [1]), [sumOf(1, page)]);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Objects } from '../../base/host/types.ts';
 import { Records } from './records.ts';
 
-test('an update builds on versions that the listing does not show yet', async () => {
+test('a record update builds on versions that the listing does not show yet', async () => {
   const stored = new Map<string, Uint8Array>();
   let listed: string[] = [];
   const objects: Objects = {

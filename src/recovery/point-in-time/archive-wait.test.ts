@@ -30,7 +30,7 @@ test('waits for an archive that is catching up, for at most 30 s', async () => {
   assert.equal(await secondsWaited('now', backlog(100)), 30);
 });
 
-test('gives up after 5 s without progress', async () => {
+test('stops waiting for the archive after 5 s without progress', async () => {
   const stuckAt =
     (last: number): Report =>
     seconds => ({ ...backlog(100)(seconds), entry: Math.min(last, Math.floor(seconds)) });

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { RowIds } from './row-ids.ts';
 
-test('behaves like a set, and yields integers in order', () => {
+test('a row ID set behaves like a Set and yields integers in order', () => {
   const [random, ids, model] = [new SeededRandom(1), new RowIds(), new Set<string>()];
   for (let step = 0; step < 5000; step++) {
     const near = random.pick([0, 4096, -4096, 10 ** 14]) + random.below(20) - 10;

@@ -150,7 +150,7 @@ const REFUSED: readonly (readonly [Files, RegExp])[] = [
   [{ 'readme.txt': '' }, /no migrations found in/],
 ];
 
-test('refuses what it cannot be sure of, before it applies anything', async () => {
+test('rejects ambiguous migration files before applying anything', async () => {
   const db = await database();
   for (const [files, message] of REFUSED)
     await assert.rejects(db.migrate(directory(files)), { code: 'CONFIGURATION', message });
@@ -158,7 +158,7 @@ test('refuses what it cannot be sure of, before it applies anything', async () =
   assert.deepEqual(await logOf(db), []);
 });
 
-test('skips a down migration whose description has a word like "undo" too', async () => {
+test('also skips a down migration whose description contains a word like "undo"', async () => {
   const db = await database();
   const folder = directory({ '1_undo_log.sql': ONE, '1_undo_log_down.sql': DROP });
   assert.deepEqual(await db.migrate(folder), ['1_undo_log.sql']);
@@ -171,7 +171,7 @@ test('applies files whose names or comments only mention a rollback', async () =
   assert.deepEqual(await logOf(db), [1, 2, 3]);
 });
 
-test('accounts for every entry, and warns about those that could be meant to run', async () => {
+test('accounts for every directory entry, and warns about those that may be intended as migrations', async () => {
   const folder = directory({
     '1_a.up.sql': ONE,
     '1_a.down.sql': DROP,
@@ -213,7 +213,7 @@ test('follows symbolic links, and refuses a broken one', { skip: process.platfor
   await assert.rejects((await database()).migrate(folder), { code: 'CONFIGURATION', message: /2_b cannot be read/ });
 });
 
-test('runs a repeatable migration of Flyway again when it has changed', async () => {
+test('reruns a repeatable Flyway migration when it has changed', async () => {
   const db = await database();
   await db.migrate(directory({ 'V1__a.sql': ONE, 'R__view.sql': TWO }));
   const changed = directory({ 'V1__a.sql': ONE, 'V2__b.sql': THREE, 'R__view.sql': log(4), 'B2__all.sql': DROP });
@@ -222,7 +222,7 @@ test('runs a repeatable migration of Flyway again when it has changed', async ()
   assert.deepEqual(await logOf(db), [1, 2, 3, 4]);
 });
 
-test('applies a late arrival, unless its tool refuses that', async () => {
+test('applies an out-of-order migration unless its tool forbids that', async () => {
   const plain = await database();
   await plain.migrate(directory({ '2.sql': TWO }));
   assert.deepEqual(await plain.migrate(directory({ '1.sql': ONE, '2.sql': TWO })), ['1.sql']);
@@ -237,7 +237,7 @@ test('applies a late arrival, unless its tool refuses that', async () => {
   }
 });
 
-test('warns when a comment that may be prose ends a file, and never runs the rest', async () => {
+test('warns when a possible down marker in a comment ends a migration, and never runs the rest', async () => {
   for (const sql of [
     `-- Up migration\n${ONE}\n-- Down votes are counted separately\n${TWO}`,
     `-- Up\n${ONE}\n-- Down: the votes against a post\n${TWO}`,

@@ -39,7 +39,7 @@ test("a migration with an earlier timestamp in Drizzle's journal is applied afte
   assert.deepEqual(await db.migrate(directory({ ...journal({ a: 9, b: 5 }), 'a.sql': ONE, 'b.sql': TWO })), ['b']);
 });
 
-test('an instance that is overtaken does not create an index that a later migration has dropped', async () => {
+test('a lagging instance does not recreate an index that a later migration has dropped', async () => {
   const db = await database();
   const folder = directory({ '1.sql': 'CREATE INDEX IF NOT EXISTS i ON log (n)', '2.sql': 'DROP INDEX i' });
   const other = await another();
@@ -47,7 +47,7 @@ test('an instance that is overtaken does not create an index that a later migrat
   assert.deepEqual(await db.query("SELECT name FROM sqlite_schema WHERE name = 'i'"), []);
 });
 
-test('a changed or missing file is an error, and a newer record is not', async () => {
+test('a changed or missing migration file is an error, but a record of a newer migration is not', async () => {
   const db = await database();
   await db.migrate(directory(NUMBERED));
   await assert.rejects(db.migrate(directory({ ...NUMBERED, '2_b.sql': log(9) })), {
@@ -70,7 +70,7 @@ test('a renamed file does not run again, but a new file with the same content do
   assert.deepEqual(await logOf(db), [1, 2, 3, 3]);
 });
 
-test('records of release 0.3.0 stay valid, also for files that it read differently', async () => {
+test('migration records from release 0.3.0 stay valid, even for files that it parsed differently', async () => {
   const recorded = { '1.do.sql': ONE, '1.undo.sql': DROP, '3_c.sql': `-- +goose Up\n${TWO}\n-- +goose Down\n${DROP}` };
   const values = Object.entries(recorded).map(
     ([name, text]) => `('${name}', '${createHash('sha256').update(text).digest('hex')}')`,

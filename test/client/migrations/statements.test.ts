@@ -9,7 +9,7 @@ import { KEYS_OFF } from '../../support/spellings.ts';
 const { database, directory } = workspace();
 const [ONE, TWO] = [log(1), log(2)];
 
-test('a file with transactions of its own is still applied as a whole or not at all', async () => {
+test('a file with its own transactions is still applied atomically', async () => {
   for (const sql of [
     `BEGIN; ${ONE} ${TWO} COMMIT;`,
     `PRAGMA foreign_keys=OFF; begin immediate transaction; ${ONE} END; BEGIN; ${TWO} COMMIT TRANSACTION; PRAGMA foreign_key_check;`,
@@ -26,7 +26,7 @@ test('a file with transactions of its own is still applied as a whole or not at 
   }
 });
 
-test('refuses a file that is cut off, or whose transactions are not paired', async () => {
+test('rejects a truncated file or one with unbalanced transactions', async () => {
   const db = await database();
   for (const [sql, message] of [
     [`${TWO} /* open`, /2.sql ends inside a comment/],
@@ -50,7 +50,7 @@ test('statements that return rows run to their end', async () => {
   assert.deepEqual(await logOf(db), [1]);
 });
 
-test('runs VACUUM after the commit, and leaves out settings for database files', async () => {
+test('runs VACUUM after the commit and skips file-level PRAGMAs', async () => {
   const db = await database('CREATE TABLE big AS SELECT zeroblob(100000)');
   const warnings: string[] = [];
   const sql = `PRAGMA journal_mode = WAL; PRAGMA user_version = 7; DROP TABLE big; VACUUM; ${ONE}`;
@@ -117,7 +117,7 @@ test('every spelling of PRAGMA foreign_keys=OFF protects the child rows of a reb
   }
 });
 
-test('orphans that were there before do not fail a migration', async () => {
+test('pre-existing orphan rows do not fail a migration', async () => {
   const db = await database(FAMILY);
   await using connection = await db.reserve();
   await connection.exec('PRAGMA foreign_keys=OFF; INSERT INTO post VALUES (9)');
@@ -137,7 +137,7 @@ test('a plain file runs with foreign keys on, but DROP TABLE must not cascade', 
   assert.deepEqual(await postsOf(db), [1]);
 });
 
-test('the files of tools that leave foreign keys off keep child rows without a PRAGMA', async () => {
+test('migrations from tools that disable foreign keys keep child rows without a PRAGMA', async () => {
   for (const sql of [
     rebuild(),
     'DELETE FROM user; INSERT INTO user VALUES (1), (2)',
@@ -265,7 +265,7 @@ test('rejects a reused id in a parent table that the file also rebuilds', async 
   assert.deepEqual(await rolesOf(db), ['guest']);
 });
 
-test('a rebuild that keeps the ids keeps the child rows, and warns only if no value of their parent is left', async () => {
+test("a rebuild that keeps the IDs keeps the child rows, and warns only if all of the parent's values changed", async () => {
   const converted = '(id, name, level) SELECT id, upper(name), level FROM role';
   for (const [sql, role, isWarned] of [
     [rebuildRoles(ROLE, converted), 'GUEST', false],

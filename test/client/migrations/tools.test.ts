@@ -137,7 +137,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
   const { files, table, stable, fail } = tool;
   const read = `SELECT ${stable} FROM ${table} ORDER BY rowid`;
 
-  test(`continues where ${name} has stopped, and records as it would`, async () => {
+  test(`continues where ${name} stopped and records migrations in its format`, async () => {
     const folder = directory(files);
     const db = await database(history(tool, 1, 2));
     await db.migrate(folder, { warning: assert.fail });
@@ -145,7 +145,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
     assert.deepEqual(await db.query(read), await (await database(history(tool, 1, 2, 3))).query(read));
   });
 
-  test(`does not repeat what ${name} applies at the same time`, async () => {
+  test(`does not repeat a migration that ${name} applies concurrently`, async () => {
     const db = await database(history(tool, 1));
     const other = await another();
     await overtaken(db, () => other.exec(rows(tool, 2))).migrate(directory(files));
@@ -153,7 +153,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
   });
 
   if (fail === undefined) continue;
-  test(`refuses after a failed migration of ${name}, until a baseline resolves it`, async () => {
+  test(`refuses to run after a failed ${name} migration until a baseline resolves it`, async () => {
     const folder = directory(files);
     const db = await database(`${history(tool, 1, 2)} UPDATE ${table} SET ${fail}`);
     await assert.rejects(db.migrate(folder), {
@@ -169,7 +169,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
 
 const { Prisma: prisma, 'Drizzle 0.x': drizzle, goose, sqlx, Flyway: flyway, 'golang-migrate': golang } = TOOLS;
 
-test('runs a migration again that its tool has rolled back', async () => {
+test('reruns a migration that its tool has rolled back', async () => {
   for (const [tool, rollBack] of [
     [prisma!, "UPDATE _prisma_migrations SET finished_at = NULL, rolled_back_at = 1 WHERE id = '2'"],
     [goose!, 'INSERT INTO goose_db_version (version_id, is_applied) VALUES (2, 0), (0, 1)'],
@@ -188,7 +188,7 @@ test("honors Flyway's baseline and the checksums of its repeatable migrations", 
   assert.deepEqual(await db.migrate(folder), ['V1_3__add_it.sql', 'R__other.sql']);
 });
 
-test('refuses a file that has changed since a tool with checksums applied it, but not for its line endings', async () => {
+test('rejects a file changed since a checksumming tool applied it, unless only its line endings differ', async () => {
   const db = await database(history(sqlx!, 1, 2));
   await assert.rejects(
     db.migrate(directory({ ...sqlx!.files, '2_add_it.sql': log(9) })),
@@ -201,7 +201,7 @@ test('refuses a file that has changed since a tool with checksums applied it, bu
   assert.deepEqual(await db.migrate(directory({ ...sqlx!.files, '1_add_it.sql': `${log(1)}\r\n` })), ['3_add_it.sql']);
 });
 
-test('skips with a warning what the tool would never run, also after taking over', async () => {
+test('skips with a warning the files that the original tool would never run, even after taking over', async () => {
   for (const tool of [drizzle!, TOOLS['Postgrator']!]) {
     const db = await database(history(tool, 2));
     const warnings: string[] = [];
@@ -212,7 +212,7 @@ test('skips with a warning what the tool would never run, also after taking over
   }
 });
 
-test('applies a late arrival below a version that it has recorded itself', async () => {
+test('applies an out-of-order migration that is older than one it applied itself', async () => {
   const db = await database(history(golang!, 1));
   await db.migrate(directory({ '1_m.up.sql': log(1), '3_m.up.sql': log(3) }));
   await db.migrate(directory(three(n => `${n}_m.up.sql`)));
@@ -233,7 +233,7 @@ test('after taking over, the table of the other tool can be dropped, even by a m
   assert.deepEqual(await logOf(db), [4]);
 });
 
-test('recognizes migrations that drizzle-kit up has renamed, whoever applied them', async () => {
+test('recognizes migrations that drizzle-kit up has renamed, whichever tool applied them', async () => {
   const renamed = directory({
     ...three(n => `1970010100000${n}_m/migration.sql`),
     '19700101000001_m/snapshot.json': '{}',
@@ -247,7 +247,7 @@ test('recognizes migrations that drizzle-kit up has renamed, whoever applied the
   assert.deepEqual(await logOf(byThis), [1, 2, 3]);
 });
 
-test('creates the tables of Prisma and Drizzle, with all that is applied', async () => {
+test('creates the Prisma and Drizzle migration tables with all applied migrations', async () => {
   for (const tool of [prisma!, drizzle!, TOOLS['Drizzle 1.0']!]) {
     const db = await database();
     const extra = tool === prisma || tool === drizzle ? {} : { '19700102000000_m/snapshot.json': '{}' };
@@ -271,7 +271,7 @@ test('refuses a file that may be a recorded migration under another name', async
   await assert.rejects(db.migrate(folder), /2_renamed is not recorded in .* but 2_m is recorded and has no file/);
 });
 
-test('refuses a history that it cannot relate to the files, until it is baselined or ignored', async () => {
+test('rejects a migration history that does not match the files, until it is baselined or ignored', async () => {
   const folder = directory(three(n => `${n}_m.sql`));
   for (const [source, sql] of [
     [

@@ -21,7 +21,7 @@ function snapshotsIn(directory: string): string[] {
   return names.sort((a, b) => indexOf(a) - indexOf(b));
 }
 
-test('a damaged snapshot: the older one and the log have all rows; without them the start is refused', async t => {
+test('a node recovers from a damaged snapshot using the older one and the log, and refuses to start without them', async t => {
   const directory = temporaryDirectory(t);
   const node = await serve(t, { directory, args: ['--snapshot-threshold', '30'] });
   const clients = [];
@@ -58,7 +58,7 @@ test('a damaged snapshot: the older one and the log have all rows; without them 
   assert.ok(readdirSync(directory).includes(older!));
 });
 
-test('a snapshot that cannot be written is not tried again, and logged, at each write', async t => {
+test('a failed snapshot is not retried and logged on every write', async t => {
   const node = await TestNode.start({ snapshotThreshold: 5, expectErrors: true });
   const failures = (): number => node.log.filter(({ message }) => message === 'a snapshot could not be written').length;
   const client = await node.connect('a');

@@ -11,7 +11,7 @@ const ROWS = 2000;
 const CONCURRENCY = 4;
 const MAX_RSS = 512 * 2 ** 20;
 
-test(`${CONNECTIONS} idle connections after one scan each`, async t => {
+test(`${CONNECTIONS} idle connections stay within the memory limit after one scan each`, async t => {
   const node = await serve(t, { directory: temporaryDirectory(t) });
   const first = await Connection.open(node.address, 'x.db');
   await first.exec(

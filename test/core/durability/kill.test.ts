@@ -3,5 +3,5 @@
 import { test } from 'node:test';
 import { testKills } from '../../support/faults/kill-report.ts';
 
-test('5 kills under the load of 16 writers: nothing acknowledged is lost, nothing is there in part', t =>
+test('5 kills under 16 concurrent writers lose no acknowledged write and leave no partial transaction', t =>
   testKills(t, 5));

@@ -52,7 +52,7 @@ async function restart(t: TestContext, directory: string): Promise<void> {
   await node.stop();
 }
 
-test(`${DATABASES} databases`, async t => {
+test(`${DATABASES} databases are recovered from a snapshot and the log after a kill`, async t => {
   const directory = temporaryDirectory(t);
   const first = await serve(t, {
     directory,
@@ -67,7 +67,7 @@ test(`${DATABASES} databases`, async t => {
   await restart(t, directory);
 });
 
-test(`${DATABASES} databases, all in the log`, async t => {
+test(`${DATABASES} databases are recovered from the log alone after a kill`, async t => {
   const directory = temporaryDirectory(t);
   const first = await serve(t, { directory });
   await writeAll(first.address);

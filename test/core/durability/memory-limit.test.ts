@@ -94,24 +94,28 @@ function checkPeak(t: TestContext, child: Child): void {
   assert.ok(peak <= PEAK_BYTES, `${peak} bytes of memory for ${DATA_BYTES} bytes of data`);
 }
 
-test('a node stores three times --max-memory-bytes, and restarts with it', { skip: !isLinux }, async t => {
-  // RLIMIT_DATA needs neither a cgroup nor privileges.
-  const limited = ['/bin/sh', '-c', `ulimit -d ${idleDataKib() + DATA_KIB} && exec "$@"`, 'sh'];
-  const directory = temporaryDirectory(t);
-  const args = ['--max-memory-bytes', String(MAX_MEMORY_BYTES)];
-  const first = await start(t, limited, directory, args);
-  await fill(first.db);
-  checkPeak(t, first.child);
-  await stop(first.child);
+test(
+  'a node stores three times --max-memory-bytes of data and restarts with the same limit',
+  { skip: !isLinux },
+  async t => {
+    // RLIMIT_DATA needs neither a cgroup nor privileges.
+    const limited = ['/bin/sh', '-c', `ulimit -d ${idleDataKib() + DATA_KIB} && exec "$@"`, 'sh'];
+    const directory = temporaryDirectory(t);
+    const args = ['--max-memory-bytes', String(MAX_MEMORY_BYTES)];
+    const first = await start(t, limited, directory, args);
+    await fill(first.db);
+    checkPeak(t, first.child);
+    await stop(first.child);
 
-  const { child, db } = await start(t, limited, directory, args);
-  await checkRows(db);
-  await db.exec('UPDATE t SET id = -id WHERE id = 1; DELETE FROM t WHERE id > 5');
-  checkPeak(t, child);
-  await stop(child);
-});
+    const { child, db } = await start(t, limited, directory, args);
+    await checkRows(db);
+    await db.exec('UPDATE t SET id = -id WHERE id = 1; DELETE FROM t WHERE id > 5');
+    checkPeak(t, child);
+    await stop(child);
+  },
+);
 
-test('a node derives its limit from its cgroup', async t => {
+test('a node derives its memory limit from its cgroup', async t => {
   if (!isLinux || !hasGroups()) return t.skip('systemd cannot create a cgroup with a limit here');
   const { child, db } = await start(t, IN_GROUP, temporaryDirectory(t));
   await fill(db);

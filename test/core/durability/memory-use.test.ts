@@ -15,7 +15,7 @@ const LOAD_MS = 1000;
 const isLinux = process.platform === 'linux';
 
 for (const kind of ['serve', 'embedded'] as const) {
-  test(`${kind}: memory during inserts, under load and after a restart`, { skip: !isLinux }, async t => {
+  test(`${kind}: memory stays bounded during inserts, under load and after a restart`, { skip: !isLinux }, async t => {
     const node = await MeasuredNode.start(kind, path.join(temporaryDirectory(t), 'data'));
     t.after(() => node.stop());
     const data = await fill(node.address, DATABASES, FILLED_BYTES);

@@ -115,7 +115,7 @@ async function assertRefused(directory: string, message: RegExp, options?: Parti
 }
 
 for (const [what, { message, change, options }] of Object.entries(REFUSALS)) {
-  test(`a start that is refused for ${what} changes no byte`, async () => {
+  test(`a startup that fails because of ${what} leaves the directory unchanged`, async () => {
     for (const source of SOURCES) {
       const directory = copyOf(source);
       change?.(directory);
@@ -124,7 +124,7 @@ for (const [what, { message, change, options }] of Object.entries(REFUSALS)) {
   });
 }
 
-test('a start that is refused for a lock changes no byte, and the next one does', async () => {
+test('a startup that fails on the directory lock changes nothing, and the next startup succeeds', async () => {
   for (const source of SOURCES) {
     const directory = copyOf(source);
     const lock = await nodeHost().files.lock(directory);

@@ -3,4 +3,4 @@
 import { test } from 'node:test';
 import { watchSlowReaders } from '../../support/faults/slow-readers.ts';
 
-test('clients that stop reading for three seconds', t => watchSlowReaders(t, { seconds: 3 }));
+test('memory stays bounded while clients stop reading for three seconds', t => watchSlowReaders(t, { seconds: 3 }));

@@ -16,7 +16,7 @@ async function withoutLease(): Promise<[EngineWorld, EngineClient, EngineClient]
   return [world, one, two];
 }
 
-test('a write is answered when it is committed: an entry of its own confirms the leadership', async () => {
+test('a write is acknowledged on commit, because its own log entry confirms leadership', async () => {
   const [world, one, two] = await withoutLease();
   one.exec('INSERT INTO t VALUES (1)');
   two.query('INSERT INTO t VALUES (2) RETURNING a');
@@ -28,7 +28,7 @@ test('a write is answered when it is committed: an entry of its own confirms the
   world.close();
 });
 
-test('what changes nothing waits for both', async () => {
+test('a statement that changes nothing waits for both earlier commits and leadership confirmation', async () => {
   const texts = [
     'UPDATE t SET a = 1 WHERE 0',
     'INSERT INTO t VALUES (7)',
@@ -57,7 +57,7 @@ test('what changes nothing waits for both', async () => {
   }
 });
 
-test('the last statement of a script may need a confirmation that the entry of an earlier one is not', async () => {
+test("the last statement of a script needs its own leadership confirmation if it runs after the script's entry was proposed", async () => {
   for (const sql of ['SELECT 1 WHERE 0', 'UPDATE t SET a = 1 WHERE 0', 'DROP TABLE IF EXISTS absent']) {
     const [world, one] = await withoutLease();
     world.clock.tickMs = 20;
@@ -75,7 +75,7 @@ test('the last statement of a script may need a confirmation that the entry of a
   }
 });
 
-test('who does not lead any more says so, whatever was found', async () => {
+test("a deposed leader returns a not-leader error, whatever the statement's result was", async () => {
   const [world, one, two] = await withoutLease();
   one.query('SELECT * FROM t');
   two.exec('INSERT INTO t VALUES (abs(-9223372036854775808))');
@@ -88,7 +88,7 @@ test('who does not lead any more says so, whatever was found', async () => {
   world.close();
 });
 
-test('a proposal says whether everybody who was served waits for it', async () => {
+test('a proposal indicates whether all active clients are waiting for it', async () => {
   const world = await EngineWorld.create();
   const [one, two, three] = world.connectMany('x', 3) as [EngineClient, EngineClient, EngineClient];
   world.exec(one, 'CREATE TABLE t (a)');
@@ -130,7 +130,7 @@ test('a proposal says whether everybody who was served waits for it', async () =
   world.close();
 });
 
-test('texts that are too long to be cached are not taken for each other', async () => {
+test('SQL strings too long for the statement cache are not confused with each other', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   const comment = `/*${'x'.repeat(100_000)}*/`;

@@ -13,7 +13,7 @@ const SEEDS = 10;
 /** A new seed costs as much as hundreds of transactions: SQLite's code is compiled twice. */
 const TRANSACTIONS = SECONDS > 0 ? 2000 : 100;
 
-test('what concurrent transactions commit is what a serial run of them would leave, with the same answers', async t => {
+test('optimistic transactions produce the same data and results as a serial run', async t => {
   const total: Counts = { committed: 0, conflicts: 0, alone: 0 };
   const endMs = performance.now() + SECONDS * 1000;
   let seed = FIRST_SEED;

@@ -7,7 +7,7 @@ import { EngineWorld, type EngineClient } from '../../support/engine/engine-worl
 
 const IDLE_MS = 31_000;
 
-test('a transaction that the server ends takes nothing of the connection with it', async () => {
+test('a transaction aborted by the server leaves the connection state intact', async () => {
   const world = await EngineWorld.create();
   const [client, other] = world.connectMany('x', 2) as [EngineClient, EngineClient];
   world.exec(
@@ -33,7 +33,7 @@ test('a transaction that the server ends takes nothing of the connection with it
   world.close();
 });
 
-test('texts too long for a cache leave no statement behind', async () => {
+test('SQL strings too long for the cache leak no prepared statement', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');
@@ -70,7 +70,7 @@ test('texts too long for a cache leave no statement behind', async () => {
   world.close();
 });
 
-test('an R-Tree that refuses a row leaves nothing locked, on whichever connection', async () => {
+test('an R-Tree that rejects a row leaves no lock on any connection', async () => {
   const world = await EngineWorld.create();
   const [client, other] = world.connectMany('x', 2) as [EngineClient, EngineClient];
   world.exec(client, 'CREATE VIRTUAL TABLE g USING rtree (id, low, high); INSERT INTO g VALUES (1, 0, 1)');
@@ -97,7 +97,7 @@ test('an R-Tree that refuses a row leaves nothing locked, on whichever connectio
   world.close();
 });
 
-test('PRAGMA data_version changes when others have written, and its number never comes again', async () => {
+test('PRAGMA data_version changes after writes by other clients and never repeats a value', async () => {
   const world = await EngineWorld.create();
   const [client, other, slow] = world.connectMany('x', 3) as [EngineClient, EngineClient, EngineClient];
   world.exec(client, 'CREATE TABLE t (a)');

@@ -104,7 +104,7 @@ const CASES: Record<string, { write: string; early: string[]; waits: string; set
 };
 
 for (const [what, { write, early, waits, setup }] of Object.entries(CASES)) {
-  test(`answers early only what cannot be undone: ${what}`, async t => {
+  test(`responds early only with results that cannot be rolled back: ${what}`, async t => {
     const world = await start(t);
     const holder = holderAfter(world, write, setup);
     for (const sql of early) {
@@ -120,7 +120,7 @@ for (const [what, { write, early, waits, setup }] of Object.entries(CASES)) {
   });
 }
 
-test('a page in the cache of an earlier transaction is not taken for a committed one', async t => {
+test('a page cached by an earlier transaction is not mistaken for a committed page', async t => {
   const world = await start(t);
   const holder = holderAfter(world, UPDATE);
   for (const sql of ['SELECT n FROM t WHERE id = 2', 'ROLLBACK', 'BEGIN IMMEDIATE']) {
@@ -154,7 +154,7 @@ test('PREPARE is answered early unless the schema has changed', async t => {
   }
 });
 
-test('an early answer waits for the confirmation of leadership', async t => {
+test('an early response waits for leadership confirmation', async t => {
   const world = await start(t);
   world.lease = false;
   const holder = holderAfter(world, UPDATE);
@@ -164,7 +164,7 @@ test('an early answer waits for the confirmation of leadership', async t => {
   assert.equal(holder.take().kind, 'rows');
 });
 
-test('a long read after an early answer still moves to a runner', async t => {
+test('a long read after an early response still moves to a runner thread', async t => {
   const world = await EngineWorld.withRunners({ maxFastMs: 10, maxStepMs: 50 });
   t.after(() => world.close());
   world.exec(world.connect(NAME), SCHEMA);
@@ -262,7 +262,7 @@ const ENDS_OF_HOLD: Record<string, (world: EngineWorld, holder: EngineClient) =>
 };
 
 for (const [what, act] of Object.entries(ENDS_OF_HOLD)) {
-  test(`a held append is proposed when ${what}`, async t => {
+  test(`a deferred log entry is proposed when ${what}`, async t => {
     const { world, clients } = await withHeldAppend(t);
     act(world, clients[3]!);
     world.turn();
@@ -271,7 +271,7 @@ for (const [what, act] of Object.entries(ENDS_OF_HOLD)) {
   });
 }
 
-test('a leader change fails every uncommitted holder, and keeps none of their rows', async t => {
+test('a leader change fails every uncommitted lock holder and discards their rows', async t => {
   const world = await start(t);
   const clients = queue(world, 3);
   for (const client of clients) runTurn(world, client);

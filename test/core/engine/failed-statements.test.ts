@@ -91,7 +91,7 @@ const describe = (outcome: Outcome): string =>
 
 type Mode = 'group' | 'returning' | 'transaction';
 
-test('a statement that fails half-way leaves what it leaves in stock SQLite', async t => {
+test('a statement that fails midway leaves the same data as in stock SQLite', async t => {
   const sqlite = { ...defaultEngineOptions.sqlite, maxValueBytes: MAX_VALUE_BYTES };
   const world = await EngineWorld.create({ sqlite });
   const failures = new Map<string, number>();

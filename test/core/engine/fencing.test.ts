@@ -68,7 +68,7 @@ test('a new epoch cancels a long write', async () => {
   world.close();
 });
 
-test('a new epoch follows the executed writes of all databases in the log, even those in a group or in parts', async () => {
+test('a new epoch is logged after the executed writes of all databases, even grouped or multi-part ones', async () => {
   const world = await prepared(EngineWorld.create({ divideBytes: 16_384 }));
   const [grouped, divided] = [open(world, 'app:1').client, open(world, 'app:1', 'model').client];
   divided.exec('BEGIN; INSERT INTO t VALUES (randomblob(200000)); COMMIT');

@@ -44,7 +44,7 @@ const failure = (world: EngineWorld, client: EngineClient, sql: string): string 
   return answer.kind === 'failure' ? answer.message : answer.kind;
 };
 
-test('before BEGIN the PRAGMA works: all child rows stay', async () => {
+test('PRAGMA foreign_keys=OFF before BEGIN takes effect and preserves all child rows', async () => {
   const { world, client } = await family(['ON DELETE CASCADE', 'ON DELETE SET NULL', '']);
   for (const sql of [OFF, 'BEGIN', ...REBUILD, 'COMMIT', ON]) assert.equal(failure(world, client, sql), 'result', sql);
   assert.equal(failure(world, client, [OFF, 'BEGIN', ...REBUILD, 'COMMIT', ON].join(';')), 'result');
@@ -53,7 +53,7 @@ test('before BEGIN the PRAGMA works: all child rows stay', async () => {
 });
 
 for (const action of ['ON DELETE CASCADE', 'ON DELETE SET NULL', 'ON DELETE SET DEFAULT']) {
-  test(`inside a transaction, a statement that would change child rows is refused: ${action}`, async () => {
+  test(`after PRAGMA foreign_keys=OFF inside a transaction, a statement that would change child rows is rejected: ${action}`, async () => {
     const { world, client } = await family([action]);
     for (const sql of ['BEGIN', OFF, ...REBUILD.slice(0, 2)]) assert.equal(failure(world, client, sql), 'result', sql);
     assert.match(failure(world, client, REBUILD[2]!), REFUSED);
@@ -73,7 +73,7 @@ for (const action of ['ON DELETE CASCADE', 'ON DELETE SET NULL', 'ON DELETE SET 
   });
 }
 
-test('triggers may change other tables, and tables without rows in others can be rebuilt', async () => {
+test('the foreign key guard allows triggers that change other tables, and rebuilds of tables without child rows', async () => {
   const { world, client } = await family(['ON DELETE CASCADE']);
   world.exec(client, 'DELETE FROM child0; CREATE TABLE log (id)');
   world.exec(client, 'CREATE TRIGGER logged AFTER DELETE ON parent BEGIN INSERT INTO log VALUES (old.id); END');
@@ -83,7 +83,7 @@ test('triggers may change other tables, and tables without rows in others can be
   world.close();
 });
 
-test('virtual tables can be changed, whose rows SQLite keeps in other tables', async () => {
+test('the foreign key guard allows changes to virtual tables that have shadow tables', async () => {
   const { world, client } = await family(['ON DELETE CASCADE']);
   world.exec(
     client,
@@ -96,7 +96,7 @@ test('virtual tables can be changed, whose rows SQLite keeps in other tables', a
   world.close();
 });
 
-test("clients of dqlite's protocol see what SQLite does", async () => {
+test("plain dqlite protocol clients get SQLite's default foreign key behavior", async () => {
   const { world } = await family(['ON DELETE CASCADE']);
   const plain = world.connect('x');
   for (const sql of ['BEGIN', OFF, ...REBUILD, 'COMMIT']) assert.equal(failure(world, plain, sql), 'result', sql);

@@ -52,7 +52,7 @@ test('a freeze returns after the commit of a write that was already executed', a
   world.close();
 });
 
-test('a long write is stopped or committed when the freeze returns', async () => {
+test('a long write is either canceled or committed by the time the freeze returns', async () => {
   const world = await prepared(EngineWorld.withWriters());
   const writer = world.connect('x');
   writer.exec(INSERT);
@@ -64,7 +64,7 @@ test('a long write is stopped or committed when the freeze returns', async () =>
   world.close();
 });
 
-test('a deleted frozen database cannot be created again, also under the next leader', async () => {
+test('a deleted frozen database cannot be recreated, even under the next leader', async () => {
   const leader = await prepared(EngineWorld.create());
   assert.equal(await change(leader, 'deleteFrozen'), SQLITE_ERROR);
   assert.equal(await change(leader, 'freeze', 'typo'), SQLITE_CANTOPEN);

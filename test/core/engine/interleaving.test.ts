@@ -15,7 +15,7 @@ const STEPS = 800;
 const NAMES = { none: '', right: ', with runners', writes: ', with writes on other threads' } as const;
 
 for (const runners of ['none', 'right', 'writes'] as const) {
-  test(`every client has the answers that it would have from SQLite alone${NAMES[runners]}`, async t => {
+  test(`interleaved clients get the same results as from plain SQLite${NAMES[runners]}`, async t => {
     const total: Counts = { operations: 0, failures: 0, queued: 0, grouped: 0, undone: 0, early: 0 };
     const endMs = performance.now() + SECONDS * 1000;
     let seed = FIRST_SEED;

@@ -43,7 +43,7 @@ function valuesOf(connection: Connection, sql: string): string[] {
 
 const values = (copy: InProcessReplica, sql: string): string[] | undefined => copy.read(near => valuesOf(near, sql));
 
-test('a read sees what is committed, and nothing that is undone', async () => {
+test('an in-process read sees committed data and nothing that was rolled back', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   const copy = open(world, 'x');
@@ -66,7 +66,7 @@ test('a read sees what is committed, and nothing that is undone', async () => {
   world.close();
 });
 
-test('a read runs again if a commit replaces what it reads, and after two attempts the node must run it', async () => {
+test('an in-process read retries if a commit replaces its pages, and falls back to the node after two attempts', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
@@ -116,7 +116,7 @@ test('a page that is overwritten while it is copied is read again', async t => {
   world.close();
 });
 
-test('a snapshot with another schema under the same cookie, a deletion and a VACUUM are seen', async () => {
+test('in-process reads see a deletion, a VACUUM, and a snapshot with a different schema but the same cookie', async () => {
   const [leader, other, follower] = [
     await EngineWorld.create(),
     await EngineWorld.create(),
@@ -145,7 +145,7 @@ test('a snapshot with another schema under the same cookie, a deletion and a VAC
   for (const world of [leader, other, follower]) world.close();
 });
 
-test('reads go on when the node starts its SQL engine again, and when it adds slabs or reuses images', async () => {
+test('in-process reads continue when the node restarts its SQL engine, adds slabs or reuses page images', async () => {
   const world = await EngineWorld.create();
   const { engine } = world;
   const fill = (name: string, rows: number): void => {
@@ -182,7 +182,7 @@ test('reads go on when the node starts its SQL engine again, and when it adds sl
   world.close();
 });
 
-test('nothing is left of a reader that has gone, and nothing can be read from a node that has closed', async () => {
+test('a closed reader leaks nothing, and reads from a closed node fail', async () => {
   const world = await EngineWorld.create();
   const copy = open(world, 'new');
   assert.deepEqual(values(copy, 'SELECT 1'), ['1']);
@@ -209,7 +209,7 @@ test('nothing is left of a reader that has gone, and nothing can be read from a 
 const runWithin = (copy: InProcessReplica, ...sql: readonly string[]): string[][] =>
   sql.map(text => copy.within(connection => valuesOf(connection, text)));
 
-test('a transaction of this thread sees one version, and leaves its pages to the caller', async () => {
+test('an in-process transaction sees one version and returns its changed pages to the caller', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
@@ -233,7 +233,7 @@ test('a transaction of this thread sees one version, and leaves its pages to the
   world.close();
 });
 
-test('transactions of this thread never write into the memory of the node', async () => {
+test("in-process transactions never write to the node's memory", async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)');
@@ -274,7 +274,7 @@ test('a transaction notices the loss of its lock when the node replaces the shar
   world.close();
 });
 
-test('a transaction that has lost the lock reads nothing newer, and says so', async () => {
+test('a transaction that has lost the lock reports it instead of reading newer data', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');

@@ -128,7 +128,7 @@ test('a waiting read is rejected if leadership is lost', async t => {
   assert.equal(answer.kind === 'failure' && answer.code, SQLITE_IOERR_NOT_LEADER);
 });
 
-test('after a large write, the next holder waits instead of the readers', async t => {
+test('after a large write, the next lock holder waits instead of the readers', async t => {
   const large = `${INCREMENT}; INSERT INTO t VALUES (3, zeroblob(5e6))`;
   const { world, holder, reader } = await afterUncommitted(t, `BEGIN; ${large}; COMMIT`);
   assert.deepEqual(holder.answers, []);

@@ -9,7 +9,7 @@ import { EXTENSION_ID, feature } from '../../../src/protocol/wire/index.ts';
 import { requests } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
-test('a transaction that has read nothing writes after those before it, whatever it had to compile', async () => {
+test('a transaction that has read nothing can write after earlier writers, even if it had to compile statements', async () => {
   const world = await EngineWorld.create();
   const [client, owner] = world.connectMany('x', 2) as [EngineClient, EngineClient];
   world.exec(owner, 'CREATE TABLE t (a)');
@@ -33,7 +33,7 @@ test('a transaction that has read nothing writes after those before it, whatever
   world.close();
 });
 
-test('who has waited too long for the lock is told who has it; clients of C dqlite know a shorter text', async () => {
+test('a lock timeout error names the lock holder, but C dqlite clients get the short message', async () => {
   const world = await EngineWorld.create();
   const owner = world.connect('x');
   world.exec(owner, 'CREATE TABLE t (a); BEGIN IMMEDIATE');
@@ -71,7 +71,7 @@ test('a lock timeout behind many short transactions names the queue, and not the
   world.close();
 });
 
-test('a client can say how long its writes wait for the lock', async () => {
+test('a client can set how long its writes wait for the lock', async () => {
   const world = await EngineWorld.create();
   const owner = world.connect('x');
   world.exec(owner, 'CREATE TABLE t (a); BEGIN IMMEDIATE');

@@ -109,7 +109,7 @@ function assertFails(outcome: Outcome, code: number, message: RegExp = /./): voi
   assert.match(outcome.message, message);
 }
 
-test('a moved transaction keeps its times, random numbers, savepoints and deferred violations', async () => {
+test('a transaction moved to a runner keeps its timestamps, random values, savepoints and deferred violations', async () => {
   const db = await Caller.create();
   const other = new Caller(db.world);
   db.run('SAVEPOINT outer; PRAGMA defer_foreign_keys = ON; INSERT INTO child VALUES (7)');
@@ -146,7 +146,7 @@ test('a slow read after a write moves the transaction, and large results are str
   db.close();
 });
 
-test('a slow read before the first write runs on a read runner, also after a pragma and with settings', async () => {
+test('a slow read before the first write runs on a read runner, even after a pragma or with connection settings', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
   db.run('PRAGMA foreign_keys = OFF');
   db.run('BEGIN');
@@ -181,7 +181,7 @@ test('an optimistic transaction moves after it has taken the lock', async () => 
   db.close();
 });
 
-test('a transaction that has read an old version does not start again on the newest one', async () => {
+test('a transaction that has read an old version is not restarted on the newest one', async () => {
   const db = await Caller.create({ maxFastWriteMs: 0 });
   const other = new Caller(db.world);
   db.run('BEGIN');
@@ -195,7 +195,7 @@ test('a transaction that has read an old version does not start again on the new
 });
 
 for (const change of ['', 'CREATE TABLE IF NOT EXISTS more (x)']) {
-  test(`a replay that differs because of old statistics returns the transaction, ${change ? 'with' : 'without'} a schema change`, async () => {
+  test(`a replay that diverges because of stale statistics moves the transaction back, ${change ? 'with' : 'without'} a schema change`, async () => {
     const db = await Caller.create();
     const other = new Caller(db.world);
     const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
@@ -226,7 +226,7 @@ for (const change of ['', 'CREATE TABLE IF NOT EXISTS more (x)']) {
   });
 }
 
-test('a setting outlives a moved transaction', async () => {
+test('a connection setting persists after its transaction moves to a runner', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
@@ -254,7 +254,7 @@ test('a transaction returns to the main thread for a temporary table', async () 
   db.close();
 });
 
-test('a transaction that is too slow to return can use temporary tables, but cannot keep them', async () => {
+test('a transaction too slow to move back to the main thread can use temporary tables but cannot keep them', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
   db.world.threads.lookMs = () => 1;
   for (const [rest, error] of [
@@ -371,7 +371,7 @@ test('a transaction returns to the main thread if the runner has too little memo
   db.close();
 });
 
-test('a transaction returns before its record overflows', async () => {
+test('a transaction returns to the main thread before its replay record overflows', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
@@ -403,7 +403,7 @@ const RETURNS_AFTER: Readonly<Record<string, (db: Caller) => void>> = {
 };
 
 for (const [name, run] of Object.entries(RETURNS_AFTER)) {
-  test(`a transaction returns with the same random values after ${name}`, async () => {
+  test(`a transaction returns to the main thread with the same random values after ${name}`, async () => {
     const db = await Caller.create({ maxFastWriteMs: 0, maxStepMs: 200 });
     const READ = 'SELECT id, hex(substr(value, -8)) FROM t';
     db.run('CREATE VIEW state AS SELECT * FROM pragma_cache_size');
@@ -420,7 +420,7 @@ for (const [name, run] of Object.entries(RETURNS_AFTER)) {
   });
 }
 
-test('a transaction moves with the same random values after a write that failed for its size', async () => {
+test('a transaction moves to a runner with the same random values after an oversized write failed', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   assertFails(db.exec(TOO_BIG), 18);
@@ -432,7 +432,7 @@ test('a transaction moves with the same random values after a write that failed 
   db.close();
 });
 
-test('a transaction does not return with other rows than the client has read in a large result', async () => {
+test('a transaction does not return to the main thread if its replay differs from a large result that the client read', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
@@ -444,7 +444,7 @@ test('a transaction does not return with other rows than the client has read in 
   db.close();
 });
 
-test('a transaction can return after a move by a statement that is larger than the record', async () => {
+test('a transaction can return to the main thread after a statement larger than the replay record moved it', async () => {
   const db = await Caller.create();
   db.run('BEGIN IMMEDIATE');
   db.run(`INSERT INTO log VALUES (length('${'x'.repeat(MAX_RECORD_BYTES)}'))`);

@@ -49,7 +49,7 @@ async function passTime(world: EngineWorld): Promise<void> {
 const countRows = (world: EngineWorld, client: EngineClient): unknown =>
   world.query(client, 'SELECT count(*), sum(id) FROM t')[0];
 
-test('reads go on beside a long write, other writes wait, and then it is there as a whole', async () => {
+test('a long write commits atomically while reads continue and other writes wait', async () => {
   const { world, client, other } = await worldWithRows();
   const writer = world.connect('x');
   client.exec('DELETE FROM t WHERE id > 10');
@@ -94,7 +94,7 @@ const ENDS: Readonly<
 };
 
 for (const [name, [end, code]] of Object.entries(ENDS)) {
-  test(`${name} ends a long write: nothing has changed, and the lock is free`, async () => {
+  test(`${name} aborts a long write, changes nothing and releases the lock`, async () => {
     const { world, client } = await worldWithRows();
     // Its thread does not answer soon.
     world.threads.lookMs = () => 1;
@@ -134,7 +134,7 @@ test('a moved transaction fails cleanly if leadership is lost while it waits for
   world.close();
 });
 
-test('large changes take effect as a whole, or not at all', async () => {
+test('a long write with large changes is atomic', async () => {
   const { world, client, other } = await worldWithRows();
   const { store } = world.database('x');
   const insert = `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 10000)
@@ -162,7 +162,7 @@ test('large changes take effect as a whole, or not at all', async () => {
   world.close();
 });
 
-test('a thread that does not react is ended, and those who have waited too long are told for what', async () => {
+test('an unresponsive runner thread is terminated, and lock timeouts name the write that blocked them', async () => {
   const { world, client, other } = await worldWithRows();
   assert.deepEqual(await run(world, client, 'CREATE UNIQUE INDEX i ON t (id, text)'), {
     kind: 'result',
@@ -198,7 +198,7 @@ test('a thread that does not react is ended, and those who have waited too long 
   world.close();
 });
 
-test('long writes fill the pages that earlier ones have freed, also after one that was refused', async () => {
+test('long writes reuse pages freed by earlier ones, even after a rejected write', async () => {
   const { world, client } = await worldWithRows({ maxSpoolBytes: 10_000 });
   const { slabs } = world.engine.pool;
   const insert = `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 4000)
@@ -216,7 +216,7 @@ test('long writes fill the pages that earlier ones have freed, also after one th
   world.close();
 });
 
-test('each statement of a script runs where it can, and takes its own parameters', async () => {
+test('each statement of a script runs on a suitable thread with its own parameters', async () => {
   const { world, client, other } = await worldWithRows();
   client.exec(
     'DELETE FROM t WHERE id < ?; UPDATE t SET text = ? WHERE id = ?; SELECT 1 WHERE 0; INSERT INTO t VALUES (?, ?)',
@@ -238,7 +238,7 @@ test('each statement of a script runs where it can, and takes its own parameters
   world.close();
 });
 
-test('rows of RETURNING come when the write is committed; too many of them undo it', async () => {
+test('RETURNING rows are sent after the commit, and too many rows roll the write back', async () => {
   const { world, client, other } = await worldWithRows({ maxSpoolBytes: 10_000 });
   client.query('DELETE FROM t WHERE id < ? RETURNING id', 3);
   const rows = await answerOf(world, client);
@@ -250,7 +250,7 @@ test('rows of RETURNING come when the write is committed; too many of them undo 
   world.close();
 });
 
-test('a database that others have filled meanwhile refuses the changes of a long write', async () => {
+test('a long write is rejected if other writes have filled the database in the meantime', async () => {
   const { world, client, other } = await worldWithRows({ maxDatabaseBytes: 40 * 4096 });
   client.exec("INSERT INTO t SELECT id + 1000, printf('%.400c', 'a') FROM t");
   const filler = world.connect('y');
@@ -263,7 +263,7 @@ test('a database that others have filled meanwhile refuses the changes of a long
   world.close();
 });
 
-test('long writes at the same time cannot exceed maxDatabaseBytes together', async () => {
+test('concurrent long writes cannot exceed maxDatabaseBytes together', async () => {
   const world = await EngineWorld.withWriters({ maxDatabaseBytes: 12_000_000 });
   const clients = ['x', 'y'].map(name => world.connect(name));
   for (const client of clients) await run(world, client, 'CREATE TABLE t (a)');
@@ -278,7 +278,7 @@ test('long writes at the same time cannot exceed maxDatabaseBytes together', asy
   world.close();
 });
 
-test('a write of a group that takes long runs again alone, and the others are answered as always', async () => {
+test('a slow write in a commit group reruns alone, and the other writes complete normally', async () => {
   const { world, client, other } = await worldWithRows();
   const third = world.connect('x');
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
@@ -318,7 +318,7 @@ test('a late read does not keep the open group from being committed', async () =
   world.close();
 });
 
-test('the settings of a client hold on other threads too; with temporary tables its writes stay here', async () => {
+test('connection settings apply on runner threads, but a client with temporary tables writes on the main thread', async () => {
   const { world, client, other } = await worldWithRows({ maxStepMs: 50 });
   await run(world, client, 'CREATE TABLE child (id REFERENCES t, CHECK (id > 0))');
   const violation = { kind: 'failure', code: 787, message: 'FOREIGN KEY constraint failed' } as const;
@@ -342,7 +342,7 @@ test('the settings of a client hold on other threads too; with temporary tables 
   world.close();
 });
 
-test('PRAGMA defer_foreign_keys holds for one transaction, also if that runs on another thread', async () => {
+test('PRAGMA defer_foreign_keys lasts for one transaction, even on a runner thread', async () => {
   const { world, client } = await worldWithRows();
   await run(world, client, 'CREATE TABLE child (id REFERENCES t)');
   const violation = { kind: 'failure', code: 787, message: 'FOREIGN KEY constraint failed' } as const;
@@ -364,7 +364,7 @@ test('PRAGMA defer_foreign_keys holds for one transaction, also if that runs on 
   world.close();
 });
 
-test('the first write of a transaction moves as soon as any other', async () => {
+test('the first write of a transaction moves to a runner as quickly as any other write', async () => {
   const { world, other } = await worldWithRows();
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
   world.clock.tickMs = 10;
@@ -379,7 +379,7 @@ test('the first write of a transaction moves as soon as any other', async () => 
   world.close();
 });
 
-test('a client that sends no more gets no long write', async () => {
+test('a long write is canceled if its client has half-closed the connection', async () => {
   const { world, client, other } = await worldWithRows();
   client.end();
   client.exec('DELETE FROM t');
@@ -391,7 +391,7 @@ test('a client that sends no more gets no long write', async () => {
   world.close();
 });
 
-test('a long write whose rows find no room in memory changes nothing', async () => {
+test('a long write whose rows do not fit in memory changes nothing', async () => {
   const { world, client, other } = await worldWithRows({ maxUnreadBytes: 300_000 });
   client.query("DELETE FROM t WHERE id < 3 RETURNING printf('%.200000c', 'a')");
   const answer = await answerOf(world, client);
@@ -403,7 +403,7 @@ test('a long write whose rows find no room in memory changes nothing', async () 
 /** An INSERT of 10,000 rows, whose text is longer than what is compiled on the node's own thread. */
 const MANY = `INSERT INTO t VALUES ${Array.from({ length: 10_000 }, (_, i) => `(${i + 1000}, 'text; ${i}')`).join()}`;
 
-test('a long text is compiled on another thread, alone or in a script', async t => {
+test('a long statement is compiled on a runner thread, alone or in a script', async t => {
   const { world, client, other } = await worldWithRows({ maxFastWriteMs: 20 });
   const isElsewhere = (): boolean => world.database('x').lock.owner !== undefined;
   client.exec(MANY);
@@ -444,7 +444,7 @@ test('a long text is compiled on another thread, alone or in a script', async t 
   world.close();
 });
 
-test('a text that takes long to compile is answered where there are no threads too', async () => {
+test('a statement that is slow to compile still completes if threads are unavailable', async () => {
   const world = await EngineWorld.create({ maxStepMs: 60_000 });
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)');
@@ -460,7 +460,7 @@ test('a text that takes long to compile is answered where there are no threads t
   world.close();
 });
 
-test('a transaction that is one text runs on another thread from its BEGIN if a statement takes long', async () => {
+test('a transaction sent as one script restarts from BEGIN on a runner if a statement is slow', async () => {
   const { world, client, other } = await worldWithRows();
   const text = `DELETE FROM t WHERE id = ?; BEGIN; CREATE TABLE u (id UNIQUE); INSERT INTO u SELECT id FROM t WHERE id < ?;
     DROP TABLE t; ALTER TABLE u RENAME TO t; COMMIT; INSERT INTO t VALUES (?)`;
@@ -486,7 +486,7 @@ test('a transaction that is one text runs on another thread from its BEGIN if a 
   world.close();
 });
 
-test('a transaction stays on the connection of its client if it leaves something there, or goes on', async () => {
+test("a transaction stays on its client's connection if it leaves state there or remains open", async () => {
   const { world, client, other } = await worldWithRows();
   const { started } = world.threads;
   for (const [text, after] of [
@@ -501,7 +501,7 @@ test('a transaction stays on the connection of its client if it leaves something
   world.close();
 });
 
-test('a transaction whose journal is on a failing disk takes effect as a whole or not at all', async () => {
+test('a transaction whose journal is on a failing disk is still atomic', async () => {
   const { world, client } = await worldWithRows({ tempSpillBytes: 0 });
   const sql = `BEGIN; UPDATE t SET text = text || 'b'; SAVEPOINT s; DELETE FROM t WHERE id > 20;
     ROLLBACK TO s; UPDATE t SET text = text || 'c'; COMMIT`;

@@ -62,7 +62,7 @@ test('a time limit below the default also applies to maintenance statements', as
   world.close();
 });
 
-test('a maintenance statement stops when its client leaves', async () => {
+test('a maintenance statement stops when its client disconnects', async () => {
   const [world, client] = await worldWithRows();
   let looks = 0;
   world.threads.lookMs = () => {

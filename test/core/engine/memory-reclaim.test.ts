@@ -29,7 +29,7 @@ test('only as many unused databases keep their connections as the memory budget 
   world.close();
 });
 
-test('databases that clients keep open also close their connections, except under the write lock', async () => {
+test('databases that clients keep open also close their idle SQLite connections, except under the write lock', async () => {
   const world = await EngineWorld.create({ maxOpenDatabases: 2 });
   const clients = Array.from({ length: 8 }, (_, i) => world.connect(`tenant-${i}`));
   for (const client of clients) world.exec(client, 'CREATE TABLE t (x)');
@@ -72,7 +72,7 @@ test('idle runners stop after a minute', async () => {
   world.close();
 });
 
-test('a runner stops at once after a write that was large and slow', () =>
+test('a runner stops immediately after a large, slow write', () =>
   PagedWorld.run(
     1,
     async (world, { host: { threads } }) => {

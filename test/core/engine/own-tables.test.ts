@@ -15,7 +15,7 @@ const DUMP = `BEGIN TRANSACTION;
   COMMIT;
   INSERT INTO task VALUES (NULL, 'next');`;
 
-test('the table with the counters of AUTOINCREMENT may be created', async () => {
+test('a client may create the sqlite_sequence table', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   assert.equal(world.exec(client, DUMP).kind, 'result');
@@ -27,7 +27,7 @@ test('the table with the counters of AUTOINCREMENT may be created', async () => 
   world.close();
 });
 
-test('without a table that has such a counter, SQLite uses the one that was created', async () => {
+test('SQLite uses a client-created sqlite_sequence table for later AUTOINCREMENT tables', async () => {
   const world = await EngineWorld.create();
   const [client, other] = [world.connect('x'), world.connect('x')];
   for (const sql of [
@@ -44,7 +44,7 @@ test('without a table that has such a counter, SQLite uses the one that was crea
   world.close();
 });
 
-test('every other change of what belongs to SQLite is refused', async () => {
+test("all other changes to SQLite's internal tables are rejected", async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'PRAGMA writable_schema=ON; CREATE VIRTUAL TABLE f USING fts5(a)');

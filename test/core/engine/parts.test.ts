@@ -75,7 +75,7 @@ test('a large transaction takes effect with its last part, and other databases w
   follower.close();
 });
 
-test('others that write have as much time after a part as the part took', async () => {
+test('after each part of a large transaction, other writers get as much time as that part took', async () => {
   const { world, client } = await prepared();
   const other = world.connect('other');
   client.exec(LARGE);
@@ -120,7 +120,7 @@ test('a leader that is deposed between the parts applies the rest as a follower'
   whole.close();
 });
 
-test('the first entry of another term ends a transaction without its last part', async () => {
+test('the first entry of a new term aborts an incomplete multi-part transaction', async () => {
   const { world, client } = await prepared();
   world.engine.unfinished.enterTerm(1);
   const used = world.engine.pool.slabs.used;
@@ -160,7 +160,7 @@ test('after a failed write of a part, the next transaction of the same term repl
   follower.close();
 });
 
-test('a part whose predecessors are missing is refused', async () => {
+test('a transaction part whose predecessors are missing is rejected', async () => {
   const { world, client } = await prepared();
   client.exec(LARGE);
   world.settle();
@@ -176,7 +176,7 @@ test('a part whose predecessors are missing is refused', async () => {
   follower.close();
 });
 
-test('while a member does not take parts, a transaction is limited and travels whole', async () => {
+test('while a member does not support multi-part transactions, a transaction is size-limited and sent whole', async () => {
   const world = await EngineWorld.create({ ...SMALL_PARTS, maxEntryBytes: 30 * PAGE });
   world.engine.acceptsParts = false;
   const client = world.connect('x');

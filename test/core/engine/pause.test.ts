@@ -65,7 +65,7 @@ for (const place of ['shared connections', 'transactions']) {
   });
 }
 
-test('long writes that have waited for the same lock run with a pause after each', async () => {
+test('long writes queued for the same lock run with a pause after each', async () => {
   const world = await EngineWorld.create();
   const [owner, other, ...writers] = world.connectMany('x', 5);
   world.exec(owner!, 'CREATE TABLE t (n)');
@@ -89,7 +89,7 @@ test('long writes that have waited for the same lock run with a pause after each
   world.close();
 });
 
-test('a statement that waits for the end of a pause can be interrupted, and ends with the leadership', async () => {
+test('a statement waiting for a pause to end can be interrupted, and fails if leadership is lost', async () => {
   const world = await EngineWorld.create();
   const [first, second, third] = world.connectMany('x', 3);
   world.clock.tickMs = 1;

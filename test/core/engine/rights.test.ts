@@ -77,7 +77,7 @@ const STATEMENTS: readonly (readonly [Right, string])[] = [
   ['owner', 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'],
 ];
 
-test('each statement needs its right, and a right includes those before it', async () => {
+test('each statement requires its permission, and each permission includes the lower ones', async () => {
   const order: readonly Right[] = ['read', 'write', 'owner', 'admin'];
   for (const right of order) {
     const world = await limited();
@@ -98,7 +98,7 @@ test('each statement needs its right, and a right includes those before it', asy
   }
 });
 
-test('a client without a right cannot open, dump or administer; grants to all databases and to everybody count', async () => {
+test('a client without permissions cannot open, dump or administer, and wildcard grants apply', async () => {
   const world = await limited();
   const requestsOfAll: Request[] = [
     requests.open('x'),
@@ -130,7 +130,7 @@ test('a client without a right cannot open, dump or administer; grants to all da
   world.close();
 });
 
-test('the database with the rights can be read by administrators, and written by nobody', async () => {
+test('only administrators can read the permissions database, and no client can write it', async () => {
   const world = await limited();
   await grant(world, ANN, 'admin');
   for (const user of [ANN, undefined]) {
@@ -174,7 +174,7 @@ test('a statement that was prepared before a revocation is refused after it, and
   world.close();
 });
 
-test('a client that loses its last right gets no more rows, and must open the database again', async () => {
+test('a client that loses its last permission gets no more rows and must reopen the database', async () => {
   const world = await limited();
   await grant(world, ANN, 'read', 'x');
   const [reader, idle, transaction] = [world.connect('x', ANN), world.connect('x', ANN), world.connect('x', ANN)];
@@ -201,7 +201,7 @@ test('a client that loses its last right gets no more rows, and must open the da
   world.close();
 });
 
-test('writes in one group belong to several clients, and each needs its own right', async () => {
+test("each write in a commit group is checked against its own client's permissions", async () => {
   const world = await limited();
   await grant(world, ANN, 'write', 'x');
   await grant(world, BOB, 'read', 'x');
@@ -215,7 +215,7 @@ test('writes in one group belong to several clients, and each needs its own righ
   world.close();
 });
 
-test('an administrator cannot take the administration from itself; invalid changes change nothing', async () => {
+test('an administrator cannot revoke its own admin permission, and invalid changes have no effect', async () => {
   const world = await EngineWorld.create();
   const enforce = { kind: 'enforce', isOn: true };
   const messageOf = (answer: Outcome): string => (answer.kind === 'failure' ? answer.message : answer.kind);
@@ -261,7 +261,7 @@ test('an administrator cannot take the administration from itself; invalid chang
   world.close();
 });
 
-test('followers know the rights, from the log and from a snapshot; unreadable ones leave only members in', async () => {
+test('followers load permissions from the log and snapshots, and admit only members if they are unreadable', async () => {
   const [leader, follower] = [await limited(), await EngineWorld.following()];
   await grant(leader, ANN, 'read', 'x');
   follower.follow(leader);
@@ -290,7 +290,7 @@ test('followers know the rights, from the log and from a snapshot; unreadable on
   leader.close();
 });
 
-test('whatever a reader sends, the database stays as it is; a writer changes rows only', async () => {
+test('a client with read permission cannot change the database, and one with write permission changes only rows', async () => {
   const random = new SeededRandom(Number(process.env['SEED'] ?? 1));
   const texts = [sql.change, sql.definition, sql.query, sql.returning, sql.setting];
   const others = [

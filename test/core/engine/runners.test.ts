@@ -69,7 +69,7 @@ class JsonReader {
 
 const ALL = Array.from({ length: ROWS }, (_, index) => index + 1);
 
-test('a large result comes from a runner, at the version of its beginning, and once', async () => {
+test('a runner returns a large result exactly once, from the version at which the query began', async () => {
   const { world, client } = await worldWithRows();
   const writer = world.connect('x');
   client.query(LARGE);
@@ -81,7 +81,7 @@ test('a large result comes from a runner, at the version of its beginning, and o
   world.close();
 });
 
-test('an INTERRUPT ends a result that a runner computes, and its version is released', async () => {
+test('an INTERRUPT cancels a query on a runner and releases its version', async () => {
   const { world, client } = await worldWithRows();
   client.query(LARGE);
   client.send(requests.interrupt);
@@ -94,7 +94,7 @@ test('an INTERRUPT ends a result that a runner computes, and its version is rele
   world.close();
 });
 
-test('a read may ask for more time than others get', async () => {
+test('a read can request a longer time limit than the default', async () => {
   const { world, client } = await worldWithRows();
   world.threads.hangs = () => true;
   client.query(LARGE.replace('SELECT', 'SELECT /*+ MAX_EXECUTION_TIME(600000) */'));
@@ -108,7 +108,7 @@ test('a read may ask for more time than others get', async () => {
   world.close();
 });
 
-test('a runner that does not react is ended; its client is told, and others get their results', async () => {
+test('an unresponsive runner is terminated, its client gets an error, and other clients get their results', async () => {
   const { world, client } = await worldWithRows();
   // Each runner has the result of a client that does not read on.
   const slow = world.connectMany('x', 2);
@@ -151,7 +151,7 @@ test('a runner that does not react is ended; its client is told, and others get 
   world.close();
 });
 
-test('this thread may wait for the disk while a runner computes for a client', async () => {
+test("the main thread may block on the disk while a runner executes a client's query", async () => {
   const { world, client } = await worldWithRows();
   const writer = world.connect('x');
   world.threads.hangs = () => true;
@@ -162,7 +162,7 @@ test('this thread may wait for the disk while a runner computes for a client', a
   world.close();
 });
 
-test('this thread reads a large value at once, and leaves it to runners to work on some', async () => {
+test('the main thread reads a large value directly, but leaves expensive work on large values to runners', async () => {
   const { world, client } = await worldWithRows();
   world.exec(client, 'CREATE TABLE large (id INTEGER PRIMARY KEY, text)');
   world.exec(client, "INSERT INTO large VALUES (1, printf('%.1000000c', 'a')), (2, printf('%.1000000c', 'a'))");
@@ -186,7 +186,7 @@ test('this thread reads a large value at once, and leaves it to runners to work 
   world.close();
 });
 
-test('counting many rows, which is one instruction, and reads that came as EXEC run on runners too', async () => {
+test('large count(*) queries and reads sent as EXEC also run on runners', async () => {
   const { world, client } = await worldWithRows();
   // Each look at the clock finds it much later.
   world.clock.tickMs = 6;
@@ -258,7 +258,7 @@ test('a transaction that has the write lock reads on runners until it has writte
   world.close();
 });
 
-test('checks of the whole database run on runners, also in a transaction that has not written', async () => {
+test('whole-database checks run on runners, even in a transaction that has not written', async () => {
   const { world, client } = await worldWithRows();
   for (const begin of [undefined, 'BEGIN']) {
     if (begin !== undefined) assert.equal(world.exec(client, begin).kind, 'result');
@@ -281,7 +281,7 @@ test('checks of the whole database run on runners, also in a transaction that ha
   world.close();
 });
 
-test('an engine that is closed ends its runners, and starts no others for reads that wait', async () => {
+test('closing the engine stops its runners and starts none for waiting reads', async () => {
   const { world } = await worldWithRows();
   for (const client of world.connectMany('x', 5)) client.query(LARGE);
   const { started } = world.threads;
@@ -290,7 +290,7 @@ test('an engine that is closed ends its runners, and starts no others for reads 
   assert.deepEqual([world.threads.started, world.threads.stopped], [started, started]);
 });
 
-test('a runner that reads one version too new is found by clients at random', async () => {
+test('the random interleaving test detects a runner that reads a version too new', async () => {
   for (let seed = 1; seed <= MAX_SEEDS; seed++) {
     const found = await Interleaving.play(seed, 800, 'too new').catch((error: unknown) => error);
     if (!(found instanceof Error)) continue;

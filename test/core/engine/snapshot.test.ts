@@ -20,7 +20,7 @@ function pagesOf(world: EngineWorld, name: string): Uint8Array {
   return pages;
 }
 
-test('a snapshot replaces everything: what is not in it was deleted', async () => {
+test('installing a snapshot deletes the databases that it does not contain', async () => {
   const [leader, follower] = [await EngineWorld.create(), await EngineWorld.following()];
   for (const name of ['gone', 'kept', 'emptied']) {
     const client = leader.connect(name);
@@ -53,7 +53,7 @@ test('a snapshot replaces everything: what is not in it was deleted', async () =
   for (const world of [leader, follower]) world.close();
 });
 
-test('followers drop a database that is deleted, and can have it again', async () => {
+test('followers drop a deleted database and can create it again', async () => {
   const [leader, follower] = [await EngineWorld.create(), await EngineWorld.following()];
   const client = leader.connect('x');
   leader.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)');
@@ -68,7 +68,7 @@ test('followers drop a database that is deleted, and can have it again', async (
   for (const world of [leader, follower]) world.close();
 });
 
-test('a database is not deleted while a member cannot follow, whenever that is found out', async () => {
+test('a database is not deleted while a member cannot replicate the deletion, whenever that is detected', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');
@@ -89,7 +89,7 @@ test('a database is not deleted while a member cannot follow, whenever that is f
   world.close();
 });
 
-test('a snapshot of more than a gibibyte holds the lock-byte page, which is not written', () => {
+test('a snapshot over 1 GiB includes the lock-byte page, although that page is never written', () => {
   let replaced: WriteSet | undefined;
   const database = { replace: (set: WriteSet) => void (replaced = set) };
   const databases = { dropDormant() {}, open: () => database } as unknown as Databases;

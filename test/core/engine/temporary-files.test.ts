@@ -42,7 +42,7 @@ function unnamedFiles(directory: string): number {
   }).length;
 }
 
-test('a sort is larger than the memory for temporary files', async t => {
+test('a sort can exceed the memory limit for temporary files', async t => {
   const { db, directory } = await start(t);
   const rows = await db.query<{ n: number }>(SORT);
   assert.deepEqual(
@@ -52,7 +52,7 @@ test('a sort is larger than the memory for temporary files', async t => {
   await until(() => unnamedFiles(directory) === 0, 'the temporary files are closed');
 });
 
-test('an index build is larger than the memory for temporary files', async t => {
+test('an index build can exceed the memory limit for temporary files', async t => {
   const { db } = await start(t);
   await db.exec(`CREATE TABLE t AS ${KEYS}`);
   await db.exec('CREATE UNIQUE INDEX by_key ON t (key)');
@@ -77,7 +77,7 @@ test('an interactive transaction rebuilds a table that is larger than the heap a
   await until(() => unnamedFiles(directory) === 0, 'the temporary files are closed');
 });
 
-test('with tempSpillBytes above the memory limit, such a sort fails', async t => {
+test('a large sort fails if tempSpillBytes is above the memory limit', async t => {
   const { db } = await start(t, { tempSpillBytes: 1024 * MIB });
   await assert.rejects(db.query(SORT), /temporary files have reached the size limit/);
 });
@@ -94,7 +94,7 @@ test('a canceled sort frees its disk space', async t => {
   await until(() => unnamedFiles(directory) === 0, 'the temporary files are closed');
 });
 
-test('a temporary file leaves a tenth of the disk, at least 1 GiB and at most 4 GiB', t => {
+test('temporary files leave a tenth of the disk free, but at least 1 GiB and at most 4 GiB', t => {
   const directory = temporaryDirectory(t);
   for (const [freeMib, totalMib, reservedMib] of [
     [1023, 2000, 1024],

@@ -26,7 +26,7 @@ function recover(world: EngineWorld): void {
   world.settle();
 }
 
-test('who waits for the lock while everything is undone keeps nothing of what is undone', async () => {
+test('a client waiting for the lock during a rollback of uncommitted writes sees none of those writes', async () => {
   const world = await EngineWorld.create();
   const [waiter, owner, other] = world.connectMany('x', 3) as [EngineClient, EngineClient, EngineClient];
   world.exec(waiter, 'CREATE TABLE t (a)');
@@ -69,7 +69,7 @@ test('transactions of other databases cannot commit while the disk is full, and 
   world.close();
 });
 
-test('who gets the lock of another database while the disk is full is refused', async () => {
+test('a client that gets the lock of another database while the disk is full is rejected', async () => {
   const world = await EngineWorld.create();
   const [one, two, waiter] = [world.connect('one'), world.connect('two'), world.connect('two')];
   for (const client of [one, two]) world.exec(client, 'CREATE TABLE t (a)');
@@ -87,7 +87,7 @@ test('who gets the lock of another database while the disk is full is refused', 
   world.close();
 });
 
-test('what was executed while nothing could be proposed is written as soon as it can be', async () => {
+test('writes executed while proposals were blocked are written as soon as possible', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');
@@ -104,7 +104,7 @@ test('what was executed while nothing could be proposed is written as soon as it
   world.close();
 });
 
-test('a script that lets others in goes on with nothing that was undone meanwhile', async () => {
+test('a script that yields between statements fails if its earlier writes are rolled back meanwhile', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');
@@ -121,7 +121,7 @@ test('a script that lets others in goes on with nothing that was undone meanwhil
   world.close();
 });
 
-test('a script of which a part may be kept does not say that nothing was done', async () => {
+test('a script that may have partly committed does not report that it had no effect', async () => {
   for (const ending of ['waits', 'runs', 'executed'] as const) {
     const world = await EngineWorld.create();
     const [client, other] = world.connectMany('x', 2) as [EngineClient, EngineClient];
@@ -144,7 +144,7 @@ test('a script of which a part may be kept does not say that nothing was done', 
   }
 });
 
-test('a statement that was ended by its time limit says so, also if its node has lost the lead meanwhile', async () => {
+test('a timed-out statement reports the timeout, even if its node has lost leadership meanwhile', async () => {
   const endless = 'WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n';
   for (const sql of [endless, `INSERT INTO t ${endless}`, `SELECT 1 WHERE (${endless}) > 0`]) {
     const world = await EngineWorld.create({ maxStepMs: 100 });

@@ -39,7 +39,7 @@ async function replace(): Promise<Replacement> {
 
 const rows = ({ world, client }: Replacement): unknown => world.query(client, 'SELECT a FROM t');
 
-test('until all pages are there others read the old content, and writes wait', async () => {
+test('during an upload, reads see the old content and writes wait', async () => {
   const replacement = await replace();
   const { world, client, outcome } = replacement;
   const reader = world.connect('x');
@@ -54,7 +54,7 @@ test('until all pages are there others read the old content, and writes wait', a
   world.close();
 });
 
-test('a leader that is deposed between the pages has the old content', async () => {
+test('a leader deposed during an upload keeps the old content', async () => {
   const replacement = await replace();
   const { world, outcome } = replacement;
   const { slabs } = world.engine.pool;
@@ -72,7 +72,7 @@ test('a leader that is deposed between the pages has the old content', async () 
   world.close();
 });
 
-test('a disk that fails between the pages leaves the old content', async () => {
+test('a disk failure during an upload keeps the old content', async () => {
   const replacement = await replace();
   const { world, client, outcome } = replacement;
   world.clock.turn();

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { defaultEngineOptions, warmUp } from '../../../src/core/engine/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
-test('a warm-up leaves no databases and connections', async () => {
+test('the warm-up leaves no databases or connections behind', async () => {
   const world = await EngineWorld.following({}, warmUp);
   const { engine } = world;
   assert.deepEqual([engine.isLeading, engine.databases.size, engine.pool.slabs.used], [false, 0, 0]);
@@ -18,7 +18,7 @@ test('a warm-up leaves no databases and connections', async () => {
   world.close();
 });
 
-test('an engine without memory for it starts all the same', async () => {
+test('the engine starts even if there is not enough memory for the warm-up', async () => {
   const { sqlite } = defaultEngineOptions;
   const world = await EngineWorld.following({ sqlite: { ...sqlite, heapBytes: 1 } }, warmUp);
   assert.equal(world.engine.databases.size, 0);

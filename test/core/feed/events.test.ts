@@ -227,7 +227,7 @@ test('listeners that read a large step at different speeds all get every row', a
   }
 });
 
-test('resumes on a database that has become dormant', async t => {
+test('a change feed resumes on a database that has become dormant', async t => {
   const { node, db } = await start(t, { snapshotThreshold: 1, engine: { flushBytes: 4096 } });
   await db.exec('CREATE TABLE t (x); INSERT INTO t VALUES (1)');
   const after = await db.token();
@@ -247,7 +247,7 @@ test('resumes on a database that has become dormant', async t => {
   assert.deepEqual(brief(await next(feed)), ['update t 1']);
 });
 
-test('sends all rows again when a rebuilt table has the same records and another primary key', async t => {
+test('resends all rows when a rebuilt table has the same records but a different primary key', async t => {
   const { db } = await start(t);
   await db.exec("CREATE TABLE t (k TEXT, v); INSERT INTO t VALUES ('a', 1), ('b', 2)");
   const feed = await started(db);
@@ -258,7 +258,7 @@ test('sends all rows again when a rebuilt table has the same records and another
   assert.deepEqual(brief(await next(feed)), []);
 });
 
-test('resets for a position from lost entries that the log has dropped, and resumes a valid one', async t => {
+test('resets for a position in entries that the log has discarded, and resumes from a valid position', async t => {
   const { node, db } = await start(t, { snapshotThreshold: 4, snapshotTrailing: 4 });
   await db.exec('CREATE TABLE t (x)');
   const { position } = await next(db.changes());

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { feedThroughKills } from '../../chaos/feed.ts';
 import { freshSeed } from '../../support/fresh-seed.ts';
 
-test('consumers lose and repeat nothing while leaders are killed', async t => {
+test('change feed consumers neither miss nor repeat events while leaders are killed', async t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   t.diagnostic(JSON.stringify(await feedThroughKills(t, seed, 3)));

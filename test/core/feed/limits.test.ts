@@ -60,7 +60,7 @@ function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Pa
   return { events, errors, read };
 }
 
-test('keeps only a few parts that have large rows', async t => {
+test('buffers only a few event parts when rows are large', async t => {
   const { db } = await start(t, {});
   await db.exec('CREATE TABLE t (body)');
   for (let i = 0; i < 7; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [4 * MIB]);
@@ -69,7 +69,7 @@ test('keeps only a few parts that have large rows', async t => {
   assert.ok((part.mock.calls.at(-1)!.this as StepComparison).hasDropped(1));
 });
 
-test('sends large values in slices, at every alignment and in several tables', async t => {
+test('sends large values in slices, at every alignment and across several tables', async t => {
   const { db } = await start(t, {});
   await db.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, x, y, z); CREATE TABLE b (id INTEGER PRIMARY KEY, x, y, z)');
   const send = t.mock.method(FeedSender.prototype, 'send');
@@ -92,7 +92,7 @@ test('sends large values in slices, at every alignment and in several tables', a
   assert.ok(Math.max(...copied) < 4096, 'no large value is copied into a message');
 });
 
-test('streams the values of large rows from their pages, also after further commits', async t => {
+test('streams large rows from their pages, even after later commits', async t => {
   const setup = await start(t, { engine: { flushBytes: 4096 } });
   const { db } = setup;
   await db.exec('CREATE TABLE t (n, text, blob, last)');
@@ -145,7 +145,7 @@ test('a listener that stops reading inside a large row is disconnected before it
   assert.equal(feeds.recent.held.size, 0);
 });
 
-test('large steps wait while unread responses are at their limit, and small ones do not', async t => {
+test('large events wait while unread responses are at their limit, but small events do not', async t => {
   const setup = await start(t, { engine: { maxUnreadBytes: 3 * MIB } });
   const { db, node } = setup;
   // On a slow machine, the node would disconnect the listeners that do not read.
@@ -189,7 +189,7 @@ test('initial rows do not wait for the diff of a large commit', async t => {
   await until(() => events.length === 1, 'the initial rows arrive');
 });
 
-test('a listener that does not read loses an old version that is in the page file', async t => {
+test('a stalled listener loses its pin on an old version in the page file', async t => {
   const setup = await start(t, { engine: { changeHistoryBytes: MIB / 4, changeHistoryMs: 2000, flushBytes: 4096 } });
   const { db, feeds, node } = setup;
   // One commit, because a commit that arrives during a flush stays in memory.

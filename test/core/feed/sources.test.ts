@@ -76,7 +76,7 @@ test('a secondary process of the synchronous driver receives the writes of both 
   }
 });
 
-test('a feed returns to nodes that have reported damage, and fails if no node can read a commit', async t => {
+test('a feed retries nodes that reported damage, and fails if no node can read a commit', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('app');
   await db.exec(CREATE);

@@ -141,7 +141,7 @@ for (const [where, create] of Object.entries(WORLDS)) {
   });
 }
 
-test('a commit runs only the queries that read its pages', async t => {
+test('a commit reruns only the live queries that read its pages', async t => {
   const [world, client] = await start(
     t,
     `CREATE TABLE item (id INTEGER PRIMARY KEY, list INTEGER, name TEXT, done INTEGER); CREATE INDEX i ON item (list);
@@ -163,7 +163,7 @@ test('a commit runs only the queries that read its pages', async t => {
   for (const [i, { rows }] of watchers.entries()) assert.deepEqual(rows, world.query(client, sql, 2 * i));
 });
 
-test('equal queries share a run, and none runs while no subscriber waits', async t => {
+test('identical live queries share one execution, and none runs without a waiting subscriber', async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a); CREATE TABLE other (a)');
   const { live } = world.engine;
   const watchers = Array.from({ length: 100 }, () => new Watcher(world, 'SELECT count(*) FROM t'));
@@ -178,7 +178,7 @@ test('equal queries share a run, and none runs while no subscriber waits', async
   assert.deepEqual([live.runs, watchers[99]!.rows, watchers[99]!.results], [3, [[5]], 3]);
 });
 
-test('a commit during a run on a runner is not missed, and a new subscriber does not get the older result', async t => {
+test("a commit during a live query's execution on a runner is not missed, and a new subscriber gets no stale result", async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a)', EngineWorld.withRunners());
   client.exec('INSERT INTO t VALUES (1)');
   world.turn();
@@ -191,7 +191,7 @@ test('a commit during a run on a runner is not missed, and a new subscriber does
   assert.deepEqual([first.rows, first.results, second.rows, second.results], [[[1]], 2, [[1]], 1]);
 });
 
-test('does not deliver uncommitted rows', async t => {
+test('a live query does not deliver uncommitted rows', async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a)');
   client.exec('INSERT INTO t VALUES (1)');
   world.turn();
@@ -202,7 +202,7 @@ test('does not deliver uncommitted rows', async t => {
   assert.deepEqual([watcher.rows, watcher.results], [[], 1]);
 });
 
-test('follows a snapshot once it is completely installed', async t => {
+test('a live query updates only after a snapshot is completely installed', async t => {
   const [leader, client] = await start(t, 'CREATE TABLE t (a)');
   const follower = await EngineWorld.following();
   t.after(() => follower.close());

@@ -31,7 +31,7 @@ const start = async (t: TestContext): Promise<Client> => (await TestCluster.star
 
 const ageMessages = (db: Client): Promise<unknown> => db.exec('UPDATE dqlite_message SET at = at - 301000');
 
-test('a message arrives if and only if its transaction commits', async t => {
+test('a notification is delivered if and only if its transaction commits', async t => {
   const db = await start(t);
   const [news, other] = [await listening(db, 'news'), await listening(db, 'other')];
   const rolledBack = async (tx: Pick<Client, 'notify'>): Promise<never> => {
@@ -167,7 +167,7 @@ test('reports a gap when the table is emptied and its ids are used again within 
   }
 });
 
-test('an exported database keeps its messages, and replacing a database with an older copy is a gap', async t => {
+test('an exported database keeps its messages, and replacing a database with an older copy reports a gap', async t => {
   const cluster = await TestCluster.start(t, 1);
   const cwd = temporaryDirectory(t);
   const command = async (name: string, ...args: string[]): Promise<void> => {
@@ -187,7 +187,7 @@ test('an exported database keeps its messages, and replacing a database with an 
   assert.deepEqual([await take(news, 1), await take(db.listen('news', { after }), 2)], [[3], [1, 3]]);
 });
 
-test('an undo of the whole database is a gap', async t => {
+test('an undo of the whole database reports a gap', async t => {
   const cluster = await TestCluster.start(t, 1, { engine: { sqlite: { maxTransactionBytes: 2 ** 20 } } });
   // With the ballast, the database is too large to be replaced as a file, and is restored by SQL.
   for (const ballast of ['', 'INSERT INTO t VALUES (zeroblob(600000));'.repeat(2)]) {
@@ -203,7 +203,7 @@ test('an undo of the whole database is a gap', async t => {
   }
 });
 
-test('rejects invalid arguments, and ends with its signal, loop or client', async t => {
+test('listen rejects invalid arguments, and stops when its signal aborts, its loop exits or its client closes', async t => {
   const db = await start(t);
   for (const channel of ['', 'x'.repeat(256), '\ud800', 7 as unknown as string]) {
     assert.throws(() => db.listen(channel), { code: 'USAGE' });
@@ -246,7 +246,7 @@ test('a local read on a follower sees the data of a message', async t => {
   }
 });
 
-test('one message prunes many expired ones, and large messages have a byte limit', async t => {
+test('publishing one message prunes many expired ones, and large messages have a byte limit', async t => {
   const db = await start(t);
   const add = (count: number, message: string): Promise<unknown> =>
     db.exec(`WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < ${count})

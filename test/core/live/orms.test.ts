@@ -59,7 +59,7 @@ test('a Kysely live query returns what execute() does, with joins and plugins', 
   assert.equal(results, 3);
 });
 
-test('a Drizzle live query uses the casing, and bypasses the cache', async () => {
+test('a Drizzle live query honors the casing option and bypasses the cache', async () => {
   class Unused extends Cache {
     strategy = (): 'all' => 'all';
     get = (): never => assert.fail('the cache was read');

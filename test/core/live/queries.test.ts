@@ -17,7 +17,7 @@ async function next<T>(results: AsyncIterator<T, void>): Promise<T> {
   return value;
 }
 
-test('delivers the rows, their changes and errors, and ends with its signal, loop or client', async t => {
+test('a live query delivers rows, changes and errors, and stops when its signal aborts, its loop exits or its client closes', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, owner TEXT, done BOOLEAN); CREATE TABLE doomed (a)');
@@ -74,7 +74,7 @@ test('serves many large results on one connection, from runners', async t => {
   for (const rows of await changed) assert.equal(rows.at(-1)!.text, 'y');
 });
 
-test('continues on another node when its own is cut off, and on an embedded node when the leader stops', async t => {
+test('a live query fails over when its node is partitioned, and continues on an embedded node when the leader stops', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (n); INSERT INTO t VALUES (0)');
@@ -151,7 +151,7 @@ test('continues when the cluster has lost entries that the client has seen', asy
   await node.close();
 });
 
-test('follows a full-text table whose name has non-ASCII capitals', async t => {
+test('a live query tracks a full-text table whose name has non-ASCII capitals', async t => {
   const db = await (await TestCluster.start(t, 1)).client('app');
   await db.exec('CREATE VIRTUAL TABLE Übersicht USING fts5(text); CREATE VIRTUAL TABLE übersicht USING fts5(text)');
   for (const [table, spelling] of [

@@ -68,7 +68,7 @@ test('connections with live queries count toward the limit of listeners', async 
   await fails(connect(), SQLITE_IOERR_NOT_LEADER, /already has 10000 listeners/);
 });
 
-test('a client that does not read holds one result, and gets the rest when it reads again', async t => {
+test('the server buffers one result for a stalled client and sends the rest when it resumes reading', async t => {
   const [{ engine }, connect] = await start(t);
   const connection = await connect();
   connection.pause();

@@ -35,7 +35,7 @@ async function leaveBehind(world: PagedWorld, work: () => Promise<void>): Promis
 const attemptsOf = ({ records }: PagedNode): string[] =>
   records.filter(record => record.includes('a snapshot is being received'));
 
-test('a member rejects a snapshot that cannot fit, says why, and gets it when it has space', () =>
+test('a member rejects a snapshot that does not fit, reports why, and installs it once it has space', () =>
   PagedWorld.run(3, async world => {
     const member = await leaveBehind(world, () => world.fill('a', 100));
     const { disk } = member.host.files;

@@ -58,7 +58,7 @@ test('a damaged page fails only the statements that need it, and a single node s
     assert.equal(await world.query('a', 'SELECT max(id) FROM t'), 101n);
   }));
 
-test('a damaged table fails only the statements that need its pages', () =>
+test('a damaged page table fails only the statements that need its pages', () =>
   PagedWorld.run(1, async (world, node) => {
     await world.exec('a', 'CREATE TABLE early AS SELECT 7');
     await world.fill('a', 600);
@@ -73,7 +73,7 @@ test('a damaged table fails only the statements that need its pages', () =>
     await node.logged(MUST_RESTORE);
   }));
 
-test('a single node starts although the last table of the file is damaged', () =>
+test('a single node starts although the last page table in the file is damaged', () =>
   PagedWorld.run(1, async (world, node) => {
     await prepare(world);
     await node.stop();
@@ -84,7 +84,7 @@ test('a single node starts although the last table of the file is damaged', () =
     assert.equal(await world.query(last[1]!, 'PRAGMA integrity_check'), 'ok');
   }));
 
-test('the scrub finds a damaged page that nobody reads within a day', () =>
+test('the scrub detects damage to an unread page within a day', () =>
   PagedWorld.run(1, async (world, node) => {
     const passDay = async (): Promise<void> => {
       for (let hours = 0; hours < 24; hours++) {
@@ -116,7 +116,7 @@ async function repaired(world: PagedWorld, member: PagedNode): Promise<void> {
   assert.equal(member.node!.id, id);
 }
 
-test('a leader with a damaged page hands over, and the next leader repairs it', () =>
+test('a leader with a damaged page transfers leadership and is repaired by the next leader', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.leader!;
@@ -162,7 +162,7 @@ test('a damaged member without disk space for a repair keeps following, and is r
     await repaired(world, damaged);
   }));
 
-test('live queries and feeds leave a member whose repair takes long', () =>
+test('live queries and change feeds fail over from a member whose repair is slow', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     await world.exec('b', 'CREATE TABLE t (a)');
@@ -230,7 +230,7 @@ test('a member that starts with suspect pages rejoins with new data', () =>
     await rejoin(world, damaged);
   }));
 
-test('a follower that stops because it cannot read a table rejoins after a restart', () =>
+test('a follower that stops because it cannot read a table of the page file rejoins after a restart', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.follower;
@@ -242,7 +242,7 @@ test('a follower that stops because it cannot read a table rejoins after a resta
     await rejoin(world, damaged);
   }));
 
-test('a follower that cannot wake a damaged database keeps running, and is repaired', () =>
+test('a follower that cannot load a damaged dormant database keeps running and is repaired', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.follower;
@@ -311,7 +311,7 @@ test('a damaged database of one page does not block the start', () =>
     assert.equal(await world.query('a', 'PRAGMA integrity_check'), 'ok');
   }));
 
-test('snapshots and sweeps continue beside a damaged table', () =>
+test('snapshots and sweeps continue despite a damaged page table', () =>
   PagedWorld.run(1, async (world, node) => {
     await world.fill('a', 1100);
     await world.exec('a', 'CREATE TABLE log (body)');
@@ -427,7 +427,7 @@ test('the pages converted from a damaged snapshot do not stay in the page file',
     { snapshotTrailing: 1000, engine: { flushBytes: 2 ** 26 } },
   ));
 
-test('forgets damage that has gone away, but only when all pages are intact', () =>
+test('clears a damage report once the damage is gone, but only if all pages are intact', () =>
   PagedWorld.run(1, async (world, node) => {
     const isHealthy = async (): Promise<boolean> =>
       (await world.answered(node.node!.status(), 'the status')).problems.length === 0;

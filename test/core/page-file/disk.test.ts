@@ -147,7 +147,7 @@ for (const [where, options] of [
   ['the main thread', {}],
   ['a runner', ON_RUNNERS],
 ] as const) {
-  test(`the file shrinks after a VACUUM on ${where}, although nobody writes`, () =>
+  test(`the page file shrinks after a VACUUM on ${where}, even without further writes`, () =>
     PagedWorld.run(
       1,
       async (world, node) => {

@@ -40,7 +40,7 @@ test('dormant databases are listed, dumped and kept in snapshots', t =>
     for (const name of NAMES) assert.equal(await world.query(name, COUNT), 10n);
   }));
 
-test('dormant databases are in a whole snapshot once the data is small again', t =>
+test('dormant databases are included in a full snapshot once the data is small again', t =>
   PagedWorld.run(1, async (world, node) => {
     await prepare(t, world, 10);
     await node.stop();
@@ -52,7 +52,7 @@ test('dormant databases are in a whole snapshot once the data is small again', t
     for (const name of NAMES) assert.equal(await world.query(name, COUNT), 10n);
   }));
 
-test("an entry wakes a follower's dormant database", t =>
+test('a log entry activates a dormant database on a follower', t =>
   PagedWorld.run(3, async world => {
     await prepare(t, world, 10);
     await world.exec('a', insertRows(11, 11));

@@ -75,7 +75,7 @@ test('a fork has the committed state of its source, and waits for the write lock
     assert.equal(await world.query('b', 'SELECT group_concat(name) FROM sqlite_schema'), 'mine');
   }));
 
-test('a fork of a missing database, without permission, or beyond the size limit, fails', () =>
+test('a fork fails if the source is missing, permission is denied, or the size limit is exceeded', () =>
   PagedWorld.run(
     1,
     async world => {
@@ -128,7 +128,7 @@ test('forks neither delay the reuse of free slots, nor multiply the reads of the
     assert.ok(tables >= FORKS + 5 && tables < 2 * FORKS, `${tables} tables were verified`);
   }));
 
-test('a snapshot sends and stores the pages that forks share once', () =>
+test('a snapshot sends and stores pages shared by forks only once', () =>
   PagedWorld.run(3, async world => {
     const member = world.follower;
     await member.stop();

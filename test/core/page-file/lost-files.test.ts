@@ -70,7 +70,7 @@ for (const [what, nameOf] of Object.entries(FILES)) {
     }));
 }
 
-test('is healthy again without a repair when a file is put back', () =>
+test('a node is healthy again without a repair when a missing file is put back', () =>
   PagedWorld.run(1, async (world, node) => {
     await fill(world, node);
     const [name, content] = [node.newestSnapshot, node.file(node.newestSnapshot)];
@@ -109,7 +109,7 @@ test('keeps all rows when random files are moved aside and put back during write
   }
 });
 
-test('repairs an open segment that was overwritten with an older copy, although writes went on', () =>
+test('repairs an open segment that was overwritten with an older copy while writes continued', () =>
   PagedWorld.run(1, async (world, node) => {
     await fill(world, node);
     const name = FILES['the open segment']!(node);

@@ -28,7 +28,7 @@ test('keeps all data if the page file is removed while it is empty', () =>
   }));
 
 for (const how of ['removed', 'replaced']) {
-  test(`reports a page file that was ${how} until a whole snapshot makes a restart safe`, () =>
+  test(`reports a page file that was ${how} until a full snapshot makes a restart safe`, () =>
     PagedWorld.run(1, async (world, node) => {
       const problems = async (): Promise<string> =>
         (await world.answered(node.node!.status(), 'the status')).problems.join();
@@ -47,7 +47,7 @@ for (const [what, pattern] of [
   ['snapshots', /^snapshot-/],
   ['snapshots and log', /^(snapshot-|open-|\d+-\d+$)/],
 ] as const) {
-  test(`a start without the ${what} changes no byte, and succeeds when they are back`, () =>
+  test(`startup without the ${what} changes nothing, and succeeds once the files are back`, () =>
     PagedWorld.run(1, async (world, node) => {
       await fill(world);
       await world.exec('filler', 'INSERT INTO t VALUES (2)');

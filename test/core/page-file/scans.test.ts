@@ -75,7 +75,7 @@ class Scanned {
   }
 }
 
-test('a scan reads runs of slots, and point reads read single ones', async () => {
+test('a scan reads consecutive slots together, and a point read reads a single slot', async () => {
   const file = await Scanned.open(4 * SIZE);
   const version = file.write();
   assert.equal(file.read(version).size, 0);

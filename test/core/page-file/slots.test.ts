@@ -98,7 +98,7 @@ test('the cache reuses the memory of slots that a sweep has freed', async () => 
   assert.equal(pages.file.heldCacheBytes, heldCacheBytes);
 });
 
-test('a finished version stays intact if its writer continues', async () => {
+test('a finished page version stays intact if its writer continues', async () => {
   const { file } = await open();
   const writer = new VersionWriter(file);
   writer.resize(PAGES.length);
@@ -130,7 +130,7 @@ test('a stalled writer does not make the file grow', async () => {
   }
 });
 
-test('another sweep is due if a claim has hidden free slots from the last one', async () => {
+test('another sweep is scheduled if a claim hid free slots from the previous one', async () => {
   const pages = await open();
   const { slots } = pages.file;
   write(pages, pageOf(1));
@@ -145,7 +145,7 @@ test('another sweep is due if a claim has hidden free slots from the last one', 
   assert.deepEqual([slots.freeCount, slots.hasGarbage], [PAGES.length + 1, false]);
 });
 
-test('a sweep keeps the slots that an unreadable table may use, and frees later ones', async () => {
+test('a sweep keeps the slots that an unreadable table of the page file may use, and frees later ones', async () => {
   const files = new SimulatedFiles();
   const pages = await open(files);
   pages.file.slots.retain(write(pages, pageOf(1)));

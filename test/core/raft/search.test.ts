@@ -10,7 +10,7 @@ const isLarge = process.env['LARGE_SEARCH'] !== undefined;
 const search = await loadSearch({ after });
 
 for (const [name, scenario] of Object.entries(SCENARIOS)) {
-  test(`every state is safe: ${name}`, t => {
+  test(`every reachable state is safe: ${name}`, t => {
     const budget = { ...scenario.budget, ...(isLarge && scenario.large) };
     const { violation, ...counts } = search({ ...scenario, budget });
     t.diagnostic(JSON.stringify({ name, ...counts, budget }));
@@ -94,7 +94,7 @@ const MUTANTS: Record<string, Mutant> = {
 };
 
 for (const [name, mutant] of Object.entries(MUTANTS)) {
-  test(`finds the bug: ${name}`, async t => {
+  test(`the state search finds the injected bug: ${name}`, async t => {
     const { violation, states } = (await loadSearch(t, mutant))(SCENARIOS[mutant.scenario]!);
     assert.match(violation?.message ?? 'no violation', mutant.property);
     t.diagnostic(`${name}: ${violation!.message}, after ${violation!.trace.length} steps and ${states} states`);

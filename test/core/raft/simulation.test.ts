@@ -16,7 +16,7 @@ const LONG_SEEDS = 40;
 /** Within so many seeds a broken rule shows. */
 const MUTATION_SEEDS = 400;
 
-test('the properties of Raft hold under faults, and the cluster works again after them', () => {
+test('the Raft safety properties hold under faults, and the cluster recovers afterwards', () => {
   let committed = 0;
   let reads = 0;
   let changes = 0;
@@ -30,13 +30,13 @@ test('the properties of Raft hold under faults, and the cluster works again afte
   assert.ok(committed > SEEDS * 50 && reads > SEEDS * 20 && changes > SEEDS, `${committed} ${reads} ${changes}`);
 });
 
-test('a member that gets messages of another cluster, because it has the address of a dead member there, stays', () => {
+test("a member stays in its cluster when it receives another cluster's messages at a reused address", () => {
   let committed = 0;
   for (let seed = 1; seed <= SEEDS; seed++) committed += meeting({ seed }).committed;
   assert.ok(committed > SEEDS * 50, `${committed}`);
 });
 
-test('voters that lose their disks, or get older copies of them, come back, and nothing is lost', () => {
+test('voters that lose their disks or are restored from older copies rejoin without data loss', () => {
   let wiped = 0;
   let restored = 0;
   for (let seed = 1; seed <= LONG_SEEDS; seed++) {
@@ -47,7 +47,7 @@ test('voters that lose their disks, or get older copies of them, come back, and 
   assert.ok(wiped > LONG_SEEDS / 2 && restored > LONG_SEEDS / 4, `${wiped} ${restored}`);
 });
 
-test('the same seed gives the same run', () => {
+test('the Raft simulation is deterministic for a given seed', () => {
   for (const seed of [3, 4, 5]) assert.deepEqual(chaos({ seed }), chaos({ seed }));
   assert.notEqual(chaos({ seed: 8 }).digest, chaos({ seed: 13 }).digest);
 });
@@ -60,7 +60,7 @@ const mutations: readonly [Mutation, string, typeof chaos][] = [
 ];
 
 for (const [mutation, what, play] of mutations) {
-  test(`a host that breaks a rule is found out: ${what}`, () => {
+  test(`the simulation detects a host that breaks a rule: ${what}`, () => {
     for (let seed = 1; seed <= MUTATION_SEEDS; seed++) {
       try {
         play({ seed, mutation });

@@ -55,7 +55,7 @@ const ADVICE: readonly (readonly [sql: string, ...indexes: string[]])[] = [
   [`SELECT * FROM "order" WHERE note = 'open'`],
 ];
 
-test('proposes the indexes that help, and creates none', async t => {
+test('suggests useful indexes without creating them', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('shop');
   await db.exec(SCHEMA);
@@ -102,7 +102,7 @@ test('top names the slow statement, its database and an index, until the index e
   assert.deepEqual([(await top('shp')).code, (await top('--sort', 'size')).code], [1, 2]);
 });
 
-test('the shell draws a plan as a tree, but only on a terminal and in a mode for people', async t => {
+test('the shell draws a query plan as a tree only on a terminal and in a human-readable mode', async t => {
   const cluster = await TestCluster.start(t, 1);
   await (await cluster.client('app')).exec('CREATE TABLE t (a, b)');
   const printed = async (isTTY: boolean, mode: Mode): Promise<string> => {
@@ -127,7 +127,7 @@ test('the shell draws a plan as a tree, but only on a terminal and in a mode for
   assert.match(await printed(true, 'csv'), /^\d+,0,\d+,"?SCAN t/);
 });
 
-test('each member reports what it has run, for the databases that the client may read', async t => {
+test('each member reports the statements that it has run, for the databases that the client may read', async t => {
   const token = 'the-token-of-a-reader';
   const cluster = await TestCluster.start(t, 3, {
     secret: createSecret(),

@@ -16,7 +16,7 @@ async function timesOf(world: EngineWorld, sql: string): Promise<number[]> {
   return [calls, errors, executionMs, lockWaitMs, commitWaitMs];
 }
 
-test('the waits for the lock and for the commit are separate from each other and from execution', async () => {
+test('lock wait, commit wait and execution time are measured separately', async () => {
   const world = await EngineWorld.create();
   const [holder, writer] = [world.connect('x'), world.connect('x')];
   world.exec(holder, 'CREATE TABLE t (a); BEGIN IMMEDIATE');
@@ -40,7 +40,7 @@ test('the waits for the lock and for the commit are separate from each other and
   world.close();
 });
 
-test('pipelined reads wait for the confirmation of leadership, and fail with it', async () => {
+test('pipelined reads wait for leadership confirmation and fail if it fails', async () => {
   const world = await EngineWorld.create();
   const reader = world.connect('x');
   world.lease = false;
@@ -63,7 +63,7 @@ test('a read that is canceled on a runner counts as an error, with the time that
   world.close();
 });
 
-test('a deleted database leaves no statistics for its successor', async () => {
+test('a recreated database does not inherit the statistics of the deleted one', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');

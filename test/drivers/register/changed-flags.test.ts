@@ -21,7 +21,7 @@ const START_MS = 180_000;
 const contentsOf = (machine: Machine, directory = 'data'): Record<string, string> =>
   Object.fromEntries(fs.readdirSync(machine.at(directory)).map(name => [name, machine.read(`${directory}/${name}`)]));
 
-test('one machine', async t => {
+test('changing the replicated file options on one machine is safe', async t => {
   const machine = await Machine.create(t);
   const runOnce = async (options: readonly string[], script = ''): Promise<void> => {
     await machine.run(script, options);
@@ -30,28 +30,31 @@ test('one machine', async t => {
   for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
   await runOnce(ALL);
 
-  await t.test('a file that was deleted during an exception stays deleted', async () => {
+  await t.test('a file deleted while it was excluded stays deleted', async () => {
     await runOnce([...ALL, '--local', 'data/a'], "fs.unlinkSync('data/a')");
     await runOnce(ALL);
     assert.deepEqual(contentsOf(machine), { b: 'b', c: 'c', d: 'd' });
   });
 
-  await t.test('imports the changes of a run without the option', async () => {
+  await t.test('imports changes made during a run without the option', async () => {
     await runOnce([], "fs.renameSync('data/b', 'data/e'); fs.writeFileSync('data/c', 'changed')");
     await runOnce(ALL);
     assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
     assert.deepEqual(machine.aside, []);
   });
 
-  await t.test('a lost directory deletes nothing, and a file that replaces a missing one needs a choice', async () => {
-    fs.rmSync(machine.at('data/d'));
-    await runOnce([], "fs.renameSync('data', 'lost'); fs.mkdirSync('data'); fs.writeFileSync('data/d', 'generated')");
-    machine.start(['-e', `console.log('ready'); ${IDLE}`], ALL);
-    await machine.supervisor.line(/data\/d differs between the cluster and/, START_MS);
-    fs.rmSync(machine.at('data/d'));
-    await machine.supervisor.line(/^ready$/);
-    assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
-  });
+  await t.test(
+    "a lost directory deletes nothing, and a file that replaces a missing one requires an operator's decision",
+    async () => {
+      fs.rmSync(machine.at('data/d'));
+      await runOnce([], "fs.renameSync('data', 'lost'); fs.mkdirSync('data'); fs.writeFileSync('data/d', 'generated')");
+      machine.start(['-e', `console.log('ready'); ${IDLE}`], ALL);
+      await machine.supervisor.line(/data\/d differs between the cluster and/, START_MS);
+      fs.rmSync(machine.at('data/d'));
+      await machine.supervisor.line(/^ready$/);
+      assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
+    },
+  );
 });
 
 test('removing one of two overlapping globs keeps the files', async t => {
@@ -84,7 +87,7 @@ test('starts after a path that cannot be read is no longer replicated', async t 
   assert.equal(machine.read('started'), 'yes');
 });
 
-test('a file that one machine has changed and another has deleted needs a choice', () => {
+test("a file changed on one machine and deleted on another requires an operator's decision", () => {
   const offers = new Offers();
   offers.add('a', [['key', 'hash', 'changed']]);
   offers.add('b', [['key', DELETED, 'changed']]);
@@ -113,7 +116,7 @@ test('an import waits for a serve node, unless it was in the minority at the boo
   await until(() => `${a.supervisor.stdout}${b.supervisor.stdout}` !== '', 'the start', START_MS);
 });
 
-test('three machines', async t => {
+test('changing the replicated file options on three machines is safe', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
   const servers = machines.map(({ address }) => address);
   const join = ['--join', servers.join()];
@@ -151,51 +154,57 @@ test('three machines', async t => {
     assert.deepEqual(contentsOf(await healthy()), { c: 'c', d: 'third' });
   });
 
-  await t.test('after the deletion of the database, a file that only some machines have needs a choice', async () => {
-    const last = await healthy();
-    const others = machines.filter(machine => machine !== last);
-    for (const other of others) {
-      fs.rmSync(other.at('data'), { recursive: true });
-      for (const [name, content] of Object.entries(contentsOf(last))) other.write(`data/${name}`, content);
-    }
-    await change("fs.unlinkSync('data/c')");
-    const args = [MAIN, 'delete', '-s', last.address, 'dqlite-node-files-app', '--yes'];
-    assert.equal((await run(t, process.execPath, args)).code, 0);
-    await last.shows(/data\/c exists on .*, but may have been deleted on/);
-    for (const other of others) fs.rmSync(other.at('data'), { recursive: true });
-    await until(async () => (await last.stored('data/d').catch(() => {})) === 'third', 'the import', START_MS);
-    assert.equal(await last.stored('data/c'), undefined);
-  });
+  await t.test(
+    "after the database is deleted, a file that only some machines have requires an operator's decision",
+    async () => {
+      const last = await healthy();
+      const others = machines.filter(machine => machine !== last);
+      for (const other of others) {
+        fs.rmSync(other.at('data'), { recursive: true });
+        for (const [name, content] of Object.entries(contentsOf(last))) other.write(`data/${name}`, content);
+      }
+      await change("fs.unlinkSync('data/c')");
+      const args = [MAIN, 'delete', '-s', last.address, 'dqlite-node-files-app', '--yes'];
+      assert.equal((await run(t, process.execPath, args)).code, 0);
+      await last.shows(/data\/c exists on .*, but may have been deleted on/);
+      for (const other of others) fs.rmSync(other.at('data'), { recursive: true });
+      await until(async () => (await last.stored('data/d').catch(() => {})) === 'third', 'the import', START_MS);
+      assert.equal(await last.stored('data/c'), undefined);
+    },
+  );
 
-  await t.test('status does not vouch for a standby with other flags until the application has used them', async () => {
-    const options = [...ALL, '--replicate', 'app.db'];
-    await restart(options);
-    const first = await healthy();
-    const standby = machines.find(machine => machine !== first)!;
-    const restartStandby = async (flags: readonly string[], code = script): Promise<Child> => {
-      await standby.kill();
-      return standby.start(['-e', code], [...join, ...flags]);
-    };
-    await restartStandby(ALL);
-    await first.shows(/different --replicate or exceptions/);
-    await restartStandby(options, `${script};`);
-    await first.shows(new RegExp(`another command on ${standby.address}`));
-    const moved = [...ALL, '--replicate', 'moved/app.db'];
-    fs.mkdirSync(standby.at('moved'));
-    await restartStandby(moved);
-    await first.shows(new RegExp(`^[^\\n]*other replicated paths on ${standby.address}[^\\n]*$`));
-    const isVerified = (): boolean => fs.existsSync(standby.at('dqlite-data/verified-setup'));
-    const move = [MAIN, 'move', '-s', first.address, standby.address];
-    // An earlier subtest has verified other flags.
-    fs.rmSync(standby.at('dqlite-data/verified-setup'), { force: true });
-    await until(
-      async () => isVerified() || run(t, process.execPath, move).then(isVerified),
-      'the verification',
-      START_MS,
-    );
-    await restartStandby(moved);
-    await healthy();
-  });
+  await t.test(
+    'status does not report a standby with different flags as ready until the application has used them',
+    async () => {
+      const options = [...ALL, '--replicate', 'app.db'];
+      await restart(options);
+      const first = await healthy();
+      const standby = machines.find(machine => machine !== first)!;
+      const restartStandby = async (flags: readonly string[], code = script): Promise<Child> => {
+        await standby.kill();
+        return standby.start(['-e', code], [...join, ...flags]);
+      };
+      await restartStandby(ALL);
+      await first.shows(/different --replicate or exceptions/);
+      await restartStandby(options, `${script};`);
+      await first.shows(new RegExp(`another command on ${standby.address}`));
+      const moved = [...ALL, '--replicate', 'moved/app.db'];
+      fs.mkdirSync(standby.at('moved'));
+      await restartStandby(moved);
+      await first.shows(new RegExp(`^[^\\n]*other replicated paths on ${standby.address}[^\\n]*$`));
+      const isVerified = (): boolean => fs.existsSync(standby.at('dqlite-data/verified-setup'));
+      const move = [MAIN, 'move', '-s', first.address, standby.address];
+      // An earlier subtest has verified other flags.
+      fs.rmSync(standby.at('dqlite-data/verified-setup'), { force: true });
+      await until(
+        async () => isVerified() || run(t, process.execPath, move).then(isVerified),
+        'the verification',
+        START_MS,
+      );
+      await restartStandby(moved);
+      await healthy();
+    },
+  );
 
   await t.test('an instance that waits for a hung supervisor exits when it is replaced', async () => {
     const writing = `console.log('ready', process.pid); for (;;) fs.writeFileSync('data/d', 'again')`;

@@ -43,7 +43,7 @@ test('the first start waits for every machine, refuses different files, and impo
   assert.equal(fs.statSync(third.file).mode & 0o777, 0o600);
 });
 
-test('imports a template, is current inside the application, and stops after a change from outside', async t => {
+test('imports a template, keeps the file current for the application, and stops after an external change', async t => {
   const machine = new Machine(t, await freeAddress());
   fs.writeFileSync(machine.at('template.db'), fileWith('template'));
   const source = `
@@ -100,7 +100,7 @@ test('imports a template, is current inside the application, and stops after a c
   assert.ok(!fs.existsSync(machine.file));
 });
 
-test('cp -r under load gives an intact database, which follows the commits of a blocked application', async t => {
+test('cp -r under load yields an intact database that includes the commits of a blocked application', async t => {
   const address = await freeAddress();
   const machine = new Machine(t, address, { DQLITE_FILE_AGE: '1' });
   const application = machine.start(`

@@ -181,7 +181,7 @@ test('notices writes without a supported driver within seconds, whatever the max
   assert.match(changed.toSorted().join(), /created\.db .*differs.*unopened\.db is being written without replication/s);
 });
 
-test('reports each deletion of the same database to the other machines', async t => {
+test('reports every repeated deletion of a database to the other machines', async t => {
   await using cluster = await start(t);
   const [active, standby] = [await Catalog.open(cluster.machine()), await Catalog.open(cluster.machine())];
   try {
@@ -210,7 +210,7 @@ test('notices a changed file after a deletion of its database has failed', async
   }
 });
 
-test('no copy on another machine brings a deleted database back', async t => {
+test('a copy on another machine does not resurrect a deleted database', async t => {
   await using cluster = await start(t);
   const names = ['running', 'stopped', 'unrecorded'];
   fs.mkdirSync(cluster.at('2'));

@@ -107,7 +107,7 @@ test('a worker sees every row that its parent has committed', async t => {
   await outputOf(machine.start(source));
 });
 
-test('names the variable that allows writable_schema, once', async t => {
+test('reports once which variable enables writable_schema', async t => {
   const application = new Machine(t, await freeAddress()).start(`
     const db = new Database('data/app.db').exec('CREATE TABLE t (a)');
     db.pragma('writable_schema = ON');

@@ -41,7 +41,7 @@ test('random calls behave as with plain node:fs, and each is committed when it r
   assert.deepEqual(await client.query('SELECT hash FROM content EXCEPT SELECT hash FROM file'), []);
 });
 
-test('one machine', async t => {
+test('file replication works on one machine', async t => {
   const machine = await Machine.create(t);
   machine.write('data/keys/first', 'imported', 0o600);
   fs.chmodSync(machine.at('data/keys'), 0o700);
@@ -66,7 +66,7 @@ test('one machine', async t => {
     await until(async () => (await machine.stored('data/tool')) === undefined, 'the scan finds the deletion');
   });
 
-  await t.test('reports a file over the limit and a symbolic link, until they are gone', async () => {
+  await t.test('reports an oversized file and a symbolic link until they are removed', async () => {
     const script = `fs.writeFileSync('data/fits', Buffer.alloc(${LIMIT}, 'x')); fs.writeFileSync('data/big', Buffer.alloc(${LIMIT + 1}))`;
     assert.equal((await machine.exec(script)).code, 0);
     assert.equal((await machine.stored('data/fits'))?.length, LIMIT);
@@ -77,26 +77,29 @@ test('one machine', async t => {
     await machine.shows(/^$/);
   });
 
-  await t.test("puts the cluster's files in place, keeps different ones, and stays inside the globs", async () => {
-    const files = localFiles(machine.directory);
-    await using client = await machine.connect();
-    for (const name of ['data/../escaped', '../escaped', machine.at('escaped'), 'conf/escaped.txt'])
-      await client.exec("INSERT INTO file SELECT ?, mode, 0, size, hash FROM file WHERE name = 'data/a'", [name]);
-    await machine.kill();
-    machine.write('data/a', 'edited');
-    machine.write('data/extra', 'extra');
-    machine.write('data/cache/local', 'local');
-    fs.chmodSync(machine.at('data/keys/first'), 0o666);
-    for (const name of ['data/b', 'data/sub']) fs.rmSync(machine.at(name), { recursive: true });
-    machine.write('data/b/inner', 'in the way');
-    machine.write('outside/c', 'outside');
-    fs.symlinkSync('../outside', machine.at('data/sub'));
-    await machine.run();
-    assert.deepEqual(localFiles(machine.directory), files);
-    assert.deepEqual(machine.aside, ['edited', 'extra', 'in the way']);
-    assert.deepEqual([machine.read('outside/c'), machine.read('data/cache/local')], ['outside', 'local']);
-    for (const name of ['escaped', '../escaped', 'conf']) assert.ok(!fs.existsSync(machine.at(name)), name);
-  });
+  await t.test(
+    "restores the cluster's files, keeps differing local files, and touches nothing outside the globs",
+    async () => {
+      const files = localFiles(machine.directory);
+      await using client = await machine.connect();
+      for (const name of ['data/../escaped', '../escaped', machine.at('escaped'), 'conf/escaped.txt'])
+        await client.exec("INSERT INTO file SELECT ?, mode, 0, size, hash FROM file WHERE name = 'data/a'", [name]);
+      await machine.kill();
+      machine.write('data/a', 'edited');
+      machine.write('data/extra', 'extra');
+      machine.write('data/cache/local', 'local');
+      fs.chmodSync(machine.at('data/keys/first'), 0o666);
+      for (const name of ['data/b', 'data/sub']) fs.rmSync(machine.at(name), { recursive: true });
+      machine.write('data/b/inner', 'in the way');
+      machine.write('outside/c', 'outside');
+      fs.symlinkSync('../outside', machine.at('data/sub'));
+      await machine.run();
+      assert.deepEqual(localFiles(machine.directory), files);
+      assert.deepEqual(machine.aside, ['edited', 'extra', 'in the way']);
+      assert.deepEqual([machine.read('outside/c'), machine.read('data/cache/local')], ['outside', 'local']);
+      for (const name of ['escaped', '../escaped', 'conf']) assert.ok(!fs.existsSync(machine.at(name)), name);
+    },
+  );
 
   await t.test('restarts the application when the database is restored', async () => {
     await using client = await machine.connect();
@@ -136,7 +139,7 @@ test('one machine', async t => {
   );
 
   await t.test(
-    'imports the files that have changed during an exception, and follows a link that a glob names',
+    'imports files that changed while they were excluded, and follows a link that a glob names',
     async () => {
       await machine.kill();
       await machine.run("fs.writeFileSync('data/keys/first', 'changed')", [...GLOBS, '--local', 'data/keys/**']);
@@ -155,7 +158,7 @@ test('one machine', async t => {
   );
 });
 
-test('three machines', async t => {
+test('file replication works across three machines', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
   const [a, b, c] = machines;
   const join = ['--join', machines.map(({ address }) => address).join()];
@@ -205,7 +208,7 @@ test('three machines', async t => {
   });
 });
 
-test('rejects globs that cannot work', async t => {
+test('rejects invalid globs', async t => {
   const machine = await Machine.create(t);
   machine.write('data/a', '');
   for (const [options, message] of [

@@ -52,7 +52,7 @@ const reports = (files: SupervisedFiles, pattern: RegExp): Promise<unknown> =>
     WAIT_MS,
   );
 
-test('a suspension survives a restart of its supervisor, and spares another application', async t => {
+test('a suspension survives a supervisor restart and does not affect another application', async t => {
   await using cluster = await start(t);
   const active = cluster.supervise(0);
   await reports(active, /^$/);
@@ -91,33 +91,37 @@ test('the first import waits while another process has the file open', { skip },
   assert.match(lines.at(-1)!, /The cluster has its data/);
 });
 
-test('serves a proxy that is not Node.js, but no Node.js process without the hook behind it', { skip }, async t => {
-  const [directory, port] = [temporaryDirectory(t), await freePort()];
-  // The shell keeps the socket of the process that has started it.
-  const script = `const server = require('net').createServer().listen(${port}, '127.0.0.1', () => {
+test(
+  'forwards to a non-Node.js proxy, but not if a Node.js process without the hook is behind it',
+  { skip },
+  async t => {
+    const [directory, port] = [temporaryDirectory(t), await freePort()];
+    // The shell keeps the socket of the process that has started it.
+    const script = `const server = require('net').createServer().listen(${port}, '127.0.0.1', () => {
     const { pid } = require('child_process').spawn('sh', ['-c', 'read line'], { stdio: [0, 1, 2, server._handle.fd] });
     server.close(() => console.log('proxy ' + pid));
     process.once('SIGUSR2', () => require('net').createServer().listen(0, '127.0.0.1', () => console.log('behind')));
     process.once('SIGTERM', () => (process.kill(pid), process.exit()));
   });`;
-  const child = new Child(t, process.execPath, ['-e', script]);
-  const proxy = Number((await child.line(/^proxy/, WAIT_MS)).split(' ')[1]);
-  try {
-    const check = new InstanceCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
-    const peer = { host: '127.0.0.1', port };
-    assert.equal(check.mayServe(peer), false);
-    new Evidence(directory).recordHook();
-    assert.equal(check.mayServe(peer), true);
-    child.signal('SIGUSR2');
-    await child.line(/^behind$/);
-    assert.throws(() => check.mayServe(peer), /without dqlite-node's hook/);
-  } finally {
-    child.signal('SIGTERM');
-    await child.end();
-  }
-});
+    const child = new Child(t, process.execPath, ['-e', script]);
+    const proxy = Number((await child.line(/^proxy/, WAIT_MS)).split(' ')[1]);
+    try {
+      const check = new InstanceCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
+      const peer = { host: '127.0.0.1', port };
+      assert.equal(check.mayServe(peer), false);
+      new Evidence(directory).recordHook();
+      assert.equal(check.mayServe(peer), true);
+      child.signal('SIGUSR2');
+      await child.line(/^behind$/);
+      assert.throws(() => check.mayServe(peer), /without dqlite-node's hook/);
+    } finally {
+      child.signal('SIGTERM');
+      await child.end();
+    }
+  },
+);
 
-test('an unlisted database is a problem until a listed one is in use, unless it is declared as local', t => {
+test('an unlisted database is reported as a problem until a listed one is in use, unless it is declared local', t => {
   const directory = fs.realpathSync(temporaryDirectory(t));
   const severitiesWith = (local: string[], hasReplicated: boolean): string[] => {
     const instance = temporaryDirectory(t);

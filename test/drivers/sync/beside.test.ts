@@ -15,7 +15,7 @@ const directory = temporaryDirectory({ after: work => process.once('exit', () =>
 const engine = { busyTimeoutMs: 3_600_000, transactionIdleTimeoutMs: 0 };
 const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node'), engine };
 
-test('a statement waits for the lock of others as long as the option timeout says', () => {
+test("a statement waits for another client's lock for as long as the timeout option allows", () => {
   const holder = new Database('lock.db', options);
   holder.exec('CREATE TABLE a (b); BEGIN IMMEDIATE');
   for (const timeout of [0, 200]) {
@@ -29,7 +29,7 @@ test('a statement waits for the lock of others as long as the option timeout say
   new Database('lock.db', { ...options, timeout: 0 }).exec('INSERT INTO a VALUES (1)');
 });
 
-test('a program beside the one with the node can copy the database, and use its functions there', () => {
+test('a secondary process can mirror the database and call its own SQL functions on it', () => {
   new Database('at.db', options).exec('CREATE TABLE a (b); INSERT INTO a VALUES (42)');
   const file = path.join(directory, 'nightly.db');
   const program = `import Database from ${JSON.stringify(path.join(ROOT, 'dist/src/drivers/sync/index.js'))};

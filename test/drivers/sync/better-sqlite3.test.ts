@@ -29,7 +29,7 @@ if (original !== undefined) await record(original);
 const EXPECTED = JSON.parse(readFileSync(FILE, 'utf8')) as Record<string, Outcome>;
 
 for (const { name, run } of CASES) {
-  test(`better-sqlite3, in memory: ${name}`, async () => {
+  test(`matches better-sqlite3 in memory: ${name}`, async () => {
     const db = new Database(':memory:');
     assert.deepEqual(await outcomeOf(note => run(db, note, Database)), EXPECTED[name]);
   });

@@ -19,7 +19,7 @@ const expected = (library: string): Record<string, Outcome> =>
   JSON.parse(readFileSync(path.join(ROOT, `test/fixtures/sync/${library}.json`), 'utf8')) as Record<string, Outcome>;
 
 /** Fewer tests than cases, because each database of the cluster costs a few milliseconds. */
-test('better-sqlite3, in a cluster', async t => {
+test('the driver matches better-sqlite3 in a cluster', async t => {
   const outcomes = expected('better-sqlite3');
   for (const [i, { name, onlyInMemory, run }] of BETTER_SQLITE3.entries()) {
     if (onlyInMemory === true) continue;
@@ -30,7 +30,7 @@ test('better-sqlite3, in a cluster', async t => {
   }
 });
 
-test('node:sqlite, in a cluster', async t => {
+test('the driver matches node:sqlite in a cluster', async t => {
   const outcomes = expected('node-sqlite');
   for (const [i, { name, onlyInMemory, run }] of NODE_SQLITE.entries()) {
     if (onlyInMemory === true) continue;
@@ -41,7 +41,7 @@ test('node:sqlite, in a cluster', async t => {
   }
 });
 
-test('the error of a script does not deny the statements that it has committed', () => {
+test('the error of a script does not claim that its committed statements were rolled back', () => {
   const db = new Database('script.db', options).exec('CREATE TABLE t (a UNIQUE)');
   const twice = (a: number): string => `INSERT INTO t VALUES (${a}); INSERT INTO t VALUES (${a})`;
   assert.throws(() => db.exec(twice(1)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: 'unknown' });
@@ -65,7 +65,7 @@ test('writes and transactions do not wait for a result that the application is s
   }
 });
 
-test('each statement knows the newest schema', () => {
+test('each statement sees the latest schema', () => {
   const db = new Database('schema.db', options).exec('CREATE TABLE t (a)');
   const add = db.transaction(() => db.exec('ALTER TABLE t ADD COLUMN b'));
   for (let i = 0; i < 3; i++) {
@@ -78,14 +78,14 @@ test('each statement knows the newest schema', () => {
   assert.throws(() => new Database('..', options), { code: 'SQLITE_CANTOPEN' });
 });
 
-test('options of node:sqlite have their effect in a cluster', () => {
+test('node:sqlite options take effect in a cluster', () => {
   const own = { ...options, enableForeignKeyConstraints: false, timeout: -1 };
   using db = new sync.DatabaseSync('options.db', own);
   db.exec('CREATE TABLE a (id INTEGER PRIMARY KEY); CREATE TABLE b (a REFERENCES a); INSERT INTO b VALUES (5)');
   assert.deepEqual(db.prepare('SELECT a FROM b', { returnArrays: true }).get(), [5]);
 });
 
-test('results that are open together have their own rows, also in a transaction', () => {
+test('concurrently open results return their own rows, even in a transaction', () => {
   const db = new Database('merged.db', options);
   const numbers = 'WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r WHERE i < 12000)';
   db.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t ${numbers} SELECT i FROM r`);
@@ -102,7 +102,7 @@ test('results that are open together have their own rows, also in a transaction'
   assert.equal(db.transaction(merge)(), 12_000);
 });
 
-test('reads run in this thread, with functions of the program, also beside writers and temporary tables', () => {
+test('reads run in-process with user-defined functions, even with concurrent writers and temporary tables', () => {
   const db = new Database('near.db', options);
   const other = new Database('near.db', options);
   const numbers = 'WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM r WHERE i < 12000)';
@@ -131,13 +131,13 @@ test('reads run in this thread, with functions of the program, also beside write
   assert.equal(Buffer.from(db.serialize().subarray(0, 15)).toString(), 'SQLite format 3');
 });
 
-test('a program can refuse to wait for locks', () => {
+test('an application can opt out of waiting for locks', () => {
   const db = new Database('now.db', { ...options, timeout: 0 });
   db.exec('CREATE TABLE a (b); INSERT INTO a VALUES (1)');
   assert.deepEqual(db.prepare('SELECT * FROM a').all(), [{ b: 1 }]);
 });
 
-test('a transaction is that of one database, whatever others do meanwhile', () => {
+test('a transaction covers only its own database', () => {
   const [orders, audit] = [new Database('orders.db', options), new Database('audit.db', options)];
   for (const db of [orders, audit]) db.exec('CREATE TABLE entry (a)');
   const fail = orders.transaction(() => {
@@ -166,7 +166,7 @@ test('a transaction can delete its database, if it does nothing else', () => {
   assert.deepEqual(db.prepare('SELECT name FROM sqlite_schema').all(), []);
 });
 
-test('busy_timeout is how long a program waits for locks', () => {
+test('busy_timeout sets how long a statement waits for locks', () => {
   const [db, other] = [new Database('busy.db', options), new Database('busy.db', options)];
   db.exec('CREATE TABLE a (b)');
   assert.equal(db.pragma('busy_timeout = 100', { simple: true }), 100);
@@ -176,7 +176,7 @@ test('busy_timeout is how long a program waits for locks', () => {
   db.exec('INSERT INTO a VALUES (1)');
 });
 
-test('settings of files are answered as if they had been made', () => {
+test('file-level PRAGMAs are emulated as if they had taken effect', () => {
   const db = new Database('settings.db', options);
   assert.deepEqual(db.pragma('journal_mode = WAL'), [{ journal_mode: 'wal' }]);
   assert.equal(db.pragma('journal_mode = OFF', { simple: true }), 'wal');
@@ -204,7 +204,7 @@ test('a readonly database refuses writes', () => {
   assert.throws(() => db.exec('DELETE FROM a'), { code: 'SQLITE_READONLY' });
 });
 
-test('what the synchronous driver cannot do is refused with the reason', () => {
+test('the synchronous driver rejects unsupported features with the reason', () => {
   const db = new Database('refused.db', options);
   assert.throws(
     () => new Database('refused.db', { ...options, dial: () => {} } as object),

@@ -126,7 +126,7 @@ for (const [i, [name, script]] of Object.entries(SCRIPTS).entries()) {
   });
 }
 
-test('a transaction at the leader does not mistake a table for the temporary one that hides it', () => {
+test('a transaction on the leader does not confuse a table with the temporary table that shadows it', () => {
   const db = new Database('hidden.db', options).exec(SCHEMA).exec('CREATE TEMP TABLE child (a)');
   db.exec('BEGIN CONCURRENT');
   assert.throws(() => db.exec('DELETE FROM child'), /temporary objects or functions that exist only in this thread/);
@@ -134,7 +134,7 @@ test('a transaction at the leader does not mistake a table for the temporary one
   assert.equal(db.prepare('SELECT count(*) FROM main.child').pluck().get(), 1);
 });
 
-test('the guard for foreign keys recognizes every spelling of the PRAGMA', () => {
+test('the foreign key guard recognizes every spelling of the PRAGMA', () => {
   const db = new Database('spellings.db', options).exec(SCHEMA);
   for (const off of KEYS_OFF) {
     db.exec(`BEGIN; ${off}`);
@@ -143,7 +143,7 @@ test('the guard for foreign keys recognizes every spelling of the PRAGMA', () =>
   }
 });
 
-test('the guard for foreign keys does not count the writes of a full-text table', () => {
+test('the foreign key guard ignores the writes of a full-text table', () => {
   const db = new Database('guard.db', options).exec(SCHEMA).exec('CREATE VIRTUAL TABLE note USING fts5(text)');
   db.exec("BEGIN; PRAGMA foreign_keys = OFF; INSERT INTO note VALUES ('tea')");
   assert.equal(db.prepare('DELETE FROM parent WHERE id = 2').run().changes, 1);
@@ -152,7 +152,7 @@ test('the guard for foreign keys does not count the writes of a full-text table'
   assert.deepEqual(db.prepare('SELECT parent, text FROM child, note').raw().all(), [[1, 'tea']]);
 });
 
-test('functions of node:sqlite can run statements, and each write takes effect once', () => {
+test('node:sqlite user functions can run statements, and each write takes effect once', () => {
   const db = new DatabaseSync('nested.db', options);
   db.exec(SCHEMA);
   const value = (sql: string, ...values: unknown[]): unknown => Object.values(db.prepare(sql).get(...values)!)[0];
@@ -235,7 +235,7 @@ test('an iterator survives the error that ends its transaction, and a new run fr
   db.exec('DROP TABLE parent; COMMIT');
 });
 
-test('the function of an iterator may use savepoints, and ends the iterator by ending the transaction', () => {
+test('a user function called by an iterator can use savepoints, and ending the transaction ends the iterator', () => {
   const db = new DatabaseSync('reentrant.db', options);
   let sql = 'SAVEPOINT s; INSERT INTO log VALUES (1); RELEASE s';
   db.function('act', (id: number) => (db.exec(sql), id));
@@ -250,7 +250,7 @@ test('the function of an iterator may use savepoints, and ends the iterator by e
   assert.equal(db.prepare(LOG).all().length, 3);
 });
 
-test('after a function has ended the transaction of its query, the leader runs its statements', () => {
+test("after a user function ends its query's transaction, the leader runs its statements", () => {
   const db = new DatabaseSync('restart.db', options);
   const other = new DatabaseSync('restart.db', options);
   let script = '';
@@ -280,7 +280,7 @@ test('after a function has ended the transaction of its query, the leader runs i
   }
 });
 
-test('a transaction that a function has committed is never reported as rolled back', () => {
+test('a transaction that a user function has committed is never reported as rolled back', () => {
   const db = new DatabaseSync('outdated.db', options);
   db.function('act', (id: number) => (id === 1 && db.exec('COMMIT; UPDATE t SET v = randomblob(3000)'), id));
   // The leader fills the table, so its pages are not in this thread's cache.
@@ -293,7 +293,7 @@ test('a transaction that a function has committed is never reported as rolled ba
   assert.equal(db.prepare(LOG).all().length, 1);
 });
 
-test('the commits of a function do not depend on a transaction that it leaves open', () => {
+test('the commits of a user function do not depend on a transaction that it leaves open', () => {
   const db = new DatabaseSync('left-open.db', options);
   let sql = 'BEGIN; INSERT INTO log VALUES (1); COMMIT; BEGIN; INSERT INTO log VALUES (2)';
   db.function('act', () => (db.exec(sql), 0));
@@ -315,7 +315,7 @@ test('expandedSQL works after the schema has changed', () => {
   assert.equal(insert.expandedSQL, "INSERT INTO parent VALUES (3, 'it''s')");
 });
 
-test('run() returns a rowid that no number can hold as a bigint', () => {
+test('run() returns a rowid outside the safe integer range as a bigint', () => {
   const db = new DatabaseSync('rowid.db', options);
   db.exec(SCHEMA);
   const id = 2n ** 60n + 1n;

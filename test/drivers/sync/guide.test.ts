@@ -13,7 +13,7 @@ import { until } from '../../support/wait.ts';
 
 const DEADLINE_MS = 60_000;
 
-test('three instances of the program share its database', async t => {
+test("three instances of the guide's example share one database", async t => {
   const { text } = blocksOf('docs/guides/synchronous-driver.md', ROOT).find(block =>
     block.text.startsWith('// app.mjs\n'),
   )!;

@@ -22,7 +22,7 @@ function statementsOf({ exports }: Instance, db: number): number {
   return count;
 }
 
-test('a read that commits overtake leaves no statement in memory', async t => {
+test('a read invalidated by commits leaks no statement', async t => {
   const world = await EngineWorld.create();
   t.after(() => world.close());
   const client = world.connect('x');

@@ -21,7 +21,7 @@ process.chdir(directory);
 const tablesOf = (db: Database | DatabaseSync): unknown =>
   (db.prepare('SELECT group_concat(name) AS names FROM sqlite_schema').get() as { names: unknown }).names;
 
-test('URIs for memory need no node, and are private unless they ask for a shared cache', () => {
+test('in-memory URIs need no node, and are private unless they request a shared cache', () => {
   for (const name of ['file::memory:', 'file:a?mode=memory', 'file:', 'file:b?vfs=memdb']) {
     const db = new Database(name).exec('CREATE TABLE t (a)');
     assert.deepEqual([tablesOf(db), tablesOf(new DatabaseSync(name))], ['t', null], name);
@@ -34,7 +34,7 @@ test('URIs for memory need no node, and are private unless they ask for a shared
   }
 });
 
-test('a URI opens the database of its file, in the mode that it names', () => {
+test('a file URI opens the matching database in the requested mode', () => {
   new Database('my app.db', options).exec('CREATE TABLE t (a)');
   const url = pathToFileURL('my app.db');
   const local = `file://localhost${url.pathname}`;
@@ -49,7 +49,7 @@ test('a URI opens the database of its file, in the mode that it names', () => {
   assert.throws(() => new Database('file://data/a.db'), /invalid uri authority: data/);
 });
 
-test('a file with data must be imported first, also for a URI and for reading', () => {
+test('a file with data must be imported first, even through a URI or read-only', () => {
   const content = new Database(':memory:').exec('CREATE TABLE t (a)').serialize();
   for (const file of ['full.db', 'file:literal.db']) writeFileSync(file, content);
   for (const name of ['file:full.db?mode=rwc', 'file:full.db?mode=ro', 'file:literal.db']) {
@@ -67,7 +67,7 @@ function openLiterally(name: string, sql: string): void {
   connection.close();
 }
 
-test('what was stored under a literal URI is used, or refused if that is ambiguous', async t => {
+test('a database stored under a literal URI name is used, or rejected if that is ambiguous', async t => {
   const absolute = pathToFileURL('same.db').href;
   for (const name of [
     'file:old.db?mode=rwc',
@@ -118,13 +118,13 @@ test('unknown options are ignored, and misspelled ones rejected', () => {
   }
 });
 
-test('the option limits of node:sqlite holds in memory, and is rejected for a cluster', () => {
+test('the node:sqlite limits option applies in memory and is rejected for a cluster', () => {
   const limits = { length: 100 };
   assert.throws(() => new DatabaseSync(':memory:', { limits }).exec('SELECT zeroblob(1000)'), /too big/);
   assert.throws(() => new DatabaseSync('limits.db', { ...options, limits }), /the "limits" option is not supported/);
 });
 
-test('variables lose their quotes and blanks, and unusable ones are rejected by name', () => {
+test('environment variables are stripped of quotes and whitespace, and invalid ones are rejected by name', () => {
   const env = {
     DQLITE_ADDRESS: '"a:1"\r',
     DQLITE_JOIN: `'a:1', "b:1",`,
@@ -147,7 +147,7 @@ test('variables lose their quotes and blanks, and unusable ones are rejected by 
   }
 });
 
-test('a data directory with quotes or blanks in its name is used, or refused if another one has data too', t => {
+test('a data directory with quotes or spaces in its name is used, or rejected if the stripped name also has data', t => {
   const warn = t.mock.method(console, 'error', () => {});
   const used = (DQLITE_DIRECTORY: string): string => completed({ address: 'a:1' }, { DQLITE_DIRECTORY }).directory;
   for (const name of ['"quoted"', 'blank ', 'plain', 'both', '"both"', '~']) {

@@ -15,7 +15,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 const DRIVER = pathToFileURL(path.join(ROOT, 'dist/src/drivers/sync/index.js')).href;
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
-test('the function can poll its signal, and gets it only if it declares a parameter', () => {
+test('a lock callback can poll its signal, and receives it only if it declares a parameter', () => {
   const db = new Database(':memory:');
   assert.equal(
     db.lock('job', signal => signal.aborted),
@@ -25,7 +25,7 @@ test('the function can poll its signal, and gets it only if it declares a parame
   assert.equal(db.lock('job', migrate), 'migrations');
 });
 
-test('a function that never yields learns that its lock is lost', async t => {
+test('a lock callback that never yields still detects that its lock is lost', async t => {
   const options = JSON.stringify({ address: await freeAddress(), directory: temporaryDirectory(t) });
   const source = `import Database from '${DRIVER}';
     const db = new Database('app.db', ${options});
@@ -41,7 +41,7 @@ test('a function that never yields learns that its lock is lost', async t => {
   assert.equal(child.stdout, 'before: false true\nABORTED\n');
 });
 
-test('the function sees what the previous owner wrote to any database, although the local replica lags', async t => {
+test("a lock callback sees the previous owner's writes to any database, even if the local replica lags", async t => {
   const [first, address, bind] = [await freeAddress(), await freeAddress(), await freeAddress()];
   const leader = await Node.start({ address: first, directory: temporaryDirectory(t) });
   const [db, other] = [await leader.connect('app.db'), await leader.connect('other.db')];

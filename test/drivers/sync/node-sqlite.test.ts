@@ -28,7 +28,7 @@ if (original !== undefined) await record(original);
 const EXPECTED = JSON.parse(readFileSync(FILE, 'utf8')) as Record<string, Outcome>;
 
 for (const { name, run } of CASES) {
-  test(`node:sqlite, in memory: ${name}`, async () => {
+  test(`matches node:sqlite in memory: ${name}`, async () => {
     const db = new sync.DatabaseSync(':memory:');
     assert.deepEqual(await outcomeOf(note => run(db, note, sync)), EXPECTED[name]);
   });

@@ -26,7 +26,7 @@ const writerOf = (address: string): string => `
     if (i === 1) console.log('writing');
   }`;
 
-test('a mirror of 16 pages', async t => {
+test('a partial mirror limited to 16 pages works correctly', async t => {
   const [address, directory] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
   const server = await serve(t, { address, directory });
   const open = (name: string): Database => {

@@ -33,7 +33,7 @@ const STARTUP: readonly (readonly [string, string, unknown])[] = [
   ['temp_store_directory', "'/tmp'", undefined],
 ];
 
-test('startup settings are accepted, also on a readonly database, and read back what holds', () => {
+test('startup PRAGMAs are accepted, even on a read-only database, and read back their effective values', () => {
   const dbs = [false, true].map(readonly => new Database('startup.db', { ...options, readonly }));
   for (const db of dbs) {
     db.exec(`${STARTUP.map(([name, value]) => `PRAGMA ${name} = ${value};`).join(' -- set\n')} PRAGMA optimize`);
@@ -43,7 +43,7 @@ test('startup settings are accepted, also on a readonly database, and read back 
   assert.equal(new Database(':memory:').prepare('SELECT length(randomblob(100000))').pluck().get(), 100_000);
 });
 
-test('a readonly database accepts definitions that have nothing to do, and no other write', () => {
+test('a read-only database accepts no-op DDL but no other write', () => {
   const writer = new Database('readonly.db', options).exec('CREATE TABLE a (b)');
   const db = new Database('readonly.db', { ...options, readonly: true });
   db.exec('CREATE TABLE IF NOT EXISTS a (b); DROP TABLE IF EXISTS later');
@@ -55,7 +55,7 @@ test('a readonly database accepts definitions that have nothing to do, and no ot
   }
 });
 
-test('a new database looks new, and takes auto_vacuum', () => {
+test('a new database reports itself as empty and accepts auto_vacuum', () => {
   const db = new Database('new.db', options);
   assert.deepEqual([valueOf(db, 'schema_version'), valueOf(db, 'page_count')], [0, 0]);
   db.exec(

@@ -38,7 +38,7 @@ class Instance {
   }
 }
 
-test('other processes and threads use the node of their directory, and take its place when it is gone', async t => {
+test('other processes and threads share the node of their directory, and take over when it exits', async t => {
   const env = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
   const names = async (instance: Instance): Promise<unknown> =>
     (await instance.ask({ sql: 'SELECT name FROM visit ORDER BY rowid' })).rows;
@@ -62,7 +62,7 @@ test('other processes and threads use the node of their directory, and take its 
   assert.deepEqual((await second.ask({ sql: 'SELECT twice(2) AS four', defines: 'twice' })).rows, [{ four: 4 }]);
 });
 
-test('further processes of a machine run transactions on copies of their own, and go on without the first one', async t => {
+test('secondary processes run transactions on their own mirrors, and continue when the primary process exits', async t => {
   const env = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
   const first = new Instance(t, env);
   await first.ask({ sql: START });
@@ -91,7 +91,7 @@ test('further processes of a machine run transactions on copies of their own, an
   assert.equal((rows as []).length, 190);
 });
 
-test('a transaction whose leader is lost commits as a whole or not at all, whatever the program does after the first error', async t => {
+test('a transaction that loses its leader stays atomic, whatever the application does after the first error', async t => {
   const env = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
   const instances = [new Instance(t, env)];
   await instances[0]!.ask({ sql: START });
@@ -124,7 +124,7 @@ test('a transaction whose leader is lost commits as a whole or not at all, whate
   }
 });
 
-test('three instances go on when the process of the leader is killed, and have all that was acknowledged once', async t => {
+test("three instances continue when the leader's process is killed, and keep each acknowledged write exactly once", async t => {
   const port = await freePorts(3);
   const addresses = [0, 1, 2].map(i => `127.0.0.1:${port + i}`);
   const instances = addresses.map(

@@ -32,7 +32,7 @@ function outcomeOf(db: Database, sql: string, isScript: boolean): unknown {
 
 const seed = Number(process.env['SEED'] ?? freshSeed());
 
-test(`random statements have the answers of SQLite (SEED=${seed})`, () => {
+test(`random statements return the same results as SQLite (SEED=${seed})`, () => {
   const random = new SeededRandom(seed);
   for (let i = 0; i < DATABASES; i++) {
     const [own, plain] = [new Database(`random-${i}.db`, options), new Database(':memory:')];

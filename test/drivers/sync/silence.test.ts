@@ -7,7 +7,7 @@ import { nodeHost } from '../../../src/base/host/index.ts';
 import { DriverSession } from '../../../src/drivers/sync/thread/session.ts';
 import { FakeServer } from '../../support/client/fake-server.ts';
 
-test('a call ends when no leader answers, but not while one computes', async t => {
+test('a call fails when no leader responds, but not while the leader is still executing it', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());
   const client = await connect({ servers: [server.address], database: 'x', acquireTimeoutMs: 2000 });

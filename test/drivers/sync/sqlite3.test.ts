@@ -162,7 +162,7 @@ for (const place of ['in memory', 'replicated']) {
       }
     });
 
-    test("calls back in the caller's asynchronous context", async () => {
+    test("runs callbacks in the caller's asynchronous context", async () => {
       const [db, storage] = [open(), new AsyncLocalStorage<number>()];
       const inContext = (id: number): Promise<unknown> =>
         new Promise(resolve => storage.run(id, () => db.get('SELECT 1', () => resolve(storage.getStore()))));
@@ -206,7 +206,7 @@ test('a statement that is prepared in a lost transaction reports the loss, and w
   assert.equal(await outputOf(t, program), 'SQLITE_ABORT\nok\n5\n');
 });
 
-test('honors the open mode and query_only, and emulates the PRAGMAs of files', async () => {
+test('honors the open mode and query_only, and emulates file-level PRAGMAs', async () => {
   const file = newFile();
   const [error] = (await once(new Database(file, sqlite3.OPEN_READWRITE), 'error')) as [{ code: string }];
   assert.equal(error.code, 'SQLITE_CANTOPEN');
@@ -220,7 +220,7 @@ test('honors the open mode and query_only, and emulates the PRAGMAs of files', a
   assert.deepEqual(await result(reader, 'all', 'SELECT * FROM t'), []);
 });
 
-test('a program runs until its last callback, and ends without close', async t => {
+test('a program runs until its last callback and exits without calling close', async t => {
   const program = `const db = new sqlite3.Database('app.db');
     process.on('uncaughtException', error => console.log(error.message));
     db.serialize(() => db.run('CREATE TABLE t (v)', () => { throw new Error('thrown'); })
@@ -229,7 +229,7 @@ test('a program runs until its last callback, and ends without close', async t =
   assert.equal(await outputOf(t, program), 'thrown\n0\ntrue\n');
 });
 
-test('states the version of its SQLite', async () => {
+test('reports its SQLite version', async () => {
   const row = await result(new Database(':memory:'), 'get', 'SELECT sqlite_version() a, sqlite_source_id() b');
   assert.deepEqual(row, { a: sqlite3.VERSION, b: sqlite3.SOURCE_ID });
   assert.equal(

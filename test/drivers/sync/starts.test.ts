@@ -35,7 +35,7 @@ async function twoMachines(t: TestContext): Promise<NodeJS.ProcessEnv[]> {
 const SERVE = `db.exec("CREATE TABLE IF NOT EXISTS visit (name); INSERT INTO visit VALUES ('me')"); console.log('serves');
   process.stdin.on('end', () => { db.close(); process.exit(); }).resume();`;
 
-test('the last instance can stop, and the first one that starts again waits for the others and says so', async t => {
+test('the last instance can stop, and the first one to restart reports that it is waiting for the others', async t => {
   const machines = await twoMachines(t);
   const start = (env: NodeJS.ProcessEnv): Child => program(t, env, SERVE, { timeout: 600_000 });
   const [leader, last] = machines.map(start) as [Child, Child];
@@ -57,7 +57,7 @@ test('the first instance of a new cluster does not ask for a manual bootstrap', 
   await Promise.all([first, program(t, machines[1]!, SERVE)].map(child => child.line(/^serves$/)));
 });
 
-test('no instance begins with an empty database beside the file of another machine', async t => {
+test('no instance starts with an empty database while another machine has an existing file', async t => {
   const machines = await twoMachines(t);
   const file = path.join(temporaryDirectory(t), 'app.db');
   const old = new Database(':memory:').exec("CREATE TABLE visit (name); INSERT INTO visit VALUES ('old')");
@@ -89,7 +89,7 @@ const address = `127.0.0.1:${await freePort()}`;
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
 const env = { DQLITE_ADDRESS: address, DQLITE_DIRECTORY: directory };
 
-test('a program that cannot have a node is told the reason', async t => {
+test('an application that cannot start a node gets an error with the reason', async t => {
   const own = { DQLITE_ADDRESS: `127.0.0.1:${await freePort()}`, DQLITE_DIRECTORY: temporaryDirectory(t) };
   const wrong = [
     [{ DQLITE_SECRET_FILE: 'missing' }, /missing cannot be read: no such file .*SQLITE_MISUSE/s],
@@ -102,7 +102,7 @@ test('a program that cannot have a node is told the reason', async t => {
   }
 });
 
-test('a file beside the database of the cluster is reported once', async t => {
+test("a local file that coexists with the cluster's database is reported once", async t => {
   const file = path.join(temporaryDirectory(t), 'unused.db');
   const db = new Database(file, { address, directory });
   writeFileSync(file, db.exec('CREATE TABLE visit (name)').serialize());
@@ -121,7 +121,7 @@ test('a file beside the database of the cluster is reported once', async t => {
   assert.equal(await open(), '');
 });
 
-test('a program that starts waits for the transaction of another one, and says so', async t => {
+test("a starting application reports that it is waiting for another process's transaction", async t => {
   const db = new Database('app.db', { address, directory });
   db.exec('CREATE TABLE visit (name); BEGIN');
   const second = program(t, env, `db.exec("INSERT INTO visit VALUES ('second')")`);
@@ -133,7 +133,7 @@ test('a program that starts waits for the transaction of another one, and says s
   assert.deepEqual(db.prepare('SELECT name FROM visit').all(), [{ name: 'second' }]);
 });
 
-test('a program waits for the lock of another one, and sees then what that one has written', async t => {
+test("an application waits for another process's lock and then sees its writes", async t => {
   const db = new Database('app.db', { address, directory });
   db.exec('CREATE TABLE room (name)');
   await using client = await connect({ servers: [address], database: 'app.db' });

@@ -17,7 +17,7 @@ interface User {
   readonly name: string;
 }
 
-test('statements know their parameters and rows', () => {
+test('statements are typed by their parameters and rows', () => {
   const db: Database.Database = new Database(':memory:', { timeout: 100 } satisfies Database.Options);
   db.exec('CREATE TABLE user (id INTEGER PRIMARY KEY, name TEXT)');
   const add: Database.Statement<[{ name: string }]> = db.prepare<{ name: string }>(
@@ -35,13 +35,13 @@ test('statements know their parameters and rows', () => {
   assert.deepEqual(other.prepare('SELECT 1', { returnArrays: true }).get(), [1]);
 });
 
-test('a database is one for libraries that take that of better-sqlite3', () => {
+test('a Database is assignable to the better-sqlite3 Database type', () => {
   const db: BetterSqlite3.Database = new Database(':memory:');
   const statement: BetterSqlite3.Statement<[number], User> = db.prepare<[number], User>('SELECT ? AS id');
   assert.deepEqual(statement.get(1), { id: 1 });
 });
 
-test('the types can be imported by their names', () => {
+test('the types can be imported by name', () => {
   const options: Options = { timeout: 100 };
   const db: OwnDatabase = new Database(':memory:', options);
   const create: Statement = db.prepare('CREATE TABLE user (id)');
@@ -49,7 +49,7 @@ test('the types can be imported by their names', () => {
   assert.equal(all().changes, 0);
 });
 
-test('functions of the program need no types, and may have them', () => {
+test('type annotations on user-defined functions are optional', () => {
   const db = new Database(':memory:').function('twice', value => 2 * value);
   db.function('sum', { deterministic: true }, (a: number, b: number) => a + b);
   db.aggregate('total_of', {

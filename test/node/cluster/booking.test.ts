@@ -67,7 +67,7 @@ class Instance {
   }
 }
 
-test('three instances take each order once, and restart without an error for their users', async t => {
+test('three instances accept each order exactly once, and restart without user-visible errors', async t => {
   const project = temporaryDirectory(t);
   mkdirSync(path.join(project, 'node_modules'));
   symlinkSync(ROOT, path.join(project, 'node_modules/dqlite-node'));

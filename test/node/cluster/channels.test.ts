@@ -64,7 +64,7 @@ class Application {
 const PLACES = { 'in their own threads': true, 'in one thread': false };
 
 for (const [place, thread] of Object.entries(PLACES)) {
-  test(`three nodes ${place}, behind HTTPS servers: joining, replication, handing over, and a client`, t =>
+  test(`three nodes ${place} join, replicate, transfer leadership and serve a client behind HTTPS servers`, t =>
     serveThree(t, thread));
 }
 
@@ -129,7 +129,7 @@ interface Refused {
   readonly session: Buffer | undefined;
 }
 
-test('a node shares the port of an HTTPS server, with other nodes only', async t => {
+test("a node shares an HTTPS server's port for traffic from other nodes only", async t => {
   const server = https.createServer(
     { ...CREDENTIALS, requestCert: true, rejectUnauthorized: false },
     (_request, response) => response.end('a page'),

@@ -31,7 +31,7 @@ async function leaderAmong(nodes: readonly JoiningNode[]): Promise<JoiningNode> 
   return leader!;
 }
 
-test('a voter that has lost its disk confirms no stale reads of a deposed leader', async t => {
+test('a voter that has lost its disk does not confirm stale reads for a deposed leader', async t => {
   const [firstAddress, firstBind] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const proxy = await StoppableProxy.listen(t, firstAddress, firstBind);
   // With a new id the voter could not answer for the lost member anyway.

@@ -124,7 +124,7 @@ async function pretend(net: Net, server: string, member: string, message: readon
   connection.destroy();
 }
 
-test('a secret admits clients and members, and tells them apart', async t => {
+test('a secret authenticates clients and members and distinguishes between them', async t => {
   const secret = createSecret();
   const nodes = await Nodes.start(t, { secret });
   const servers = nodes.addresses;
@@ -136,7 +136,7 @@ test('a secret admits clients and members, and tells them apart', async t => {
   assert.match(await refusal(servers, createSecret()), /belongs to a different secret.*, hint: use the secret/);
 });
 
-test('what strangers and clients send as members is refused, logged once, and without effect', async t => {
+test('member requests from clients or unauthenticated peers are rejected, logged once and have no effect', async t => {
   const secret = createSecret();
   const nodes = await Nodes.start(t, { secret });
   const [leader, member] = nodes.addresses;
@@ -157,7 +157,7 @@ test('what strangers and clients send as members is refused, logged once, and wi
   assert.deepEqual(nodes.terms(), before);
 });
 
-test('a cluster gets its first secret, and then another one, while clients write', async t => {
+test('a cluster enables encryption and then rotates its secret while clients write', async t => {
   const nodes = await Nodes.start(t, {});
   const servers = nodes.addresses;
   const writer = async (database: string, secret?: string): Promise<SteadyWriter> => {
@@ -198,7 +198,7 @@ test('a cluster gets its first secret, and then another one, while clients write
   assert.equal(await refusal(servers, forClients(second)), 'accepted');
 });
 
-test('a node that was encrypted does not start without its secret, unless that is accepted', async t => {
+test('a previously encrypted node does not start without its secret unless explicitly allowed', async t => {
   const options = { address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) };
   const run = async (more: Partial<NodeOptions>): Promise<void> => (await Node.start({ ...options, ...more })).close();
   await run({});

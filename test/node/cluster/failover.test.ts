@@ -7,7 +7,7 @@ import { NumberedWrites, ServedCluster, TestCluster } from '../../support/cluste
 
 const WRITERS = 8;
 
-test('SIGKILL of the leader while clients write: what was acknowledged is there, and only what was under way is in doubt', async t => {
+test('killing the leader under load loses no acknowledged write and leaves only in-flight writes in doubt', async t => {
   const cluster = await ServedCluster.start(t, 3);
   const db = await cluster.client('x.db');
   const writes = await NumberedWrites.start(db, WRITERS);
@@ -25,7 +25,7 @@ test('SIGKILL of the leader while clients write: what was acknowledged is there,
   for (const { server } of cluster.members) await server.stop();
 });
 
-test('leadership is handed over under load: nothing fails, nothing is in doubt', async t => {
+test('a leadership transfer under load causes no failed or in-doubt writes', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   const writes = await NumberedWrites.start(db, WRITERS);
@@ -44,7 +44,7 @@ test('leadership is handed over under load: nothing fails, nothing is in doubt',
   await cluster.same('x.db');
 });
 
-test('a write between two requests to hand over, neither of which succeeds, is carried out', async t => {
+test('a write between two failed leadership transfers succeeds', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (v)');
@@ -60,7 +60,7 @@ test('a write between two requests to hand over, neither of which succeeds, is c
   assert.equal(leader.node.isLeader, true);
 });
 
-test('a node tells what happens to it, and does not hand over what it has not, or to nobody', async t => {
+test('a node emits role and membership events, and handover() returns false without leadership or a successor', async t => {
   const cluster = await TestCluster.start(t, 1);
   const [first] = cluster.members;
   const events: NodeEvent[] = [];

@@ -48,7 +48,7 @@ async function tables(cluster: AnyCluster): Promise<unknown> {
 
 for (const isOld of [false, true]) {
   const which = isOld ? ', which has no identity' : '';
-  test(`a member has the address of a dead member of another cluster${which}`, async t => {
+  test(`two clusters stay separate when a member reuses the address of the other's dead member${which}`, async t => {
     const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
     await Promise.all([write(first, 'first'), write(second, 'second')]);
     // The second cluster is down for a while, and one of its machines for good.
@@ -73,7 +73,7 @@ for (const isOld of [false, true]) {
   });
 }
 
-test('a new member has the address of a dead member of another cluster, whose leader calls it all the time', async t => {
+test("a new member ignores another cluster's leader that keeps contacting its reused address", async t => {
   const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
   await Promise.all([write(first, 'first'), write(second, 'second')]);
   const dead = second.members.pop()!;
@@ -89,7 +89,7 @@ test('a new member has the address of a dead member of another cluster, whose le
   assert.deepEqual([await tables(first), await tables(second)], [[{ name: 'first' }], [{ name: 'second' }]]);
 });
 
-test('a cluster without an identity gets one, whoever leads meanwhile', async t => {
+test('a cluster without an identity gets one, even across leader changes', async t => {
   const cluster = await TestCluster.start(t, 3);
   await write(cluster, 't');
   const ids = (): (string | undefined)[] => cluster.running.map(({ node }) => node.clusterId);
@@ -122,7 +122,7 @@ test('a cluster without an identity gets one, whoever leads meanwhile', async t 
   await write(cluster, 't');
 });
 
-test('a peer of another cluster, and one with the id of the node, are told to go, and logged once', async t => {
+test("a peer from another cluster, or with this node's ID, is disconnected and logged once", async t => {
   const cluster = await TestCluster.start(t, 1);
   const { address, warnings, id, node } = cluster.members[0]!;
   const connect = async (peer: bigint, identity?: string): Promise<Connection> => {
@@ -143,7 +143,7 @@ test('a peer of another cluster, and one with the id of the node, are told to go
   for (const connection of [kin, stranger]) connection.close();
 });
 
-test('a node that has founded a second cluster by mistake says so once it is started with the addresses of the first', async t => {
+test("a node that bootstrapped a second cluster by mistake reports it when started with the first cluster's addresses", async t => {
   const [real, lost] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const first = await Node.start({ address: real, directory: temporaryDirectory(t) });
   t.after(() => first.close());
@@ -159,7 +159,7 @@ test('a node that has founded a second cluster by mistake says so once it is sta
   assert.deepEqual(first.configuration.servers.length, 1, 'it did not join with the data of another cluster');
 });
 
-test('a node that may have taken part in a lease notes only after an election timeout that none depends on it', async t => {
+test('a restarted node waits an election timeout before recording that no lease depends on it', async t => {
   const directory = temporaryDirectory(t);
   const noted = (): boolean => /^leases none$/m.test(readFileSync(path.join(directory, 'dqlite-node-id'), 'utf8'));
   const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory, latencyMs: 20, thread: false });

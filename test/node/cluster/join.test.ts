@@ -26,7 +26,7 @@ async function clientOf(t: TestContext, { addresses }: JoiningCluster): Promise<
   return client;
 }
 
-test('three nodes with one list wait, are founded once, and each loses its disk in turn under load', async t => {
+test('three nodes with the same join list bootstrap once, and each recovers from disk loss under load', async t => {
   const cluster = await JoiningCluster.start(t, 3);
   const late = cluster.nodes[2]!;
   await late.stop();
@@ -71,7 +71,7 @@ test('three nodes with one list wait, are founded once, and each loses its disk 
   );
 });
 
-test('a voter that has lost its disk elects no leader that lacks what it acknowledged', async t => {
+test('a voter that has lost its disk does not help elect a leader that is missing acknowledged entries', async t => {
   // With a new id it could not vote anyway.
   const cluster = await JoiningCluster.found(t, 3, { hasIds: true });
   const leader = await cluster.leader();
@@ -95,7 +95,7 @@ test('a voter that has lost its disk elects no leader that lacks what it acknowl
   assert.deepEqual(await db.query('SELECT x FROM t'), [{ x: 1 }]);
 });
 
-test('while a node without its disk returns, another one dies: nothing is lost, and all three vote in the end', async t => {
+test('no data is lost if one node dies while another rejoins after disk loss, and all three become voters again', async t => {
   const cluster = await JoiningCluster.found(t, 3);
   const writes = await NumberedWrites.start(await clientOf(t, cluster), 4);
   await writes.more(50);
@@ -114,7 +114,7 @@ test('while a node without its disk returns, another one dies: nothing is lost, 
   await writes.verify();
 });
 
-test('the commands of version 0.1.0, a lost disk among them, and an id that belongs to another member', async t => {
+test("version 0.1.0 command lines still work after a disk loss, and another member's ID is rejected", async t => {
   const node = async (id: bigint, join?: string): Promise<ServeOptions> => {
     const args = ['--latency-ms', String(LATENCY_MS), ...(join === undefined ? [] : ['--join', join])];
     return { id, directory: temporaryDirectory(t), address: `127.0.0.1:${await freePort()}`, args };
@@ -145,7 +145,7 @@ test('the commands of version 0.1.0, a lost disk among them, and an id that belo
   assert.deepEqual(await roles(), ['1 voter', '2 voter', '3 voter']);
 });
 
-test('a voter with damaged data comes back by itself if the others have a majority, and not before', async t => {
+test('a voter with damaged data rejoins automatically, but only once the others have a majority', async t => {
   const cluster = await JoiningCluster.found(t, 3);
   const writes = await NumberedWrites.start(await clientOf(t, cluster), 2);
   await writes.more(20);
@@ -183,7 +183,7 @@ test('a voter with damaged data comes back by itself if the others have a majori
   await writes.verify();
 });
 
-test('every instance of a program may found the cluster at its start: one of them does', async t => {
+test('exactly one instance bootstraps the cluster when all of them try at startup', async t => {
   const cluster = await JoiningCluster.start(t, 3);
   const { admin } = cluster;
   const founded = await Promise.all([admin.found(), admin.found(), admin.found()]);
@@ -192,7 +192,7 @@ test('every instance of a program may found the cluster at its start: one of the
   assert.equal(await admin.found(), false);
 });
 
-test('a node that moves to another address becomes a new member and keeps its log; a copy does not start', async t => {
+test('a node at a new address rejoins as a new member with its log, but a copy of a node does not start', async t => {
   const cluster = await JoiningCluster.found(t, 3);
   const db = await clientOf(t, cluster);
   await db.exec('CREATE TABLE t (x)');

@@ -45,7 +45,7 @@ function observe(scope: Scope): string[] {
   return servers;
 }
 
-test('reads run on the own node, and everything else on the leader', async t => {
+test('reads run on the local node and all other statements on the leader', async t => {
   const cluster = await TestCluster.start(t, 3);
   const leader = await cluster.leader();
   const follower = await cluster.follower();
@@ -78,7 +78,7 @@ test('reads run on the own node, and everything else on the leader', async t => 
   byNumber.close();
 });
 
-test('a node that is cut off knows that its copy gets old, and says so', async t => {
+test('a partitioned node reports that its replica is stale', async t => {
   const cluster = await TestCluster.start(t, 3);
   const follower = await cluster.follower();
   const db = await open(follower);
@@ -108,7 +108,7 @@ test('a node that is cut off knows that its copy gets old, and says so', async t
   await until(() => db.stalenessMs < 1000, 'a new copy', DEADLINE_MS);
 });
 
-test('a leader that is cut off returns nothing that is not committed', async t => {
+test('a partitioned leader returns no uncommitted data', async t => {
   const cluster = await TestCluster.start(t, 3);
   const leader = await cluster.leader();
   const db = await open(leader);
@@ -125,7 +125,7 @@ test('a leader that is cut off returns nothing that is not committed', async t =
   cluster.mend();
 });
 
-test('reads go on without a leader, and while a snapshot replaces the database', async t => {
+test('local reads continue without a leader and during snapshot installation', async t => {
   const lines: string[] = [];
   const logger = { ...silentLogger, info: (_fields: object, message: string) => void lines.push(message) };
   const options = { snapshotThreshold: 5, snapshotTrailing: 0, logCacheBytes: 0, logger };
@@ -160,7 +160,7 @@ test('reads go on without a leader, and while a snapshot replaces the database',
   await assert.rejects(hasty.exec('DELETE FROM t'), DqliteError);
 });
 
-test('a spare has no data: the leader runs its reads', async t => {
+test('reads on a spare go to the leader, because a spare has no data', async t => {
   const cluster = await TestCluster.start(t, 3);
   const follower = await cluster.follower();
   const db = await open(follower);

@@ -49,7 +49,7 @@ async function withNode<Result>(
   }
 }
 
-test('a single node refuses to bootstrap over its archive, unless it restores or ignores it', async t => {
+test('a single node refuses to bootstrap over its existing archive unless told to restore or ignore it', async t => {
   const [address, to] = [await freeAddress(), temporaryDirectory(t)];
   const first = await withNode(t, { address, archive: to }, db => archiveRow(db, 'first'));
   const { cluster } = (await listClusters(to))[0]!;
@@ -80,7 +80,7 @@ test('a single node refuses to bootstrap over its archive, unless it restores or
   assert.match(warnings.join('\n'), /other addresses/);
 });
 
-test('processes restore only when all are empty, and then exactly one of them does', async t => {
+test('the archive is restored only when all nodes are empty, and by exactly one of them', async t => {
   const folder = temporaryDirectory(t);
   const archive = path.join(folder, 'archive');
   const servers = [await freeAddress(), await freeAddress(), await freeAddress()];

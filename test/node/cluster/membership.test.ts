@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { NumberedWrites, TestCluster } from '../../support/cluster/cluster.ts';
 import { until } from '../../support/wait.ts';
 
-test('standby and spare, promotion, removal of a follower and of the leader, a replacement', async t => {
+test('adding, promoting, removing and replacing members, including the leader, loses no write', async t => {
   const cluster = await TestCluster.start(t, 3, { snapshotThreshold: 100, snapshotTrailing: 20 });
   const db = await cluster.client('x.db');
   const writes = await NumberedWrites.start(db, 4);
@@ -44,7 +44,7 @@ test('standby and spare, promotion, removal of a follower and of the leader, a r
   await cluster.same('x.db', members);
 });
 
-test('a server that is to vote may come later; meanwhile the cluster works and nothing else is changed', async t => {
+test('promoting a server that is not running yet blocks other membership changes but not writes', async t => {
   const cluster = await TestCluster.start(t, 2);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (x)');

@@ -11,7 +11,7 @@ const MIB = 1024 * 1024;
 /** Log data that each of two nodes may keep, with what their buffers have to spare, the databases, and some air. */
 const LIMIT_BYTES = 200 * MIB;
 
-test('the memory of a leader and its followers does not grow with what is written', async t => {
+test('memory use of the leader and followers does not grow with the volume of writes', async t => {
   v8.setFlagsFromString('--expose-gc');
   const collect = vm.runInNewContext('gc') as () => void;
   const cluster = await TestCluster.start(t, 3);

@@ -23,7 +23,7 @@ const INSTANCE = `
   await db.migrate('migrations', { applying: name => console.log('applying ' + name) });
   await db.close();`;
 
-test('a migration is applied once, though its process is killed', async t => {
+test('a migration is applied exactly once even if its process is killed', async t => {
   const cluster = await TestCluster.start(t, 1);
   const cwd = temporaryDirectory(t);
   mkdirSync(path.join(cwd, 'migrations'));

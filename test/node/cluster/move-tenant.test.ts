@@ -148,7 +148,7 @@ test('a freeze needs a response from every voter, because one of them may run an
   assert.deepEqual(await cluster.admin.frozen(), []);
 });
 
-test('a transaction that a freeze has rolled back fails with the freeze, and has had no effect', async t => {
+test('a transaction rolled back by a freeze fails with the freeze error and has no effect', async t => {
   const db = await (await TestCluster.start(t, 1)).client(TENANT);
   await db.exec(TABLE);
   for (const mode of ['immediate', 'deferred', 'concurrent'] as const) {

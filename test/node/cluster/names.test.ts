@@ -58,7 +58,7 @@ async function serveNames(scope: Scope, servers: readonly string[]): Promise<voi
 
 const isVoter = ({ role }: Server): boolean => role === 'voter';
 
-test('nodes that know only an SRV record find each other, and so do clients', async t => {
+test('nodes and clients discover the cluster through an SRV record', async t => {
   const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
   await serveNames(t, addresses);
   const nodes: Node[] = [];
@@ -89,7 +89,7 @@ test('nodes that know only an SRV record find each other, and so do clients', as
   );
 });
 
-test('what an address stands for', async t => {
+test('resolves a host name to its servers and leaves literal addresses unchanged', async t => {
   const { serversAt } = nodeHost();
   for (const itself of ['127.0.0.1:9001', '[::1]:9001', 'localhost:9001', '@name']) {
     assert.equal(serversAt(itself), undefined, itself);

@@ -7,7 +7,7 @@ import { OnceCounter } from '../../support/client/once-counter.ts';
 
 const { KILLS = '3' } = process.env;
 
-test('a counter by once is exact while leaders are killed', async t => {
+test('a counter incremented with once() stays exact while leaders are killed', async t => {
   const cluster = await ServedCluster.start(t, 3);
   const counter = new OnceCounter(await cluster.client('app.db'), async () => {});
   for (let kill = 0; kill < Number(KILLS); kill++) {

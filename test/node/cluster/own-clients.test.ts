@@ -74,7 +74,7 @@ async function hastily(node: Node, sql: string): Promise<void> {
 const PLACES = { 'threads of their own': true, 'the thread of the program': false };
 
 for (const [place, thread] of Object.entries(PLACES)) {
-  test(`nodes in ${place}: their clients wait for the cluster, and see no error when all nodes restart`, async t => {
+  test(`clients of nodes in ${place} wait for the cluster and see no error when all nodes restart`, async t => {
     const secretFile = path.join(temporaryDirectory(t), 'cluster.secret');
     writeFileSync(secretFile, createSecret());
     const programs = await Programs.start(t, { secretFile, thread });
@@ -115,7 +115,7 @@ for (const [place, thread] of Object.entries(PLACES)) {
   });
 }
 
-test('a client reaches its own node although nothing accepts connections at its address', async t => {
+test("an in-process client reaches its node even if nothing listens at the node's address", async t => {
   const dial = (): Promise<ByteStream> => Promise.reject(new Error('no server listens yet'));
   const node = await Node.start({ address: '127.0.0.1:1', directory: temporaryDirectory(t), dial });
   t.after(() => node.close());
@@ -128,7 +128,7 @@ test('a client reaches its own node although nothing accepts connections at its 
   assert.deepEqual(await db.sql`SELECT bytes FROM t`, [{ bytes: big }]);
 });
 
-test('the node knows some options itself, and refuses them', async t => {
+test('node.connect rejects options that the node sets itself', async t => {
   const node = await Node.start({ address: '127.0.0.1:1', bind: '127.0.0.1:0', directory: temporaryDirectory(t) });
   t.after(() => node.close());
   const refused = (pattern: RegExp) => (error: unknown) =>

@@ -21,7 +21,7 @@ async function impostor(to: Member, as: Member): Promise<Connection> {
   return connection;
 }
 
-test('garbage, floods and silence on raft connections while clients write', async t => {
+test('garbage, floods and stalls on Raft connections do not disturb client writes', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   const writes = await NumberedWrites.start(db, 4);
@@ -100,7 +100,7 @@ test('entries that cannot be applied are not stored, whoever sends them', async 
   assert.deepEqual(await db.sql`SELECT count(*) AS count FROM t`, [{ count: bad.length }]);
 });
 
-test('a stranger does not empty a node, and does not take the lead', async t => {
+test("a non-member can neither erase a node's data nor become its leader", async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (x)');

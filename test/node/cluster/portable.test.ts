@@ -145,7 +145,7 @@ test('three nodes survive a killed leader, and a node stops gracefully on the me
 });
 
 test(
-  'renames and removals wait for a program that has the file open',
+  'renames and deletions wait for another process that has the file open',
   { skip: process.platform !== 'win32' },
   async t => {
     const { files } = nodeHost();

@@ -18,7 +18,7 @@ async function count(db: Client, after?: string): Promise<number> {
   return (await db.sql<{ n: number }>`SELECT count(*) AS n FROM t`.with({ after }).first())!.n;
 }
 
-test('a write is seen on a copy that is read long before the next heartbeat', async t => {
+test('a write reaches a replica with active readers long before the next heartbeat', async t => {
   const latencyMs = 600;
   const heartbeatMs = 1.5 * latencyMs;
   const cluster = await TestCluster.start(t, 3, { latencyMs });
@@ -37,7 +37,7 @@ test('a write is seen on a copy that is read long before the next heartbeat', as
   assert.ok(median < heartbeatMs / 5, `${median} ms`);
 });
 
-test('with a token, every instance sees what another has written, whoever leads', async t => {
+test('a read token provides read-your-writes across instances, whichever node leads', async t => {
   const cluster = await TestCluster.start(t, 3);
   const writers = await Promise.all(
     cluster.members.map(({ node }) => node.connect('app.db', { acquireTimeoutMs: DEADLINE_MS })),
@@ -55,7 +55,7 @@ test('with a token, every instance sees what another has written, whoever leads'
   }
 });
 
-test('without a leader, a copy that lacks the write of a token is not read', async t => {
+test('without a leader, a replica that is behind the read token is not read', async t => {
   const cluster = await TestCluster.start(t, 3);
   const leader = await cluster.leader();
   const follower = await cluster.follower();
@@ -84,7 +84,7 @@ test('without a leader, a copy that lacks the write of a token is not read', asy
   );
 });
 
-test('tokens that no leader of this cluster has given have no effect', async t => {
+test('read tokens that this cluster did not issue have no effect', async t => {
   const cluster = await TestCluster.start(t, 3);
   const writer = await cluster.client('app.db');
   await writer.exec('CREATE TABLE t (a)');

@@ -11,7 +11,7 @@ import { until } from '../../support/wait.ts';
 
 const COUNT = 'SELECT count(*) AS count FROM t';
 
-test('three nodes have the same databases, page by page, and say who leads', async t => {
+test('three nodes hold identical pages and report the same leader', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('first.db');
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, bytes BLOB)');
@@ -41,7 +41,7 @@ test('three nodes have the same databases, page by page, and say who leads', asy
   await cluster.caughtUp();
 });
 
-test('a follower that was away catches up, from the log and by a snapshot, while the others work', async t => {
+test('a follower that was down catches up from the log or a snapshot while the cluster keeps working', async t => {
   const cluster = await TestCluster.start(t, 3, { snapshotThreshold: 40, snapshotTrailing: 10 });
   const db = await cluster.client('x.db');
   const writes = await NumberedWrites.start(db, 4);
@@ -71,7 +71,7 @@ test('a follower that was away catches up, from the log and by a snapshot, while
   await cluster.same('x.db');
 });
 
-test('after VACUUM the log keeps what a member needs that is away, until its node is stopped', async t => {
+test('after VACUUM, a node keeps the log entries that an offline member needs until the node stops', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (b BLOB)');
@@ -97,7 +97,7 @@ test('after VACUUM the log keeps what a member needs that is away, until its nod
   await cluster.same('x.db');
 });
 
-test('five nodes work with two of them down, not with three, and go on when one is back', async t => {
+test('a five-node cluster tolerates two failures, stops at three, and resumes when one node returns', async t => {
   const cluster = await TestCluster.start(t, 5);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (x)');
@@ -125,7 +125,7 @@ test('five nodes work with two of them down, not with three, and go on when one 
   await cluster.same('x.db');
 });
 
-test('a leader without followers steps down; what it could not commit is undone and answered, connections live on', async t => {
+test('a leader without followers steps down, rolls back and fails uncommitted writes, and keeps its connections', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (x INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)');
@@ -158,7 +158,7 @@ test('a leader without followers steps down; what it could not commit is undone 
   for (const connection of [writer, reader, open]) connection.close();
 });
 
-test('a follower that is stopped while it catches up from its disk ends at once', async t => {
+test('a follower stops immediately while replaying its log from disk', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (bytes)');

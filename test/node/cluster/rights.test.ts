@@ -16,7 +16,7 @@ const NO_RIGHT = { code: 'SQLITE', sqliteName: 'SQLITE_PERM' };
 const ownFile = (secret: string, name: string): ReturnType<typeof ownClientFile> =>
   ownClientFile(readSecret(secret, 'the test'), name);
 
-test('on the command line a client gets a key, rights, and loses them; its key survives a new secret', async t => {
+test('the CLI issues a client key, grants and revokes permissions, and the key survives a secret rotation', async t => {
   const cluster = await TestCluster.start(t, 1, { secret: createSecret() });
   const folder = temporaryDirectory(t);
   const commandLine = new CommandLine(t);
@@ -139,7 +139,7 @@ test('on the command line a client gets a key, rights, and loses them; its key s
   assert.equal(await sql('shared.secret', 'SELECT a FROM t'), '7\n');
 });
 
-test('rights hold on every node and after a change of the leader, and a revocation ends what runs', async t => {
+test('permissions apply on every node and after a leader change, and a revocation cancels running work', async t => {
   const secret = createSecret();
   const cluster = await TestCluster.start(t, 3, { secret });
   const { admin, servers } = cluster;
@@ -188,7 +188,7 @@ test('rights hold on every node and after a change of the leader, and a revocati
   assert.deepEqual(await numbers(owner), [1, 2, 4]);
 });
 
-test('only owners can read the database with the files of an application', async t => {
+test("only owners can read the database that stores an application's replicated files", async t => {
   const secret = createSecret();
   const cluster = await TestCluster.start(t, 1, { secret });
   const database = 'dqlite-node-files-app';
@@ -215,7 +215,7 @@ async function outcome(work: Promise<unknown>): Promise<string | undefined> {
 const numbers = async (db: Client): Promise<number[]> =>
   (await db.query<{ a: number }>('SELECT a FROM t ORDER BY a')).map(({ a }) => a);
 
-test('rights need encryption, and members that are told from clients', async t => {
+test('enforcing permissions requires encryption that distinguishes members from clients', async t => {
   const plain = await TestCluster.start(t, 1);
   await assert.rejects(
     plain.admin.enforceRights(true),

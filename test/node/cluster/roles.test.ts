@@ -15,7 +15,7 @@ function isWhole(members: readonly Server[]): boolean {
   return roles.join() === 'standby,voter,voter,voter';
 }
 
-test('a standby votes in place of a voter that was killed; the voter comes back as a standby', async t => {
+test('a standby replaces a killed voter, which returns as a standby', async t => {
   const cluster = await JoiningCluster.start(t, 4, { args: ['--replace-after-seconds', '1'] });
   const { nodes, addresses } = cluster;
   assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);
@@ -42,7 +42,7 @@ test('a standby votes in place of a voter that was killed; the voter comes back 
   assert.match(said, /msg="a member has another role" member=\S+ role=voter reason="a voter is offline"/);
 });
 
-test('a leader that is stopped gives the lead to another voter, and its vote to the standby', async t => {
+test('a stopping leader transfers leadership to another voter and its voter role to the standby', async t => {
   const cluster = await JoiningCluster.start(t, 4);
   const { addresses } = cluster;
   assert.equal((await dqliteNode(t, 'found', '-s', addresses[0]!)).code, 0);

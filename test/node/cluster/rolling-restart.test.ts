@@ -11,7 +11,7 @@ const CLIENTS = 4;
 /** As by default. With shorter election timeouts a busy machine has elections that nobody planned, which clients notice. */
 const LATENCY_MS = '200';
 
-test('a rolling restart under load shows no client an error', async t => {
+test('a rolling restart under load causes no client errors', async t => {
   const cluster = await JoiningCluster.found(t, 3, { args: ['--latency-ms', LATENCY_MS] });
   const errors: string[] = [];
   let written = 0;

@@ -7,7 +7,7 @@ import { CommandLine } from '../../support/cli/command-line.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { until } from '../../support/wait.ts';
 
-test('every node tells the status of the whole cluster; a member that is down hides no other', async t => {
+test('every node reports the status of the whole cluster, even when a member is down', async t => {
   const cluster = await TestCluster.start(t, 3);
   const leader = await cluster.leader();
   const [follower, stopped] = cluster.members.filter(member => member !== leader);
@@ -39,7 +39,7 @@ test('every node tells the status of the whole cluster; a member that is down hi
   );
 });
 
-test('disk space that long reads hold is a warning', async t => {
+test('status warns about disk space held by long-running reads', async t => {
   const { node } = await (await TestCluster.start(t, 1, { thread: false })).leader();
   t.mock.getter(Engine.prototype, 'heldSpace', () => ({ bytes: 2e9, reads: 3, oldestMs: 61_000 }));
   const { isHealthy, warnings } = await node.status();

@@ -52,7 +52,7 @@ test('a secondary process can close and reopen a database, and keeps the lock of
   assert.deepEqual(await primary.run('SELECT count(*) FROM t'), [[0]]);
 });
 
-test('a member of a cluster starts while another address of its list is frozen', async t => {
+test('a member starts even if another address in its join list is unresponsive', async t => {
   const port = await freePorts(2);
   const [address, frozen] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 1}`];
   const options = { address, directory: temporaryDirectory(t) };
@@ -64,7 +64,7 @@ test('a member of a cluster starts while another address of its list is frozen',
   await new SyncClient(t, { ...options, join: [frozen, address] }).run(CREATE);
 });
 
-test('the first start says that it waits while the founding node is frozen', async t => {
+test('the first startup reports that it is waiting while the bootstrap node is unresponsive', async t => {
   const port = await freePorts(2);
   const [address, frozen] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 1}`];
   await freeze(t, frozen);

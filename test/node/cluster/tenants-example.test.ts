@@ -18,7 +18,7 @@ import { until } from '../../support/wait.ts';
 const EXAMPLE = path.join(ROOT, 'examples/tenants');
 const DEADLINE_MS = 120_000;
 
-test('the example has fewer than 250 lines', () => {
+test('the multi-tenant example has fewer than 250 lines', () => {
   const files = readdirSync(EXAMPLE, { recursive: true, encoding: 'utf8' }).filter(name => /\.(?:mjs|sql)$/.test(name));
   assert.ok(
     files
@@ -72,7 +72,7 @@ async function startInstances(t: TestContext, webhook: string): Promise<Instance
   return instances;
 }
 
-test('each ticket has one job, which is retried and survives the death of the leader', async t => {
+test('the multi-tenant example runs one job per ticket, with retries and across a leader failure', async t => {
   const webhook = await startWebhook(t);
   const instances = await startInstances(t, webhook.url);
   const servers = instances.map(({ address }) => address);

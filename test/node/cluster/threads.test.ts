@@ -32,7 +32,7 @@ async function start(scope: Scope, options: Partial<NodeOptions> = {}): Promise<
   return node;
 }
 
-test('a cluster goes on while the application is blocked', async t => {
+test("the cluster keeps working while the application's main thread is blocked", async t => {
   const first = await start(t, { latencyMs: 1000 });
   const join = [first.address];
   const nodes = [first, await start(t, { latencyMs: 1000, join }), await start(t, { latencyMs: 1000, join })];
@@ -69,7 +69,7 @@ test('relative paths stay valid when the application changes its working directo
   }
 });
 
-test('the application sees the node as if it ran in the same thread', async t => {
+test('a node in a worker thread has the same API behavior as one in the main thread', async t => {
   const lines: string[] = [];
   const at = () => (fields: object, message: string) => void lines.push(`${message} ${Object.keys(fields).join()}`);
   const logger: Logger = { debug: at(), info: at(), warn: at(), error: at(), fatal: at() };
@@ -100,7 +100,7 @@ test('the application sees the node as if it ran in the same thread', async t =>
 
 /** Without the program \`flock\`, a directory belongs to its process until its owner unlocks it. */
 for (const [system, PATH] of Object.entries({ flock: process.env['PATH'], 'no flock': '/nowhere' })) {
-  test(`the application learns that the thread of its node has ended, on a system with ${system}`, async t => {
+  test(`the application is notified when its node's thread exits, on a system with ${system}`, async t => {
     const before = process.env['PATH'];
     t.after(() => void (process.env['PATH'] = before));
     process.env['PATH'] = PATH;
@@ -148,7 +148,7 @@ const PROGRAM = `
     else process.exit(3);
   });`;
 
-test('a process with a node ends as others do, and not before', async t => {
+test('a process with an embedded node exits normally, and not prematurely', async t => {
   const directory = temporaryDirectory(t);
   const ends: [string, (child: Child) => void, Exit][] = [
     ['close', child => child.input('close'), { code: 0, signal: null }],
@@ -163,7 +163,7 @@ test('a process with a node ends as others do, and not before', async t => {
   }
 });
 
-test('Bun and Deno are refused', async t => {
+test('an embedded node refuses to start on Bun and Deno', async t => {
   for (const [key, name] of Object.entries({ bun: 'Bun', deno: 'Deno' })) {
     Object.defineProperty(process.versions, key, { value: '9.9', configurable: true });
     t.after(() => Reflect.deleteProperty(process.versions, key));

@@ -81,7 +81,7 @@ class Writer {
   }
 }
 
-test('version 0.1.0 is replaced under load, one member after the other, and comes back on a new directory', async t => {
+test('a rolling upgrade from version 0.1.0 works under load, and 0.1.0 can rejoin with a new directory', async t => {
   const old = version010();
   if (old === undefined) return t.skip('this copy of the repository does not have the commit of version 0.1.0');
   const oldMain = mainOf(old);
@@ -133,7 +133,7 @@ test('version 0.1.0 is replaced under load, one member after the other, and come
   for (const writer of writers) await writer.stop();
 });
 
-test('beside a member that checks no rights, they cannot be switched on, or the status says what they are worth', async t => {
+test('with a member that cannot enforce permissions, enabling them fails or status reports the risk', async t => {
   const old = versionWithoutRights();
   if (old === undefined) return t.skip('this copy of the repository does not have the commit');
   const oldMain = mainOf(old);

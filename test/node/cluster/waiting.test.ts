@@ -39,7 +39,7 @@ async function warningOf(servers: SimulatedServers, isNew = true): Promise<Warni
   return warning;
 }
 
-test('the reason names what each server has answered', async () => {
+test("the waiting warning lists each server's response", async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   const { error, hint } = await warningOf(servers);
@@ -47,7 +47,7 @@ test('the reason names what each server has answered', async () => {
   assert.match(hint!, /majority/);
 });
 
-test('a new cluster has to be founded', async () => {
+test('the waiting warning explains that a new cluster needs a bootstrap', async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   for (const server of servers.list) {
@@ -61,14 +61,14 @@ test('a new cluster has to be founded', async () => {
   assert.match(hint!, /then run dqlite-node bootstrap -s s1:9001$/);
 });
 
-test('a member that does not reach its cluster is not said to wait for one', async () => {
+test('a member that cannot reach its cluster is not reported as waiting for a bootstrap', async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   const { message } = await warningOf(servers, false);
   assert.equal(message, 'this node does not reach the leader of its cluster');
 });
 
-test('a node whose membership change is rejected does not call the leader unreachable', async () => {
+test('a node whose membership change is rejected does not report the leader as unreachable', async () => {
   const servers = await SimulatedServers.start(2);
   const busy = 'a configuration change is already in progress';
   for (const server of servers.list) {

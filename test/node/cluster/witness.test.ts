@@ -19,7 +19,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 
 const hasTwoMembers = (servers: readonly unknown[]): boolean => servers.length === 2;
 
-test('the command sets, shows, moves and turns off the witness of a running pair', async t => {
+test('the witness command sets, shows, moves and disables the witness of a running two-node cluster', async t => {
   const cluster = await JoiningCluster.start(t, 2);
   await cluster.admin.found();
   await cluster.members(hasTwoMembers, 'two members');
@@ -81,7 +81,7 @@ test('the command sets, shows, moves and turns off the witness of a running pair
   assert.equal(await witness('off'), '0 the cluster has no witness\n');
 });
 
-test('a pair grows to three voters, and shrinks back to a protected pair', async t => {
+test('a two-voter cluster grows to three voters and shrinks back to two with witness protection', async t => {
   const args = ['--witness', temporaryDirectory(t)];
   const cluster = await JoiningCluster.found(t, 2, { args });
   await witnessIs(cluster.addresses, 'protected');
@@ -94,7 +94,7 @@ test('a pair grows to three voters, and shrinks back to a protected pair', async
   await witnessIs(cluster.addresses, 'protected');
 });
 
-test('embedded nodes use a credentials callback, and report a bucket that overwrites', async t => {
+test('embedded nodes use a credentials callback, and report a bucket that ignores conditional writes', async t => {
   const s3 = await FakeS3.start(t);
   s3.overwrites = true;
   s3.intercept = ({ keyId }) => (keyId === 'WITNESS' ? undefined : s3Error(403, 'InvalidAccessKeyId'));
@@ -125,7 +125,7 @@ test('embedded nodes use a credentials callback, and report a bucket that overwr
   }
 });
 
-test('a directory that the two nodes do not share is refused', async t => {
+test('rejects a witness directory that the two nodes do not share', async t => {
   const join = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const nodes: Node[] = [];
   try {

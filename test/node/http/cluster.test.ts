@@ -9,7 +9,7 @@ import { turns, until } from '../../support/wait.ts';
 
 const options = { http: { address: '127.0.0.1:0' } };
 
-test('every node answers, also with requests of one transaction', async t => {
+test('every node serves HTTP requests, including those of a single transaction', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const leader = await cluster.leader();
   const addresses = cluster.members.map(({ node }) => node.httpAddress!);
@@ -44,7 +44,7 @@ test('every node answers, also with requests of one transaction', async t => {
   assert.deepEqual(valuesOf((await results(followers[0]!, execute('SELECT count(*) FROM t')))[0]), [['10']]);
 });
 
-test('a write whose outcome is not known says so, and a node without a majority is not ready', async t => {
+test('a write with an unknown outcome is reported as such, and a node without a majority is not ready', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const leader = await cluster.leader();
   const address = leader.node.httpAddress!;
@@ -60,7 +60,7 @@ test('a write whose outcome is not known says so, and a node without a majority 
   await until(async () => (await ask(address, '/ready')).status === 200, 'it is ready again');
 });
 
-test('a request whose first write may take effect is not repeated at the next leader', async t => {
+test('a request whose first write may have committed is not retried on the next leader', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const leader = await cluster.leader();
   const others = cluster.members.filter(member => member !== leader);
@@ -79,7 +79,7 @@ test('a request whose first write may take effect is not repeated at the next le
   assert.deepEqual(valuesOf((await results(next.node.httpAddress!, execute('SELECT a FROM t')))[0]), [['1']]);
 });
 
-test('a read under way when the leader goes is repeated at the next one', async t => {
+test('a read in progress when the leader fails is retried on the next leader', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const leader = await cluster.leader();
   const others = cluster.members.filter(member => member !== leader);
@@ -98,7 +98,7 @@ test('a read under way when the leader goes is repeated at the next one', async 
   cluster.mend();
 });
 
-test('a large upload that the leader refuses gets its error through a follower', async t => {
+test("a follower relays the leader's error for a rejected large upload", async t => {
   const cluster = await TestCluster.start(t, 2, options);
   const { httpAddress } = (await cluster.follower()).node;
   await results(httpAddress!, execute('CREATE TABLE t (a)'));
@@ -110,7 +110,7 @@ test('a large upload that the leader refuses gets its error through a follower',
   assert.match(text, /the database is not empty/);
 });
 
-test('a leader that stops without a word does not keep the requests that were passed on to it', async t => {
+test('requests forwarded to a leader that becomes unresponsive do not hang', async t => {
   const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
   const leader = await cluster.leader();
   const addresses = await httpAddresses(cluster);
@@ -121,7 +121,7 @@ test('a leader that stops without a word does not keep the requests that were pa
   assert.deepEqual(valuesOf((await results(address, execute('SELECT count(*) FROM t')))[0]), [['0']]);
 });
 
-test('a follower reaches a leader that has as many clients as it may', async t => {
+test('a follower can forward requests to a leader that is at its client limit', async t => {
   const cluster = await TestCluster.start(t, 2, { ...options, maxConnections: 5 });
   const leader = await cluster.leader();
   const follower = await cluster.follower();

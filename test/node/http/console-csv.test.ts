@@ -12,7 +12,7 @@ const { csvOf } = (await import(pathToFileURL(path.join(ROOT, 'src/node/console/
 
 const fieldOf = (value: unknown): string => csvOf(['a'], [[value]]).slice('a\r\n'.length, -'\r\n'.length);
 
-test('no value or column name becomes a formula', () => {
+test('CSV export prevents values and column names from becoming spreadsheet formulas', () => {
   for (const text of ['=1+1', '+A1', '-2+3', '@SUM(A1)', '  =1', '＝1']) assert.equal(fieldOf(text), `'${text}`);
   assert.equal(fieldOf('=IF(A1,"x")'), `"'=IF(A1,""x"")"`);
   assert.equal(fieldOf('\t=1'), `"'\t'=1"`);
@@ -21,7 +21,7 @@ test('no value or column name becomes a formula', () => {
   assert.equal(csvOf(['=1'], []), "'=1\r\n");
 });
 
-test('numbers and other text stay as they are', () => {
+test('CSV export leaves numbers and ordinary text unchanged', () => {
   const values = [-5, -1.5e-7, { integer: '-9007199254740993' }, '-5', 'a=b', 'ada@example.com', '', null];
   assert.deepEqual(values.map(fieldOf), ['-5', '-1.5e-7', '-9007199254740993', '-5', 'a=b', 'ada@example.com', '', '']);
 });

@@ -14,7 +14,7 @@ const { aligned, hitRate, timeAxis } = (await import(
   readonly hitRate: (history: { columns: string[]; rows: number[][] }) => number[][];
 };
 
-test('the cache hit rate leaves out times without reads, and members without a page cache', () => {
+test('the cache hit rate excludes periods without reads and members without a page cache', () => {
   const rows = [
     [10_000, 3, 1],
     [20_000, 0, 0],
@@ -27,7 +27,7 @@ test('the cache hit rate leaves out times without reads, and members without a p
   assert.deepEqual(hitRate({ columns: ['at', 'reads', 'writes'], rows }), []);
 });
 
-test('a line bridges a skipped sample, and has a gap where its node was down', () => {
+test('a chart line bridges a skipped sample but has a gap where its node was down', () => {
   const points = [
     [10_000, 1],
     [30_000, 0],

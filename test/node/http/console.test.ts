@@ -14,7 +14,7 @@ before(async t => {
   address = await httpNode(t as Scope);
 });
 
-test('browsers get the console at /, and programs the answer that they know', async () => {
+test('GET / serves the console to browsers and the usual response to other clients', async () => {
   const page = await ask(address, '/', { headers: BROWSER });
   assert.deepEqual([page.status, page.headers['content-type']], [200, 'text/html; charset=utf-8']);
   for (const accept of ['*/*', 'application/json']) {
@@ -23,7 +23,7 @@ test('browsers get the console at /, and programs the answer that they know', as
   }
 });
 
-test('the page loads only files of its node, and all that it names exist', async () => {
+test('the console page references only files on its own node, and all of them exist', async () => {
   const found = new Map<string, string>();
   const load = async (path: string): Promise<void> => {
     if (found.has(path)) return;
@@ -43,20 +43,20 @@ test('the page loads only files of its node, and all that it names exist', async
   assert.doesNotMatch([...found.values()].join('\n'), /innerHTML|outerHTML|insertAdjacentHTML|\sstyle="|eval\(/);
 });
 
-test('the editor has the licenses of its packages, and loads only on demand', async () => {
+test("the editor bundle includes its packages' licenses and loads only on demand", async () => {
   const { text } = await ask(address, '/console/editor.js');
   assert.match(text, /^\/\*![^]*@codemirror\/view [^]*Permission is hereby granted[^]*?\*\//);
   assert.doesNotMatch(text, /\bfrom\s*["']@/);
   assert.doesNotMatch((await ask(address, '/', { headers: BROWSER })).text, /editor\.js/);
 });
 
-test('the charts have the license of uPlot, and load only on demand', async () => {
+test('the chart bundle includes the uPlot license and loads only on demand', async () => {
   const { text } = await ask(address, '/console/plot.js');
   assert.match(text, /^\/\*![^]*uplot 1\.[^]*Permission is hereby granted[^]*?\*\//);
   assert.doesNotMatch((await ask(address, '/', { headers: BROWSER })).text, /plot\.js/);
 });
 
-test('a database may have the name of the console', async () => {
+test('a database can have the same name as the console route', async () => {
   assert.equal((await ask(address, '/console/query', { body: QUERY })).status, 200);
   for (const path of ['/console/none.js', '/console/..%2findex.js', '/console/index.html']) {
     assert.equal((await ask(address, path)).status, 404, path);
@@ -66,7 +66,7 @@ test('a database may have the name of the console', async () => {
 const statusOf = async (to: string, headers: Question['headers']): Promise<number> =>
   (await ask(to, '/app/query', { headers: headers!, body: QUERY })).status;
 
-test('without tokens only the own page of a loopback name may ask', async () => {
+test("without tokens, browser requests are accepted only from the console's own loopback origin", async () => {
   const port = address.split(':')[1];
   const own = { 'sec-fetch-site': 'same-origin' };
   assert.equal(await statusOf(address, { ...own, origin: `http://${address}` }), 200);
@@ -79,7 +79,7 @@ test('without tokens only the own page of a loopback name may ask', async () => 
   assert.equal(await statusOf(address, { ...own, ...rebound }), 403);
 });
 
-test('an endpoint that is open to the network takes other names of programs only', async t => {
+test('an endpoint open to the network accepts other host names only from non-browser clients', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' }, insecure: true });
   t.after(() => node.close());
   const to = node.node.httpAddress!;
@@ -87,7 +87,7 @@ test('an endpoint that is open to the network takes other names of programs only
   assert.equal(await statusOf(to, { host: 'example.com', 'sec-fetch-site': 'same-origin' }), 403);
 });
 
-test('with tokens everybody gets the page, and nobody gets data without a token', async t => {
+test('with tokens, the console page is public but its data requires a token', async t => {
   const guarded = await httpNode(t, ['a-token-of-this-test']);
   assert.equal((await ask(guarded, '/', { headers: BROWSER })).status, 200);
   assert.equal((await ask(guarded, '/status', { headers: { 'sec-fetch-site': 'same-origin' } })).status, 401);

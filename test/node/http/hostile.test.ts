@@ -11,7 +11,7 @@ import { until, within } from '../../support/wait.ts';
 const TOKEN = 'correct-horse-battery';
 const body = JSON.stringify({ requests: [execute('SELECT 1'), { type: 'close' }] });
 
-test('without tokens, only programs of this machine are served, and no web page', async t => {
+test('without tokens, the endpoint serves only local programs and no web pages', async t => {
   const address = await httpNode(t);
   const statusOf = async (headers: Record<string, string>): Promise<number> =>
     (await ask(address, '/app/v2/pipeline', { headers, body })).status;
@@ -25,7 +25,7 @@ test('without tokens, only programs of this machine are served, and no web page'
   assert.equal(await statusOf({ origin: 'http://localhost:3000' }), 403);
 });
 
-test('a request line may have the whole URL, whose host counts', async t => {
+test('the host in an absolute request URL is used for the host check', async t => {
   const address = await httpNode(t);
   const path = '/app/v2/pipeline';
   const statusOf = async (url: string, host: string): Promise<number> =>
@@ -41,7 +41,7 @@ test('a request line may have the whole URL, whose host counts', async t => {
   assert.match(console.text, /<html/);
 });
 
-test('with tokens, each request needs one; probes do not', async t => {
+test('with tokens, every request except health probes requires one', async t => {
   const address = await httpNode(t, ['another-token-0123456789', TOKEN]);
   const statusOf = async (authorization?: string): Promise<number> =>
     (await ask(address, '/app/v2/pipeline', { headers: authorization === undefined ? {} : { authorization }, body }))
@@ -54,7 +54,7 @@ test('with tokens, each request needs one; probes do not', async t => {
   assert.equal((await ask(address, '/ready')).status, 200);
 });
 
-test('with tokens, web pages may send requests, and learn why one was refused', async t => {
+test('with tokens, web pages can send cross-origin requests and read why one was rejected', async t => {
   const address = await httpNode(t, [TOKEN]);
   const origin = 'https://example.com';
   const asked = { origin, 'access-control-request-method': 'POST', 'access-control-request-headers': 'authorization' };
@@ -80,7 +80,7 @@ test('with tokens, web pages may send requests, and learn why one was refused', 
   assert.deepEqual([refused.status, refused.headers['access-control-allow-origin']], [403, undefined]);
 });
 
-test('what is no request of the protocol gets an error that names the field', async t => {
+test('a malformed request gets an error that names the invalid field', async t => {
   const address = await httpNode(t);
   const errorOf = async (text: string): Promise<string> =>
     (await ask(address, '/app/v2/pipeline', { body: text })).text;
@@ -110,7 +110,7 @@ test('what is no request of the protocol gets an error that names the field', as
   }
 });
 
-test('a body without end is cut off, and others are served meanwhile', async t => {
+test('an endless request body is cut off while other clients are served', async t => {
   const address = await httpNode(t);
   const [host, port] = address.split(':');
   const socket = net.connect(Number(port), host);
@@ -130,7 +130,7 @@ test('a body without end is cut off, and others are served meanwhile', async t =
   assert.ok(answer === '' || answer.startsWith('HTTP/1.1 413'), answer);
 });
 
-test('thousands of idle connections, and headers that come slowly, keep nobody from being served', async t => {
+test('thousands of idle connections and slowly sent headers do not block other clients', async t => {
   const address = await httpNode(t);
   const [host, port] = address.split(':');
   const closed: Promise<unknown>[] = [];
@@ -145,7 +145,7 @@ test('thousands of idle connections, and headers that come slowly, keep nobody f
   await within(Promise.all(closed), 'all of them are closed', 30_000);
 });
 
-test('handshakes for a WebSocket that are refused and reset, and endless greetings, do no harm', async t => {
+test('the node survives rejected and reset WebSocket handshakes and endless hello messages', async t => {
   const address = await httpNode(t, [TOKEN]);
   const [host, port] = address.split(':');
   const upgrade = (authorization: string): string =>
@@ -168,7 +168,7 @@ test('handshakes for a WebSocket that are refused and reset, and endless greetin
   assert.equal((await ask(address, '/health')).status, 200);
 });
 
-test('results of clients that disconnect while they are written do not mix with those of others', async t => {
+test("results for clients that disconnect mid-response do not leak into other clients' results", async t => {
   const address = await httpNode(t);
   const numbers = (from: number): string =>
     `WITH RECURSIVE s(n) AS (SELECT ${from} UNION ALL SELECT n + 1 FROM s WHERE n < ${from + 20_000}) SELECT n FROM s`;
@@ -190,7 +190,7 @@ test('results of clients that disconnect while they are written do not mix with 
   }
 });
 
-test('the SQL texts that clients store have a limit for all clients together', async t => {
+test('stored SQL strings have a size limit shared by all clients', async t => {
   const address = await httpNode(t);
   const store = (size: number): object => ({ type: 'store_sql', sql_id: 1, sql: 'x'.repeat(size) });
   const first = await pipeline(address, [store(2 ** 24)]);
@@ -218,7 +218,7 @@ async function memoryOf(address: string): Promise<RequestMemory> {
   return memory;
 }
 
-test('clients that stop in the middle of a request lose it when others need the memory', async t => {
+test('a stalled partial request is dropped when other requests need its memory', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' } });
   t.after(() => node.close());
   const MIB = 1024 * 1024;

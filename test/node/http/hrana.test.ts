@@ -8,7 +8,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 
 const address = await httpNode({ after });
 
-test('values keep their types, and a result says what it changed', async () => {
+test('Hrana values keep their types, and a result reports what it changed', async () => {
   const found = await results(
     address,
     execute('CREATE TABLE v (i INTEGER PRIMARY KEY, r REAL, t VARCHAR(9), b BLOB, ok BOOLEAN)'),
@@ -68,7 +68,7 @@ test('values keep their types, and a result says what it changed', async () => {
   );
 });
 
-test('version 1 answers one request each', async () => {
+test('Hrana version 1 handles one operation per HTTP request', async () => {
   const post = async (path: string, body: object): Promise<{ status: number; answer: Record<string, unknown> }> => {
     const { status, text } = await ask(address, `/app/v1/${path}`, { body: JSON.stringify(body) });
     return { status, answer: JSON.parse(text) as Record<string, unknown> };
@@ -90,7 +90,7 @@ test('version 1 answers one request each', async () => {
   assert.deepEqual(await post('execute', steps[1]!), { status: 400, answer: { ...error, error: error.message } });
 });
 
-test('an error has the extended code of SQLite, if there is one', async () => {
+test("a Hrana error includes SQLite's extended code if there is one", async () => {
   const [, , second] = await results(
     address,
     execute('CREATE TABLE only (a UNIQUE)'),
@@ -100,7 +100,7 @@ test('an error has the extended code of SQLite, if there is one', async () => {
   assert.deepEqual(second!.error, { message, code: 'SQLITE_CONSTRAINT', extended_code: 'SQLITE_CONSTRAINT_UNIQUE' });
 });
 
-test('parameters by name and by position; one without a value is an error', async () => {
+test('binds parameters by name and position, and rejects a parameter without a value', async () => {
   const stmt = (sql: string, args: unknown[], named: Record<string, string>): object => ({
     type: 'execute',
     stmt: {
@@ -134,7 +134,7 @@ test('parameters by name and by position; one without a value is an error', asyn
   assert.match(large!.error!.message, /must be sent as a JSON string/);
 });
 
-test('what JSON cannot carry, or what is no value, is refused and not stored as something else', async () => {
+test('rejects invalid values and values that JSON cannot represent, instead of coercing them', async () => {
   const wrong = [
     [{ type: 'blob', base64: 'AQI!' }, /a blob argument is not valid base64/],
     [{ type: 'text', value: '\ud83d' }, /unpaired surrogate/],
@@ -152,7 +152,7 @@ test('what JSON cannot carry, or what is no value, is refused and not stored as 
   assert.deepEqual([status, /the body, line 1: invalid UTF-8/.test(text)], [400, true], text);
 });
 
-test('an infinite REAL is NULL from version 3 on, because clients could not read the answer', async () => {
+test('an infinite REAL is sent as NULL from version 3 on, because clients cannot parse it', async () => {
   const body = JSON.stringify({ requests: [execute('SELECT 9e999'), { type: 'close' }] });
   assert.match(
     (await ask(address, '/app/v2/pipeline', { body })).text,
@@ -189,7 +189,7 @@ test('the steps of a batch run if their conditions hold', async () => {
   );
 });
 
-test('sequence, stored texts, describe and autocommit', async () => {
+test('supports the sequence, store_sql, describe and get_autocommit requests', async () => {
   const found = await results(
     address,
     { type: 'store_sql', sql_id: 5, sql: 'SELECT a, 1 FROM s WHERE a = :a' },
@@ -236,7 +236,7 @@ const EXPLAIN_COLUMNS = ['addr', 'opcode', 'p1', 'p2', 'p3', 'p4', 'p5', 'commen
   decltype: null,
 }));
 
-test('a cursor streams the entries of a batch, one a line', async () => {
+test('a cursor streams the entries of a batch, one per line', async () => {
   const count = 5000;
   const many = `WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < ${count}) SELECT n FROM s`;
   const steps = [
@@ -258,14 +258,14 @@ test('a cursor streams the entries of a batch, one a line', async () => {
   );
 });
 
-test('a read-only transaction begins as the clients for JavaScript and for Rust ask for it', async () => {
+test('accepts the read-only BEGIN statements of the JavaScript and Rust clients', async () => {
   for (const sql of ['BEGIN TRANSACTION READONLY', 'BEGIN READONLY']) {
     const [begun, , state] = await results(address, execute(sql), execute('SELECT 1'), { type: 'get_autocommit' });
     assert.deepEqual([begun!.type, state!.response!.is_autocommit], ['ok', false], JSON.stringify(begun));
   }
 });
 
-test('a transaction lives on under a baton that is good once', async () => {
+test('a transaction continues across requests with single-use batons', async () => {
   const begun = await pipeline(address, [execute('CREATE TABLE b (a)'), execute('BEGIN IMMEDIATE')]);
   const written = await pipeline(address, [execute('INSERT INTO b VALUES (1)')], begun.baton);
   assert.notEqual(written.baton, begun.baton);
@@ -285,7 +285,7 @@ test('a transaction lives on under a baton that is good once', async () => {
   assert.deepEqual(valuesOf((await results(address, execute('SELECT a FROM b')))[0]), [['1']]);
 });
 
-test('a client that sends its last baton for ever gets a new stream when the old one is gone', async t => {
+test('a client that keeps sending an expired baton gets a new stream', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' } });
   t.after(() => node.close());
   const to = node.node.httpAddress!;
@@ -354,7 +354,7 @@ test('a client that sends its last baton for ever gets a new stream when the old
   ]);
 });
 
-test('a stream without a transaction goes on after its node has been restarted', async t => {
+test('a stream without a transaction continues after its node restarts', async t => {
   const directory = temporaryDirectory(t);
   const options = { directory, http: { address: '127.0.0.1:0' } };
   const first = await TestNode.start(options);
@@ -374,7 +374,7 @@ test('a stream without a transaction goes on after its node has been restarted',
   await second.close();
 });
 
-test('a client may go on before it has read all rows of a cursor, also within a transaction', async () => {
+test('a client can send more requests before it has read all rows of a cursor, even in a transaction', async () => {
   const { baton } = await pipeline(address, [execute('BEGIN'), execute('CREATE TABLE part (a)')]);
   const body = JSON.stringify({ baton, batch: { steps: [{ stmt: { sql: ENDLESS } }, { stmt: { sql: 'COMMIT' } }] } });
   const response = await begin(address, '/app/v3/cursor', { body });
@@ -397,7 +397,7 @@ test('a client may go on before it has read all rows of a cursor, also within a 
   assert.deepEqual(valuesOf(found[1]), [['0']]);
 });
 
-test('a client that writes and closes its stream within a transaction learns that the write is lost', async () => {
+test('a client that closes its stream in a write transaction is told that the write was rolled back', async () => {
   const { baton } = await pipeline(address, [execute('CREATE TABLE lost (a)'), execute('BEGIN')]);
   const insert = execute('INSERT INTO lost VALUES (1)');
   const { results: found } = await pipeline(address, [insert, { type: 'close' }], baton);
@@ -428,18 +428,18 @@ test('a client that does not read the rows of its write transaction releases the
   await pipeline(address, [{ type: 'close' }], (JSON.parse(lines[0]!) as Pipeline).baton);
 });
 
-test('a URL that names no database says how it should look', async () => {
+test('the error for a URL without a database shows the expected format', async () => {
   const { status, text } = await ask(address, '/v2/pipeline', { body: '{}' });
   assert.equal(status, 404);
   assert.match(text, /start the path with the name and a trailing slash/);
 });
 
-test('a path may have two slashes where one belongs, as the Go client sends it', async () => {
+test('accepts a doubled slash in the path, as the Go client sends it', async () => {
   const { status, text } = await ask(address, '/app//v2/pipeline', { body: '{"requests":[{"type":"close"}]}' });
   assert.equal(status, 200, text);
 });
 
-test('a transaction goes on at the URL of its node, if the operator has said it', async t => {
+test("a transaction continues at its node's URL if the operator has configured one", async t => {
   const url = 'http://db1.example.com:8081/';
   const other = await TestNode.start({ http: { address: '127.0.0.1:0', url } });
   t.after(() => other.close());

@@ -17,7 +17,7 @@ const rowsOf = ({ status, text }: Answer): unknown => {
   return (JSON.parse(text) as { readonly rows: unknown }).rows;
 };
 
-test('a write with an Idempotency-Key takes effect once, and its repetitions get the first answer', async t => {
+test('a write with an Idempotency-Key takes effect once, and retries get the first response', async t => {
   const address = await httpNode(t);
   const send = (path: string, request: object, key: string): Promise<Answer> =>
     post(address, `/app/${path}`, request, { 'idempotency-key': key });
@@ -81,7 +81,7 @@ test('a reused key is rejected with 422 if the SQL or the values differ, however
   assert.deepEqual(rowsOf(await post(address, '/app/query', expired)), [[0]]);
 });
 
-test('with a key, a counter is exact while leaders change and are cut off', async t => {
+test('a counter incremented with idempotency keys stays exact across leader changes and partitions', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const addresses = cluster.members.map(({ node }) => node.httpAddress!);
   const client = await cluster.client('app');
@@ -118,7 +118,7 @@ test('with a key, a counter is exact while leaders change and are cut off', asyn
   assert.deepEqual(await client.query('SELECT n FROM counter'), [{ n: acknowledged }]);
 });
 
-test('a read on the own copy of a node sees the write whose token it has', async t => {
+test('a local read with a read token sees the write that issued the token', async t => {
   const cluster = await TestCluster.start(t, 3, options);
   const leader = await cluster.leader();
   const near = (await cluster.follower()).node.httpAddress!;

@@ -65,7 +65,7 @@ const WRITES: typeof READS = [
   ['DELETE FROM nothing'],
 ];
 
-test('each request of HTTP gets the same bytes from another thread as from the node itself', async t => {
+test('each HTTP request gets the same response bytes from a runner thread as from the main thread', async t => {
   const nodes = [
     await start(t, { maxFastMs: 60_000, maxFastWriteMs: 60_000 }),
     await start(t, { maxFastMs: 0, maxFastWriteMs: 0 }),
@@ -167,7 +167,7 @@ test('a long statement in a transaction with a temporary table fails after maxSt
   );
 });
 
-test('a read ends when its client disconnects, and so do those behind it', async t => {
+test('a client disconnect cancels its running read and the reads queued behind it', async t => {
   // Without an end of their own: only the disconnection can end them.
   const node = await start(t, { maxFastMs: 0, maxStatementMs: 0 });
   const address = node.node.httpAddress!;

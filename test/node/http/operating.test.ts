@@ -15,7 +15,7 @@ function sample(text: string, name: string): number | undefined {
   return line === undefined ? undefined : Number(line.slice(name.length + 1));
 }
 
-test('/metrics counts what happens, and /status knows the cluster', async t => {
+test('/metrics counts activity and /status describes the cluster', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const leader = await cluster.leader();
   const address = leader.node.httpAddress!;
@@ -44,7 +44,7 @@ test('slow statements are logged, without their parameters', async t => {
   assert.equal((slow!.fields as { sql: string }).sql, 'SELECT ?');
 });
 
-test('HEAD returns what GET does, without the body', async t => {
+test('HEAD returns the same response as GET, without the body', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' } });
   t.after(() => node.close());
   const address = node.node.httpAddress!;
@@ -65,7 +65,7 @@ test('HEAD returns what GET does, without the body', async t => {
   assert.equal((await ask(address, '/app/nothing', { method: 'HEAD' })).status, 404);
 });
 
-test('a node that stops costs no request on connections that are kept open', async t => {
+test('stopping a node loses no request on keep-alive connections', async t => {
   const node = await TestNode.start({ directory: temporaryDirectory(t), http: { address: '127.0.0.1:0' } });
   const [host, port] = node.node.httpAddress!.split(':');
   const agent = new http.Agent({ keepAlive: true, maxSockets: 1 });
@@ -82,7 +82,7 @@ test('a node that stops costs no request on connections that are kept open', asy
   await closed;
 });
 
-test('a node that stops answers each request of clients that open new connections all the time', async t => {
+test('a stopping node answers every request from clients that keep opening new connections', async t => {
   const node = await TestNode.start({ directory: temporaryDirectory(t), http: { address: '127.0.0.1:0' } });
   const address = node.node.httpAddress!;
   let answered = 0;
@@ -99,7 +99,7 @@ test('a node that stops answers each request of clients that open new connection
   assert.deepEqual(new Set(await Promise.all(ends)), new Set(['ECONNREFUSED']));
 });
 
-test('a node that stops answers what it has begun', async t => {
+test('a stopping node finishes its in-flight requests', async t => {
   const node = await TestNode.start({ directory: temporaryDirectory(t), http: { address: '127.0.0.1:0' } });
   const slow = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 20000) SELECT n FROM s';
   const answer = results(node.node.httpAddress!, execute(slow));

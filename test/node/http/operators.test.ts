@@ -26,7 +26,7 @@ const linesOf = ({ text }: Answer): unknown[] =>
     .split('\n')
     .map(line => JSON.parse(line) as unknown);
 
-test('through a follower an operator moves the lead, and sees what each member has logged', async t => {
+test("an operator can transfer leadership and read each member's log through a follower", async t => {
   const cluster = await TestCluster.start(t, 3, HTTP);
   const [leader, follower] = [await cluster.leader(), await cluster.follower()];
   const address = follower.node.httpAddress!;
@@ -49,7 +49,7 @@ test('through a follower an operator moves the lead, and sees what each member h
   assert.equal((await ask(address, '/history?node=77')).status, 404);
 });
 
-test('a change of the cluster must be whole, and is refused with the reason', async t => {
+test('an incomplete or invalid cluster change is rejected with the reason', async t => {
   const address = await httpNode(t);
   const { members } = JSON.parse((await ask(address, '/status')).text) as { members: { id: string }[] };
   for (const [change, reason] of [
@@ -67,7 +67,7 @@ test('a change of the cluster must be whole, and is refused with the reason', as
   }
 });
 
-test('with rights only administrators change the cluster and see events, and owners bring rows back', async t => {
+test('with permissions, only administrators can change the cluster and see events, and owners can restore rows', async t => {
   const token = 'a-token-of-this-test';
   const http = { address: '127.0.0.1:0', tokens: [token] };
   const archive = temporaryDirectory(t);
@@ -93,7 +93,7 @@ test('with rights only administrators change the cluster and see events, and own
   }, 'the change is in the encrypted archive, and the client may know of it');
 });
 
-test('rows come one in a line, and nothing changes unless the request allows it', async t => {
+test('the rows route streams one row per line and rejects writes unless the request allows them', async t => {
   const address = await httpNode(t);
   const rows = (body: object): Promise<Answer> => post(address, '/app/rows', body);
   assert.equal((await rows({ sql: 'CREATE TABLE t (a, b)' })).status, 403);
@@ -115,7 +115,7 @@ test('rows come one in a line, and nothing changes unless the request allows it'
   assert.ok(late.length > 1000, 'rows came before the error');
 });
 
-test('a node tells what a table was like, what has changed since, and brings rows back', async t => {
+test("the HTTP API shows a table's past state and later changes, and restores its rows", async t => {
   const cluster = await TestCluster.start(t, 1, { ...HTTP, archive: temporaryDirectory(t) });
   const address = cluster.members[0]!.node.httpAddress!;
   const sql = (text: string): Promise<Answer> => post(address, '/app/execute', { sql: text });
@@ -164,7 +164,7 @@ test('a node tells what a table was like, what has changed since, and brings row
   assert.equal((await post(address, '/app/past', { at: 'yesterday', do: 'compare' })).status, 400);
 });
 
-test('without an archive there is no past', async t => {
+test('historical requests fail without an archive', async t => {
   const { status, text } = await post(await httpNode(t), '/app/past', { do: 'changes' });
   assert.equal(status, 404);
   assert.match(text, /start it with --archive/);

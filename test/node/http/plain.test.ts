@@ -25,7 +25,7 @@ async function refusal(path: string, request: object | string): Promise<string> 
   return text;
 }
 
-test('a query returns plain values, and takes them', async () => {
+test('the query route accepts and returns plain JSON values', async () => {
   const large = { integer: '9007199254740993' };
   const args = [1, 1.5, { real: 2 }, 'text', null, true, { base64: 'AQI=' }, large];
   const sql = 'SELECT ?1 AS a, ?2, ?3, ?4, ?5, ?6, ?7, ?8, typeof(?3)';
@@ -43,7 +43,7 @@ test('a query returns plain values, and takes them', async () => {
   assert.match(sent.text, /beyond 2\^53 in args must be/);
 });
 
-test('a number with an exponent or a point is a REAL, however large; a BLOB is base64', async () => {
+test('a number with an exponent or decimal point is a REAL of any size, and a BLOB is base64', async () => {
   const typeOf = async (argument: string): Promise<string> =>
     (await ask(address, '/app/query', { body: `{"sql":"SELECT typeof(?1), ?1","args":[${argument}]}` })).text;
   assert.match(await typeOf('1e300'), /\["real",1e\+300\]/);
@@ -58,7 +58,7 @@ test('a number with an exponent or a point is a REAL, however large; a BLOB is b
   assert.match(await typeOf('"\\ud83d"'), /unpaired surrogate/);
 });
 
-test('execute runs a script, batch a transaction', async () => {
+test('the execute route runs a script, and the batch route runs a transaction', async () => {
   assert.deepEqual(await post('/b/execute', { sql: 'CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1), (2)' }), {
     rowsAffected: 2,
     lastInsertId: '2',
@@ -75,7 +75,7 @@ test('execute runs a script, batch a transaction', async () => {
   assert.match(JSON.stringify(await post('/b/query', { sql: 'SELECT count(*) FROM t' })), /\[\[3\]\]/);
 });
 
-test('execute refuses values, which it would not store', async () => {
+test('the execute route rejects parameter values instead of ignoring them', async () => {
   await post('/values/execute', { sql: 'CREATE TABLE t (a)' });
   for (const name of ['args', 'params']) {
     const answer = await refusal('/values/execute', { sql: 'INSERT INTO t VALUES (?)', [name]: ['x'] });
@@ -85,7 +85,7 @@ test('execute refuses values, which it would not store', async () => {
   for (const args of [[], {}, null]) await post('/values/execute', { sql: 'DELETE FROM t', args });
 });
 
-test('a request that leaves its transaction open is no success', async () => {
+test('a request that leaves its transaction open fails', async () => {
   await post('/open/execute', { sql: 'CREATE TABLE t (a)' });
   const scripts = [
     'BEGIN; INSERT INTO t VALUES (1)',
@@ -103,7 +103,7 @@ test('a batch without statements is refused', async () => {
   assert.deepEqual(await post('/none/batch', { statements: [] }), { results: [] });
 });
 
-test('the commands in the documentation work, from first to last', async () => {
+test('the HTTP commands in the documentation work when run in order', async () => {
   const commands = blocksOf('docs/reference/http-api.md').filter(block => block.text.startsWith('curl -'));
   assert.equal(commands.length, 2);
   const files = new Map<string, Uint8Array>();
@@ -143,7 +143,7 @@ test('a database is downloaded as an SQLite file, and uploaded into an empty one
   assert.equal((await ask(address, '/nothing/file')).status, 404);
 });
 
-test('a file larger than a transaction is uploaded as it arrives, and appears at its end', async t => {
+test('an upload larger than the transaction limit is streamed and becomes visible when it completes', async t => {
   const engine = { sqlite: { maxTransactionBytes: 5 * MIB } };
   const other = await TestNode.start({ http: { address: '127.0.0.1:0' }, engine });
   t.after(() => other.close());

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { ask } from '../../support/http/http.ts';
 
-test('a follower lists the databases, and runs only what reads', async t => {
+test('a follower lists the databases and runs only read-only statements', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const address = (await cluster.follower()).node.httpAddress!;
   const send = (route: string, sql: string): ReturnType<typeof ask> =>

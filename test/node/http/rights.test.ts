@@ -40,7 +40,7 @@ async function limited(t: Parameters<typeof TestCluster.start>[0]): Promise<{
   };
 }
 
-test('each token has its rights at the leader and through a follower, whatever the client says of itself', async t => {
+test('a token has the same permissions on the leader and through a follower, whatever identity the client claims', async t => {
   const { cluster, addresses, post } = await limited(t);
   const insert = { sql: 'INSERT INTO t VALUES (1)' };
   for (const address of addresses) {
@@ -86,7 +86,7 @@ test('each token has its rights at the leader and through a follower, whatever t
   );
 });
 
-test('a baton is of use only to the client that got it, and a revocation ends its transaction', async t => {
+test('a baton works only for the client that received it, and a revocation ends its transaction', async t => {
   const { cluster, addresses, post } = await limited(t);
   const [leader, follower] = addresses as [string, string];
   const run = async (
@@ -110,7 +110,7 @@ test('a baton is of use only to the client that got it, and a revocation ends it
   assert.match(committed.results[0]!.error!.message, /was rolled back: this client's permissions have changed/);
 });
 
-test('a WebSocket that is open loses its rights with its token', async t => {
+test('an open WebSocket loses its permissions when those of its token are revoked', async t => {
   const { cluster, addresses } = await limited(t);
   for (const address of addresses) {
     const client = new HranaClient(t, address);
@@ -133,7 +133,7 @@ test('a WebSocket that is open loses its rights with its token', async t => {
   await until(async () => (await db.query('SELECT a FROM t')).length === addresses.length, 'two rows');
 });
 
-test('a WebSocket is closed when its token is removed; others stay', async t => {
+test('removing a token closes its WebSockets but no others', async t => {
   const http = { address: '127.0.0.1:0', tokens: [WRITER!, READER!] };
   const cluster = await TestCluster.start(t, 1, { http });
   const { node } = cluster.members[0]!;

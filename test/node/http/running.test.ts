@@ -41,7 +41,7 @@ async function listed(address: string, isIt: (client: Client) => boolean): Promi
 const end = (address: string, id: string): ReturnType<typeof ask> =>
   ask(address, '/running', { body: JSON.stringify({ end: id }) });
 
-test('a follower shows who holds the write lock at the leader, and ends the transaction', async t => {
+test('a follower shows which client holds the write lock on the leader, and can cancel its transaction', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const address = (await cluster.follower()).node.httpAddress!;
   const db = await cluster.client('app');
@@ -76,7 +76,7 @@ for (const [kind, sql] of [
   ['read', `${ENDLESS} SELECT count(*) FROM s`],
   ['write', `CREATE TABLE long AS ${ENDLESS} SELECT n FROM s`],
 ] as const) {
-  test(`a long ${kind} is shown with its text, and ended`, async t => {
+  test(`a long ${kind} is listed with its SQL and can be canceled`, async t => {
     const node = await TestNode.start({ http: { address: '127.0.0.1:0' }, engine: { maxStatementMs: 0 } });
     t.after(() => node.close());
     const address = node.node.httpAddress!;
@@ -118,7 +118,7 @@ test('does not claim to cancel a write that is being committed', async t => {
   assert.deepEqual([status, (JSON.parse(text) as { code: string }).code], [409, 'COMMITTING']);
 });
 
-test('what is quick is not listed, and a database may be called running', async t => {
+test('fast statements are not listed as running, and a database can be named "running"', async t => {
   const address = await httpNode(t);
   assert.equal((await ask(address, '/running/query', { body: '{"sql":"SELECT 1"}' })).status, 200);
   const { baton } = await pipeline(address, [execute('SELECT 1')]);

@@ -27,7 +27,7 @@ function certificate(directory: string, name: string): Pair {
   return { cert: readFileSync(cert, 'utf8'), key: readFileSync(key, 'utf8') };
 }
 
-test('clients check the certificate of the node, and show a token or one of their own', async t => {
+test("clients verify the node's certificate and authenticate with a token or a client certificate", async t => {
   const directory = temporaryDirectory(t);
   const [first, second, client] = ['first', 'second', 'client'].map(name => certificate(directory, name));
   const http = { address: '127.0.0.1:0', ...first!, clientCa: client!.cert, tokens: ['correct-horse-battery'] };
@@ -72,7 +72,7 @@ test('clients check the certificate of the node, and show a token or one of thei
   assert.equal(await statusOf(second!, client), 200);
 });
 
-test('an endpoint that anybody in the network could use is refused', async () => {
+test('rejects an HTTP endpoint that would be open to the network without authentication', async () => {
   await assert.rejects(
     TestNode.start({ http: { address: '0.0.0.0:0' } }),
     (error: unknown) => error instanceof DqliteError && error.hint?.includes('--http-token-file') === true,

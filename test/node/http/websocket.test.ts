@@ -10,7 +10,7 @@ import { HranaClient } from '../../support/http/websocket.ts';
 
 const onStream = (id: number, request: object): object => ({ ...request, stream_id: id });
 
-test('streams and cursors share a connection, at the leader and through a follower', async t => {
+test('streams and cursors share one WebSocket, on the leader and through a follower', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const leader = await cluster.leader();
   const follower = cluster.members.find(member => member !== leader)!;
@@ -50,7 +50,7 @@ test('streams and cursors share a connection, at the leader and through a follow
   }
 });
 
-test('a client may ask for many pieces of a cursor at a time, before there is one', async t => {
+test('a client can pipeline many cursor fetches before the first rows are ready', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' } });
   t.after(() => node.close());
   const client = new HranaClient(t, node.node.httpAddress!);
@@ -95,7 +95,7 @@ test('a client may ask for many pieces of a cursor at a time, before there is on
   await client.closed;
 });
 
-test('a node that stops answers what it was asked, and closes WebSockets', async t => {
+test('a stopping node answers pending requests and closes its WebSockets', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' } });
   const leader = await cluster.leader();
   const follower = cluster.members.find(member => member !== leader)!;
@@ -120,7 +120,7 @@ test('a node that stops answers what it was asked, and closes WebSockets', async
   }
 });
 
-test('a client that vanishes without a word does not keep the write lock', async t => {
+test('a client that disappears without closing does not keep the write lock', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' }, ...PATIENT });
   t.after(() => node.close());
   const address = node.node.httpAddress!;
@@ -157,7 +157,7 @@ test('a client that answers pings only while it waits for a response keeps its t
   await client.ask({ type: 'close_stream', stream_id: 1 });
 });
 
-test('a stream is closed together with its cursors, also those that the client has not read', async t => {
+test('closing a stream closes its cursors, including unread ones', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' } });
   t.after(() => node.close());
   const client = new HranaClient(t, node.node.httpAddress!);
@@ -208,7 +208,7 @@ test('a client that does not fetch the rows of its write transaction releases th
   await client.ask({ type: 'close_stream', stream_id: 1 });
 });
 
-test('a node that is stopped closes its WebSockets, also one that is not read', async t => {
+test('a stopping node closes its WebSockets, even if the client does not read', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' } });
   const clients = [new HranaClient(t, node.node.httpAddress!), new HranaClient(t, node.node.httpAddress!)];
   for (const client of clients) {
@@ -220,7 +220,7 @@ test('a node that is stopped closes its WebSockets, also one that is not read', 
   assert.equal(await clients[0]!.closed, 1012);
 });
 
-test('what is no Hrana, and a wrong token, end the connection', async t => {
+test('an invalid Hrana message or a wrong token closes the connection', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0', tokens: ['correct-horse-battery'] } });
   t.after(() => node.close());
   const address = node.node.httpAddress!;
@@ -263,7 +263,7 @@ test('a write that waits for the lock is withdrawn if its stream is being closed
   await owner.ask({ type: 'close_stream', stream_id: 1 });
 });
 
-test('an endless read ends when its cursor is closed, and its stream goes on', async t => {
+test('closing a cursor cancels its endless read, and the stream stays usable', async t => {
   const engine = { maxStatementMs: 0, maxFastMs: 0 };
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' }, engine });
   t.after(() => node.close());

@@ -45,7 +45,7 @@ async function writeLong({ db }: Instance, world: ClusterWorld, durationMs: numb
 }
 
 scenario(
-  'an owner that is cut off gets its signal before a waiter with a shorter lease starts',
+  "a partitioned lock owner's signal aborts before a waiter with a shorter lease starts",
   async (world, one, other) => {
     const signal = await hold(one);
     world.network.partition([one.machine], NODES);
@@ -58,7 +58,7 @@ scenario(
 );
 
 scenario(
-  'an owner keeps its lock during long writes, and loses it in time if it is cut off after one',
+  'a lock owner keeps its lock during long writes, and loses it in time if it is partitioned after one',
   async (world, one, other) => {
     const signal = await hold(one, 3000);
     const taken = other.db.lock('job', async () => signal.aborted);
@@ -69,15 +69,18 @@ scenario(
   },
 );
 
-scenario('the time of a long write does not count against an owner that can only read', async (world, one, other) => {
-  const signal = await hold(one, 1000);
-  const taken = other.db.lock('job', async () => signal.aborted);
-  world.scheduler.schedule(3400, () => one.stallConnections(() => true));
-  await writeLong(other, world, 4000);
-  assert.equal(await taken, true);
-});
+scenario(
+  'the duration of a long write does not count against the lease of an owner that can only read',
+  async (world, one, other) => {
+    const signal = await hold(one, 1000);
+    const taken = other.db.lock('job', async () => signal.aborted);
+    world.scheduler.schedule(3400, () => one.stallConnections(() => true));
+    await writeLong(other, world, 4000);
+    assert.equal(await taken, true);
+  },
+);
 
-scenario('an owner keeps its lock during a failover', async (world, one, other) => {
+scenario('a lock owner keeps its lock during a failover', async (world, one, other) => {
   const signal = await hold(one);
   const waiting = other.db.lock('job', async () => {}, { signal: other.timeout(2 * LEASE_MS) });
   await world.sleep(2900);
@@ -96,7 +99,7 @@ scenario('a call that is aborted while it takes a lock releases it', async (worl
   }
 });
 
-scenario('once reports an unknown outcome if its retry ran on a deposed leader', async (world, one, other) => {
+scenario('once() reports an unknown outcome if its retry ran on a deposed leader', async (world, one, other) => {
   let runs = 0;
   const work = async (transaction: Transaction): Promise<void> => {
     await transaction.exec('INSERT INTO t VALUES (1)');
@@ -114,7 +117,7 @@ scenario('once reports an unknown outcome if its retry ran on a deposed leader',
 });
 
 scenario(
-  'a delayed COMMIT of once has no effect after the call has thrown the error of its function',
+  "a delayed COMMIT from once() has no effect after the call has thrown its callback's error",
   async (world, one, other) => {
     let runs = 0;
     const work = async (transaction: Transaction): Promise<void> => {

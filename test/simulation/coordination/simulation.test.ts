@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { simulateCoordination, simulateLive } from './simulation.ts';
 
-test('keys take effect once and locks have one owner, under random faults', async () => {
+test('idempotency keys take effect once and locks have one owner under random faults', async () => {
   const { failure, counts } = await simulateCoordination({ seed: 1 });
   assert.equal(failure, undefined, `npm run sim -- --kind coordination --seed 1: ${failure?.stack}`);
   for (const what of ['once: result', 'once: runs again', 'HTTP: result', 'HTTP: different', 'locks: acquired']) {
@@ -20,7 +20,7 @@ for (const seed of [1, 3]) {
   });
 }
 
-test('the same seed gives the same run', async () => {
+test('the coordination simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateCoordination({ seed: 5, steps: 2 });
   assert.equal((await simulateCoordination({ seed: 5, steps: 2 })).hash, hash);
 });

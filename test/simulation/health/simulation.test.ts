@@ -7,7 +7,7 @@ import { simulateHealth } from './simulation.ts';
 
 const MAX_SEEDS = 100;
 
-test('a healthy status is true after every kind of accident', async () => {
+test('status reports healthy only when the cluster really is, after every kind of fault', async () => {
   // A cluster that never reports health would pass every check.
   let missing = [
     ...Object.keys(ACCIDENTS).map(name => `tested after: ${name}`),

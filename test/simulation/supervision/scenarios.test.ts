@@ -88,7 +88,7 @@ test('kills the application on a machine that cannot renew its lease', () =>
     await world.until(() => first.hasEnded, 'it is killed', 2 * ELECTION_TIMEOUT_MS + 1100);
   }));
 
-test('gives each machine its turn in a crash loop, and backs off', () =>
+test('tries each machine in turn during a crash loop, with backoff', () =>
   play({ crashesOn: () => true }, async world => {
     await world.sleep(60_000);
     for (const member of world.members) {
@@ -111,7 +111,7 @@ test('finds the one machine on which the application works, and restarts it ther
     assert.equal(world.instances.length, count + 1);
   }));
 
-test('ends with the exit code of the application after --max-restarts', () =>
+test("exits with the application's exit code after --max-restarts", () =>
   play({ crashesOn: () => true, maxRestarts: 1 }, async world => {
     const exits = await Promise.all([...world.supervisors.values()].map(({ finished }) => finished));
     assert.deepEqual([exits, world.instances.length], [[CRASH, CRASH, CRASH], 6]);

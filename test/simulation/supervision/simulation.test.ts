@@ -14,7 +14,7 @@ test('no write of an old epoch commits after a new one has begun, under random f
   assert.ok(fenced > 0);
 });
 
-test('the same seed gives the same run', async () => {
+test('the supervision simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateSupervision({ seed: 1, steps: 1 });
   assert.equal((await simulateSupervision({ seed: 1, steps: 1 })).hash, hash);
 });

@@ -38,7 +38,7 @@ const demote = ({ leader, follower }: Pair): Promise<unknown> =>
     leader.replica!.change({ kind: 'assign', id: follower.replica!.raft.id, role: 'standby' }, resolve),
   );
 
-scenario('each voter sends the store at most two requests in any minute', async ({ world }) => {
+scenario('each voter sends at most two requests per minute to the witness store', async ({ world }) => {
   world.paceMs = 10_000;
   await world.startClients();
   world.store.requests.clear();
@@ -50,7 +50,7 @@ scenario('each voter sends the store at most two requests in any minute', async 
 });
 
 scenario(
-  'setup rejects a store that overwrites, two stores, and a member of an older version',
+  'setup rejects a store that ignores conditional writes, mismatched stores, and a member of an older version',
   async ({ world, leader, follower }) => {
     const { witness } = leader.replica!;
     world.store.at('/bad').faults = { failures: 0, listLagMs: 0, overwrites: true };
@@ -114,34 +114,40 @@ scenario('a flapping link causes few changes, and does not move the leadership',
   await world.protected();
 });
 
-scenario('after an outage of both, the first voter back waits for the other', async ({ world, leader, follower }) => {
-  for (const machine of world.members) machine.end('crash');
-  await leader.start();
-  await world.sleep(20_000);
-  assert.equal(world.leader, undefined);
-  assert.equal(leader.state!.waiting?.address, follower.address);
-  assert.equal(leader.state!.waiting.loses, 'nothing, unless this directory is an old copy');
-  await follower.start();
-  await world.protected();
-});
+scenario(
+  'after both voters go down, the first one to return waits for the other',
+  async ({ world, leader, follower }) => {
+    for (const machine of world.members) machine.end('crash');
+    await leader.start();
+    await world.sleep(20_000);
+    assert.equal(world.leader, undefined);
+    assert.equal(leader.state!.waiting?.address, follower.address);
+    assert.equal(leader.state!.waiting.loses, 'nothing, unless this directory is an old copy');
+    await follower.start();
+    await world.protected();
+  },
+);
 
-scenario('the loser waits for a survivor that is down, which then leads alone', async ({ world, leader, follower }) => {
-  leader.end('kill');
-  await world.until(() => world.leader === follower, 'the takeover');
-  await world.sleep(1000);
-  follower.end('crash');
-  await leader.start();
-  await world.sleep(20_000);
-  assert.equal(leader.state!.waiting?.loses, `every write that ${follower.address} has committed alone`);
-  leader.end('crash');
-  world.store.faults.set(follower.name, 'down');
-  await follower.start();
-  assert.match(follower.state!.waiting?.reason ?? '', /cannot tell whether its directory is an old copy/);
-  world.store.faults.clear();
-  await world.until(() => world.leader === follower, 'the survivor leads');
-});
+scenario(
+  'the voter that lost the witness claim waits for the winner, which leads alone when it returns',
+  async ({ world, leader, follower }) => {
+    leader.end('kill');
+    await world.until(() => world.leader === follower, 'the takeover');
+    await world.sleep(1000);
+    follower.end('crash');
+    await leader.start();
+    await world.sleep(20_000);
+    assert.equal(leader.state!.waiting?.loses, `every write that ${follower.address} has committed alone`);
+    leader.end('crash');
+    world.store.faults.set(follower.name, 'down');
+    await follower.start();
+    assert.match(follower.state!.waiting?.reason ?? '', /cannot tell whether its directory is an old copy/);
+    world.store.faults.clear();
+    await world.until(() => world.leader === follower, 'the survivor leads');
+  },
+);
 
-scenario('a claim that takes effect late is used', async ({ world, leader, follower }) => {
+scenario('a witness claim that takes effect late is still honored', async ({ world, leader, follower }) => {
   world.store.faults.set(follower.name, 'late');
   follower.replica!.step({ kind: 'peerLost' });
   await world.sleep(1000);
@@ -153,23 +159,30 @@ scenario('a claim that takes effect late is used', async ({ world, leader, follo
   await world.protected();
 });
 
-scenario('without the store, writes continue and changes fail until the witness is turned off', async pair => {
-  const { world, leader } = pair;
-  world.paceMs = 3000;
-  await world.startClients();
-  for (const { name } of world.members) world.store.faults.set(name, 'down');
-  await world.until(() => world.members.every(({ state }) => state!.protection === 'no-failover'), 'a report', 80_000);
-  await world.writes(5000);
-  assert.equal(await demote(pair), 'notClosed');
-  await leader.replica!.witness.set(undefined);
-  assert.ok(leader.replica!.raft.isOnlyVoter);
-  assert.deepEqual(
-    world.members.map(({ state }) => state),
-    [undefined, undefined],
-  );
-});
+scenario(
+  'while the witness store is down, writes continue but membership changes fail until the witness is disabled',
+  async pair => {
+    const { world, leader } = pair;
+    world.paceMs = 3000;
+    await world.startClients();
+    for (const { name } of world.members) world.store.faults.set(name, 'down');
+    await world.until(
+      () => world.members.every(({ state }) => state!.protection === 'no-failover'),
+      'a report',
+      80_000,
+    );
+    await world.writes(5000);
+    assert.equal(await demote(pair), 'notClosed');
+    await leader.replica!.witness.set(undefined);
+    assert.ok(leader.replica!.raft.isOnlyVoter);
+    assert.deepEqual(
+      world.members.map(({ state }) => state),
+      [undefined, undefined],
+    );
+  },
+);
 
-scenario('a standby is not promoted while the store is down', async ({ world, leader, follower }) => {
+scenario('a standby is not promoted while the witness store is down', async ({ world, leader, follower }) => {
   await follower.close();
   world.store.faults.set(follower.name, 'down');
   await follower.start();
@@ -178,13 +191,13 @@ scenario('a standby is not promoted while the store is down', async ({ world, le
   assert.match(leader.state!.problem ?? '', new RegExp(follower.address));
 });
 
-scenario('the leader arms a new key when the store is emptied', async ({ world, count }) => {
+scenario('the leader creates a new witness key when the store is emptied', async ({ world, count }) => {
   world.store.expire(LOCATION, 1);
   await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
   await world.protected();
 });
 
-scenario('a restored cluster closes the key of its origin, which arms a new one if it runs', async pair => {
+scenario("a restored cluster closes its origin's witness key, and a running origin creates a new one", async pair => {
   const { world, leader, count } = pair;
   const { clock } = world.clientHost;
   const open = async (location: string) => world.store.open(location, 'restored', clock);
@@ -194,7 +207,7 @@ scenario('a restored cluster closes the key of its origin, which arms a new one 
   assert.match((await closeOrigin(new WitnessStore(LOCATION, leader.node!.clusterId!, open, clock)))!, /not closed/);
 });
 
-scenario('a survivor that `recover` has left behind never leads again', async ({ world, leader, follower }) => {
+scenario('a surviving voter that `recover` excluded never leads again', async ({ world, leader, follower }) => {
   follower.end('kill');
   await world.until(() => leader.state!.protection === 'one-copy', 'the takeover');
   await world.startClients();
@@ -211,31 +224,34 @@ scenario('a survivor that `recover` has left behind never leads again', async ({
   }
 });
 
-scenario('a voter that has lost its binding with an old copy does not lead beside its peer', async pair => {
-  const { world, leader, follower } = pair;
-  const copy = follower.copy();
-  assert.equal(await demote(pair), undefined);
-  await world.protected();
-  await world.startClients();
-  leader.end('crash');
-  follower.replaceDisk(copy);
-  world.store.faults.set(follower.name, 'unmounted');
-  await Promise.all([leader.start(), follower.start()]);
-  // Without an answer, neither voter learns that only one of them is bound.
-  for (const { replica } of world.members) replica!.witness.answer = () => Promise.resolve('{"error":"lost"}');
-  await world.writes(20_000);
-  await leader.node!.handover();
-  await world.until(() => world.leader === follower, 'the handover');
-  world.network.partition([leader.name], [follower.name]);
-  await world.sleep(15_000);
-  assert.deepEqual(
-    world.members.filter(({ node }) => node!.isLeader),
-    [leader],
-  );
-});
+scenario(
+  'a voter restored from an old copy without its witness binding does not lead at the same time as its peer',
+  async pair => {
+    const { world, leader, follower } = pair;
+    const copy = follower.copy();
+    assert.equal(await demote(pair), undefined);
+    await world.protected();
+    await world.startClients();
+    leader.end('crash');
+    follower.replaceDisk(copy);
+    world.store.faults.set(follower.name, 'unmounted');
+    await Promise.all([leader.start(), follower.start()]);
+    // Without an answer, neither voter learns that only one of them is bound.
+    for (const { replica } of world.members) replica!.witness.answer = () => Promise.resolve('{"error":"lost"}');
+    await world.writes(20_000);
+    await leader.node!.handover();
+    await world.until(() => world.leader === follower, 'the handover');
+    world.network.partition([leader.name], [follower.name]);
+    await world.sleep(15_000);
+    assert.deepEqual(
+      world.members.filter(({ node }) => node!.isLeader),
+      [leader],
+    );
+  },
+);
 
 scenario(
-  'a store that stops accepting writes is reported, also after a failed claim',
+  'a witness store that stops accepting writes is reported, even after a failed claim',
   async ({ world, leader, follower }) => {
     for (const { name } of world.members) world.store.faults.set(name, 'read-only');
     await world.until(
@@ -251,23 +267,29 @@ scenario(
   },
 );
 
-scenario('a voter does not claim if its store overwrites since a restart', async ({ world, leader, follower }) => {
-  for (const machine of world.members) machine.end('kill');
-  world.store.faults.set(follower.name, 'overwriting');
-  await Promise.all([leader.start(), follower.start()]);
-  await world.sleep(10_000);
-  assert.match(follower.state!.problem ?? '', /overwrites an object/);
-  leader.end('kill');
-  assert.equal(await world.reaches(() => follower.replica!.raft.isOnlyVoter, 20_000), false);
-});
+scenario(
+  'a voter makes no claim if its store has ignored conditional writes since a restart',
+  async ({ world, leader, follower }) => {
+    for (const machine of world.members) machine.end('kill');
+    world.store.faults.set(follower.name, 'overwriting');
+    await Promise.all([leader.start(), follower.start()]);
+    await world.sleep(10_000);
+    assert.match(follower.state!.problem ?? '', /overwrites an object/);
+    leader.end('kill');
+    assert.equal(await world.reaches(() => follower.replica!.raft.isOnlyVoter, 20_000), false);
+  },
+);
 
-scenario('two running voters get new keys after `recover` has run on a copy', async ({ world, follower, count }) => {
-  const spare = world.machines[2]!;
-  spare.replaceDisk(follower.copy());
-  await spare.recover();
-  await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
-  await world.protected();
-});
+scenario(
+  'two running voters get new witness keys after `recover` has run on a copy',
+  async ({ world, follower, count }) => {
+    const spare = world.machines[2]!;
+    spare.replaceDisk(follower.copy());
+    await spare.recover();
+    await world.until(() => count('the witness is armed') === 1, 'a new key', 70_000);
+    await world.protected();
+  },
+);
 
 scenario('`recover` warns if the peer has continued alone after a planned stop', async ({ world, follower }) => {
   await follower.close();
@@ -276,7 +298,7 @@ scenario('`recover` warns if the peer has continued alone after a planned stop',
 });
 
 scenario(
-  'a copy from before the witness was set does not lead if it has the option',
+  'a directory copy that predates the witness does not lead if it is started with the witness option',
   async ({ world, leader, follower }) => {
     const copy = leader.copy();
     await leader.replica!.witness.set(LOCATION);
@@ -293,7 +315,7 @@ scenario(
   false,
 );
 
-scenario('the store keeps a bounded number of records', async pair => {
+scenario('the witness store keeps a bounded number of records', async pair => {
   const { store, clientHost } = pair.world;
   const objects = store.at(LOCATION).at(LOCATION, clientHost.clock);
   for (const name of ['1-a', '2-b', '3-c'])
@@ -305,7 +327,7 @@ scenario('the store keeps a bounded number of records', async pair => {
   assert.ok(pair.world.store.at(LOCATION).stored.size <= 18);
 });
 
-scenario('an invalid message gets an error, and changes nothing', async ({ world, leader, follower }) => {
+scenario('an invalid witness message gets an error and changes nothing', async ({ world, leader, follower }) => {
   const sender = { cluster: leader.node!.clusterId, from: String(leader.node!.id) };
   const messages = [
     null,

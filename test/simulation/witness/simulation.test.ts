@@ -14,7 +14,7 @@ test('two voters with a witness lose no write and serve no stale read, under ran
   assert.ok(takeovers > 0);
 });
 
-test('the same seed gives the same run', async () => {
+test('the witness simulation is deterministic for a given seed', async () => {
   const { hash } = await simulateWitness({ seed: 1, steps: 2 });
   assert.equal((await simulateWitness({ seed: 1, steps: 2 })).hash, hash);
 });

@@ -58,7 +58,7 @@ export async function tryArchive(
   await sql('shop.db', "BEGIN; DELETE FROM item; INSERT INTO sale VALUES ('tea'); COMMIT");
   const bad = await archived(2);
 
-  await t.test('sql --at reads the past, and cannot write to it', async () => {
+  await t.test('sql --at runs historical queries and rejects writes', async () => {
     const past = ['sql', '-s', address, 'shop.db', '--at', String(good), ...args];
     const { stdout } = await command(...past, 'BEGIN; SELECT sum(cents) FROM item; COMMIT; SELECT count(*) FROM sale');
     assert.equal(stdout, '470\n0\n');
@@ -73,7 +73,7 @@ export async function tryArchive(
     }
   });
 
-  await t.test('undo brings a table back, and leaves later rows of others', async () => {
+  await t.test('undo restores a table and keeps later rows in other tables', async () => {
     const { stdout } = await command(
       'undo',
       '-s',
@@ -93,7 +93,7 @@ export async function tryArchive(
     );
   });
 
-  await t.test('fork copies a moment to another name', async () => {
+  await t.test('fork copies a restore point to a new database', async () => {
     await command('fork', '-s', address, 'shop.db', '--as', 'then.db', '--at', String(bad), ...args);
     assert.equal(await sql('then.db', 'SELECT (SELECT count(*) FROM item), (SELECT count(*) FROM sale)'), '0|1');
   });
@@ -103,7 +103,7 @@ export async function tryArchive(
     assert.match(stdout, /^the archive matches the databases up to entry \d+\n$/);
   });
 
-  await t.test('after the loss of the only node a new cluster has everything', async () => {
+  await t.test('a new cluster restores all data after the only node is lost', async () => {
     const last = await lastEntry();
     await node.kill();
     const next = path.join(folder, 'next');

@@ -28,7 +28,7 @@ export async function checkObjectStore(
   const names = async (folder: string, options?: ListOptions): Promise<string[]> =>
     (await objects.list(folder, options)).map(({ name }) => name);
 
-  await check('lists one level, with sizes, from any name on', async () => {
+  await check('lists one directory level with sizes, starting from any name', async () => {
     for (const name of ['a/1.x', 'a/2-0/1.x', 'a/2-0/2.x', 'a/3-0/deep/1.x', 'a/4.x', 'ab/1.x']) {
       await objects.write(name, Buffer.from(name));
     }
@@ -45,7 +45,7 @@ export async function checkObjectStore(
     assert.deepEqual(await names('missing/'), []);
   });
 
-  await check('reads ranges, cut off at the end of the object', async () => {
+  await check('reads byte ranges, truncated at the end of the object', async () => {
     await objects.write('range/digits.x', Buffer.from('0123456789'));
     const text = async (offset: number, size: number): Promise<string> =>
       Buffer.from((await objects.read('range/digits.x', { offset, size }))!).toString();

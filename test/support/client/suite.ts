@@ -88,7 +88,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
   const values = async (client: Client): Promise<unknown[]> =>
     (await client.query('SELECT v FROM t ORDER BY id', [], { rows: 'array' })).map(([v]) => v);
 
-  suiteTest('rows as objects and arrays, columns, results', async () => {
+  suiteTest('returns rows as objects or arrays, with column names and write results', async () => {
     await using client = await fresh();
     assert.deepEqual(await client.sql`INSERT INTO t (v) VALUES (${'a'}), (${'b'})`, []);
     const result = await client.sql`INSERT INTO t (v) VALUES (${'c'})`.run();
@@ -116,7 +116,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(client.sql`SELECT 1`.run(), { code: 'USAGE' });
   });
 
-  suiteTest('a server behind a tunnel, at another address than its cluster knows', async () => {
+  suiteTest('connects to a server through a tunnel, at a different address than it advertises', async () => {
     const atEnd: (() => unknown)[] = [];
     const tunnel = `127.0.0.1:${await freePort()}`;
     await StoppableProxy.listen({ after: work => void atEnd.push(work) }, tunnel, server.address);
@@ -128,7 +128,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     for (const end of atEnd) await end();
   });
 
-  suiteTest('values keep their type on the way there and back', async () => {
+  suiteTest('values keep their type on a round trip', async () => {
     const list = [null, 0, -1, 1.5, -0.1, 2 ** 53 - 1, -(2 ** 53) + 1, Infinity, 'text', '', 'ünï €😀', '\ufeffbom'];
     const sent = [...list, new Uint8Array([0, 255]), new Uint8Array(0)];
     for (const value of sent) {
@@ -151,7 +151,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     ]);
   });
 
-  suiteTest('results become JSON', async () => {
+  suiteTest('results can be serialized with JSON.stringify', async () => {
     await using client = await fresh();
     await client.exec('CREATE TABLE j (id INTEGER PRIMARY KEY)');
     const written = await client.exec('INSERT INTO j VALUES (7)');
@@ -167,7 +167,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await client.transaction(async transaction => JSON.stringify(await transaction.batch([])));
   });
 
-  suiteTest('BLOBs as base64, for JSON', async () => {
+  suiteTest('BLOBs can be returned as base64 for JSON', async () => {
     await using client = await fresh({ blobs: 'base64' });
     const bytes = new Uint8Array([255, 0, 65, 66]);
     await client.sql`INSERT INTO t (v) VALUES (${bytes}), (${new Uint8Array()})`;
@@ -175,7 +175,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await client.query('SELECT v FROM t LIMIT 1', [], { blobs: 'bytes', rows: 'array' }), [[bytes]]);
   });
 
-  suiteTest('columns declared as dates and booleans', async () => {
+  suiteTest('converts columns declared as dates and booleans', async () => {
     await using client = await fresh();
     await client.exec('CREATE TABLE d (at DATETIME, yes BOOLEAN)');
     const at = new Date('2026-11-24T23:38:42.123Z');
@@ -202,7 +202,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await assert.rejects(client.sql`SELECT at FROM d`.with({ dates: 'date' }).then(), /column "at" holds "tomorrow"/);
   });
 
-  suiteTest('a Date as parameter finds and sorts with the times that SQLite writes', async () => {
+  suiteTest('a Date parameter matches and sorts with the timestamps that SQLite writes', async () => {
     await using client = await fresh();
     await client.exec('CREATE TABLE visit (at DATETIME)');
     await client.exec("INSERT INTO visit VALUES (datetime('2026-05-05 12:00'))");
@@ -216,7 +216,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await old.sql`SELECT ${noon} AS at`, [{ at: '2026-05-05T12:00:00.000Z' }]);
   });
 
-  suiteTest('the documented upgrade of times with a T', async () => {
+  suiteTest("the documented SQL converts ISO timestamps with a T to SQLite's format", async () => {
     const manual = readFileSync(path.join(ROOT, 'docs/upgrading.md'), 'utf8');
     const [update, remove] = [...manual.matchAll(/^(?:UPDATE|DELETE) .* GLOB .*$/gm)].map(([line]) => line);
     await using client = await fresh({ dateParameters: 'iso', dates: 'date' });
@@ -237,7 +237,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     }
   });
 
-  suiteTest('OR FAIL keeps the rows before the error, and the error does not deny it', async () => {
+  suiteTest('OR FAIL keeps the rows before the error, and the error does not claim a rollback', async () => {
     await using client = await fresh();
     await client.exec('CREATE TABLE u (a UNIQUE)');
     const insert = client.exec('INSERT OR FAIL INTO u VALUES (1), (1)');
@@ -247,7 +247,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await client.sql`SELECT a FROM u`, [{ a: 1 }]);
   });
 
-  suiteTest('FAIL clauses of the schema keep rows, and the server says so', async () => {
+  suiteTest('FAIL clauses in the schema keep rows, and the server reports that', async () => {
     if (!server.isOurs) return;
     await using client = await fresh();
     await client.exec('CREATE TABLE u (a UNIQUE ON CONFLICT FAIL, failed DEFAULT 0)');
@@ -269,7 +269,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), [1]);
   });
 
-  suiteTest('text with a NUL', async () => {
+  suiteTest('text with a NUL round-trips on dqlite-node and is rejected for C dqlite', async () => {
     await using client = await fresh();
     const texts = ['\0', 'a\0b', `${'long '.repeat(20)}\0\0ä`, 'plain'];
     const insert = client.exec('INSERT INTO t (v) VALUES (?), (?), (?), (?)', texts);
@@ -287,19 +287,22 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await assert.rejects(client.sql`SELECT at FROM d`.with({ dates: 'date' }).then(), /which is not a date/);
   });
 
-  suiteTest('a name in double quotes that is no column', async () => {
-    await using client = await fresh();
-    await client.exec('CREATE TABLE drift (id)');
-    await client.exec('INSERT INTO drift VALUES (1)');
-    const remove = client.exec('DELETE FROM "drift" WHERE "expired_at" > ?', [5]);
-    // C dqlite takes it for a string, which is more than any number.
-    if (server.isOurs) await rejects(remove, { code: 'SQLITE', message: /no such column/, committed: false });
-    else assert.equal((await remove).rowsAffected, 1);
-    await using loose = await connect({ servers: [server.address], database: 'loose.db', doubleQuotedStrings: true });
-    assert.deepEqual(await loose.sql`SELECT "text" AS t`, [{ t: 'text' }]);
-  });
+  suiteTest(
+    'a double-quoted name that is not a column is an error, except on C dqlite or with doubleQuotedStrings',
+    async () => {
+      await using client = await fresh();
+      await client.exec('CREATE TABLE drift (id)');
+      await client.exec('INSERT INTO drift VALUES (1)');
+      const remove = client.exec('DELETE FROM "drift" WHERE "expired_at" > ?', [5]);
+      // C dqlite takes it for a string, which is more than any number.
+      if (server.isOurs) await rejects(remove, { code: 'SQLITE', message: /no such column/, committed: false });
+      else assert.equal((await remove).rowsAffected, 1);
+      await using loose = await connect({ servers: [server.address], database: 'loose.db', doubleQuotedStrings: true });
+      assert.deepEqual(await loose.sql`SELECT "text" AS t`, [{ t: 'text' }]);
+    },
+  );
 
-  suiteTest('what cannot be sent is refused before it is', async () => {
+  suiteTest('values that cannot be sent are rejected by the client', async () => {
     const refused = [undefined, NaN, new Date(NaN), 2n ** 63n, {}, () => 1, Symbol('x')] as never[];
     for (const value of refused) {
       await assert.rejects(db.query('SELECT ?', [value]), { code: 'USAGE', message: /^parameter 1 / });
@@ -315,7 +318,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(db.exec('BEGIN'), { code: 'USAGE', message: /BEGIN/ });
   });
 
-  suiteTest('named parameters', async () => {
+  suiteTest('binds named parameters', async () => {
     await using client = await fresh();
     // SQLite numbers a name where it first stands. One name with two marks is two parameters with one value.
     assert.deepEqual(await client.query('SELECT :b AS b, @a AS a, :b AS c, $a AS d', { a: 1, b: 'x' }), [
@@ -355,7 +358,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     });
   });
 
-  suiteTest('a whole number that is sent as REAL', async () => {
+  suiteTest('real() sends a whole number as a REAL', async () => {
     assert.deepEqual(await db.sql`SELECT typeof(${real(1)}) AS type, ${real(3)} / 2 AS half`, [
       { type: 'real', half: 1.5 },
     ]);
@@ -365,7 +368,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     }
   });
 
-  suiteTest('fragments, names and lists', async () => {
+  suiteTest('builds SQL from fragments, identifiers and lists', async () => {
     await using client = await fresh();
     await client.sql`INSERT INTO t (id, v) VALUES ${sql.list([
       [1, 'a'],
@@ -383,7 +386,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     });
   });
 
-  suiteTest('RETURNING, with and without a transaction', async () => {
+  suiteTest('RETURNING works inside and outside a transaction', async () => {
     await using client = await fresh();
     assert.deepEqual(await client.sql`INSERT INTO t (v) VALUES (${'a'}) RETURNING id, v`, [{ id: 1, v: 'a' }]);
     await client.transaction(async transaction => {
@@ -403,7 +406,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await client.exec('INSERT INTO t (v) VALUES (1)');
   });
 
-  suiteTest('errors say what SQLite said, and that nothing was committed', async () => {
+  suiteTest("errors carry SQLite's message and report that nothing was committed", async () => {
     await using client = await fresh();
     await client.exec('INSERT INTO t (id) VALUES (1)');
     const error = await rejects(client.exec('INSERT INTO t (id) VALUES (?)', [1]), {
@@ -457,7 +460,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     }
   });
 
-  suiteTest('prepared statements', async () => {
+  suiteTest('prepared statements can be run repeatedly', async () => {
     await using client = await fresh({ maxConnections: 3 });
     const insert = client.prepare('INSERT INTO t (v) VALUES (?)');
     for (let i = 0; i < 10; i++) await insert.run([i]);
@@ -481,7 +484,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(client.prepare('SELECT * FROM missing').query(), { code: 'SQLITE', message: /no such table/ });
   });
 
-  suiteTest('a batch takes effect as a whole', async () => {
+  suiteTest('a batch is atomic', async () => {
     await using client = await fresh();
     const result = await client.batch([
       'INSERT INTO t (v) VALUES (0)',
@@ -503,7 +506,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await client.exec('INSERT INTO t (v) VALUES (11)');
   });
 
-  suiteTest('a stream gives rows as they come, also while others are asked', async () => {
+  suiteTest('a stream yields rows as they arrive, even while other queries run', async () => {
     await using client = await fresh();
     let sum = 0;
     for await (const { x } of client.query<{ x: number }>(COUNTING, [5000])) {
@@ -527,7 +530,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     );
   });
 
-  suiteTest('a stream that is left ends on the server', async () => {
+  suiteTest('abandoning a stream cancels it on the server', async () => {
     await using client = await fresh({ maxConnections: 1 });
     for (let round = 0; round < 3; round++) {
       let count = 0;
@@ -544,7 +547,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), [1, 2]);
   });
 
-  suiteTest('transactions: commit, rollback, savepoints', async () => {
+  suiteTest('transactions support commit, rollback and savepoints', async () => {
     await using client = await fresh();
     const result = await client.transaction(async transaction => {
       await transaction.sql`INSERT INTO t (v) VALUES (${'kept'})`;
@@ -618,7 +621,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), []);
   });
 
-  suiteTest('a transaction that SQLite ends stays ended', async () => {
+  suiteTest('a transaction that SQLite has aborted rejects further statements', async () => {
     await using client = await fresh();
     await rejects(
       client.transaction(async transaction => {
@@ -640,7 +643,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), [1, 2]);
   });
 
-  suiteTest('writers wait for each other, and a stale reader is run again', async () => {
+  suiteTest('writers wait for each other, and a transaction with a stale snapshot is retried', async () => {
     await using client = await fresh({ maxConnections: 8, busyTimeoutMs: DEADLINE_MS });
     await client.exec('INSERT INTO t (id, v) VALUES (1, 0)');
     const increment = (): Promise<void> =>
@@ -681,7 +684,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), [3]);
   });
 
-  suiteTest('a locked database is an error in the end', async () => {
+  suiteTest('a database that stays locked eventually causes an error', async () => {
     await using client = await fresh({ busyTimeoutMs: 50 });
     let finish!: () => void;
     const held = client.transaction(async transaction => {
@@ -701,7 +704,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), [1]);
   });
 
-  suiteTest('a connection of one’s own', async () => {
+  suiteTest('reserve() provides a dedicated connection for temporary tables and manual transactions', async () => {
     await using client = await fresh();
     {
       await using own = await client.reserve();
@@ -722,7 +725,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await client.sql`PRAGMA foreign_keys`, [{ foreign_keys: 1 }]);
   });
 
-  suiteTest('a setting of one connection needs a connection of one’s own', async () => {
+  suiteTest('a per-connection setting requires a dedicated connection', async () => {
     await using client = await fresh();
     const refused = ['PRAGMA foreign_keys = OFF', 'pragma main.foreign_keys(0)', 'SELECT 1; PRAGMA query_only=ON'];
     for (const text of [...refused, ...KEYS_OFF]) {
@@ -889,7 +892,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await single.sql`SELECT * FROM basket`, []);
   });
 
-  suiteTest('the result of a statement is its own, not that of the one before', async () => {
+  suiteTest("a statement's result does not carry over from the previous statement", async () => {
     await using client = await fresh({ maxConnections: 1 });
     const result = async (text: string): Promise<unknown[]> => {
       const { rowsAffected, lastInsertId } = await client.exec(text);
@@ -910,7 +913,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     });
   });
 
-  suiteTest('a connection of one’s own returns to the pool, unless others would notice', async () => {
+  suiteTest('a dedicated connection returns to the pool unless it has leftover state', async () => {
     await using client = await fresh({ maxConnections: 1 });
     const idleAfter = async (work: (own: Reserved) => Promise<unknown>): Promise<number> => {
       const own = await client.reserve();
@@ -941,7 +944,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(client.sql`SELECT * FROM mine`, { code: 'SQLITE' });
   });
 
-  suiteTest('cancelling: a deadline, a signal, before, meanwhile and afterwards', async () => {
+  suiteTest('a deadline or signal can cancel a call before, during or after its execution', async () => {
     await using client = await fresh({ maxConnections: 2, cancelGraceMs: 200 });
     await rejects(client.query(ENDLESS, [], { timeoutMs: 30 }), { code: 'TIMEOUT' });
     const aborted = AbortSignal.abort(new Error('why'));
@@ -977,7 +980,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.equal(client.pool.busy, 0);
   });
 
-  suiteTest(`${cancelled} calls cancelled at random moments do no harm`, async () => {
+  suiteTest(`the client keeps working after ${cancelled} calls are canceled at random times`, async () => {
     await using client = await fresh({ maxConnections: 4, cancelGraceMs: 500, busyTimeoutMs: DEADLINE_MS });
     const certain = new Set<number>();
     const possible = new Set<number>();
@@ -1042,7 +1045,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await Promise.all(Array.from({ length: 8 }, (_, i) => client.exec('INSERT INTO t (id) VALUES (?)', [-1 - i])));
   });
 
-  suiteTest('the cluster', async () => {
+  suiteTest('the cluster API lists servers, finds the leader and dumps a database', async () => {
     const { cluster } = db;
     const servers = await cluster.servers();
     assert.deepEqual(

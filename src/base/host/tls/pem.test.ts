@@ -18,10 +18,10 @@ const SAVED: Readonly<Record<string, string>> = {
 };
 
 for (const [name, text] of Object.entries(SAVED)) {
-  test(`PEM ${name} is returned as OpenSSL writes it`, () => assert.equal(pemText(text), key + cert));
+  test(`PEM ${name} is normalized to OpenSSL's format`, () => assert.equal(pemText(text), key + cert));
 }
 
-test('blocks have their kind, and an encrypted key keeps its headers', () => {
+test('parses the type of each PEM block and keeps the headers of an encrypted key', () => {
   const encrypted = '-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END RSA PRIVATE KEY-----\n';
   const [first, second] = pemBlocks(encrypted + cert);
   assert.deepEqual(first, { kind: 'RSA PRIVATE KEY', text: encrypted });
@@ -30,7 +30,7 @@ test('blocks have their kind, and an encrypted key keeps its headers', () => {
   assert.equal(pemText('no PEM'), 'no PEM');
 });
 
-test('certificates that OpenSSL refuses are errors of the configuration', () => {
+test('certificates that OpenSSL rejects cause a configuration error', () => {
   const weak = readFileSync(new URL('../../../../../test/fixtures/certificates/weak.pem', import.meta.url), 'utf8');
   assert.throws(() => credentialsOf({ tls: { cert: weak, key: weak, ca: weak } }), {
     code: 'CONFIGURATION',

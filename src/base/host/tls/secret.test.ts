@@ -5,7 +5,7 @@ import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
 import { clientFile, clientOfCertificate, createSecret, ownClientFile, readSecret } from './secret.ts';
 
-test('a secret gives every node the same certificates; those of members and clients differ', () => {
+test('every node derives the same certificates from a secret, with different ones for members and clients', () => {
   const text = createSecret();
   const [first, second] = [readSecret(text, 'a'), readSecret(`# of the cluster in Oslo\r\n${text}`, 'b')];
   assert.deepEqual(first, second);
@@ -19,7 +19,7 @@ test('a secret gives every node the same certificates; those of members and clie
   assert.notDeepEqual(readSecret(createSecret(), 'c'), first);
 });
 
-test('a secret and the file for clients are read as people save them', () => {
+test('parses cluster and client secret files in common text formats', () => {
   const secrets = createSecret() + createSecret();
   const clients = clientFile(readSecret(secrets, 'a'));
   for (const text of [secrets, clients]) {
@@ -37,7 +37,7 @@ test('a secret and the file for clients are read as people save them', () => {
   }
 });
 
-test('the same secret gives the same certificate in every version', () => {
+test('certificate derivation from a secret is stable across versions', () => {
   const { member } = readSecret(`dqlite-secret-${'A'.repeat(43)}`, 'zeros');
   assert.equal(
     new X509Certificate(member[0]!.cert).fingerprint256,
@@ -45,7 +45,7 @@ test('the same secret gives the same certificate in every version', () => {
   );
 });
 
-test('the file for clients has their key and the certificates of members, but not the key of members', () => {
+test('a client secret contains the client key and member certificates, but not the member key', () => {
   const keys = readSecret(createSecret() + createSecret(), 'two secrets');
   const text = clientFile(keys);
   assert.deepEqual(readSecret(text, 'clients'), { ...keys, member: [], authority: [] });
@@ -53,7 +53,7 @@ test('the file for clients has their key and the certificates of members, but no
   assert.equal(clientFile(readSecret(text, 'clients')), text);
 });
 
-test('invalid text is refused with the name of the file and the command to use, and without the text', () => {
+test('the error for an invalid secret names the file and the command to run, but omits the content', () => {
   for (const text of ['', '# nothing', 'hunter2', `${createSecret()}hunter2`, `dqlite-secret-${'A'.repeat(42)}`]) {
     assert.throws(
       () => readSecret(text, 'my.secret'),
@@ -76,7 +76,7 @@ test('invalid text is refused with the name of the file and the command to use, 
   assert.throws(() => readSecret(withoutKey, 'x'), /x is not a client secret file: it has no private key/);
 });
 
-test('a client gets a key of its own, which another secret certifies again', () => {
+test('a client gets its own key, which a new secret can certify again', () => {
   const [first, second] = [createSecret(), createSecret()];
   const own = ownClientFile(readSecret(first, 'first'), 'reports');
   const keys = readSecret(own.text, 'own');

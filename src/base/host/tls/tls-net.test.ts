@@ -105,7 +105,7 @@ function oneForAll(seed: number): Protection {
   return { tls: { ...pair, ca: pair.cert } };
 }
 
-test("certificates of one's own: chains, names, and who is a member", async () => {
+test('with custom certificates, TLS verifies chains and host names and distinguishes members from clients', async () => {
   const server = await Server.start(certified('node', 'root', 'members'));
   assert.equal(await server.meets(certified('node')), 'member');
   assert.equal(await server.meets(certified('client')), 'client');
@@ -132,13 +132,13 @@ test("certificates of one's own: chains, names, and who is a member", async () =
   assert.equal(await elsewhere.meets(certified('elsewhere')), 'member', 'the first name of its own certificate');
 });
 
-test('one certificate for all members, as Go programs have it', async () => {
+test('all members can share one certificate, as in go-dqlite', async () => {
   const server = await Server.start(oneForAll(1));
   assert.equal(await server.meets(oneForAll(1)), 'member');
   assert.match(await server.meets(oneForAll(2)), /the server: its certificate was issued by an untrusted CA/);
 });
 
-test('expired and foreign certificates are refused in words, on both sides', async () => {
+test('both sides reject expired and untrusted certificates with a clear message', async () => {
   const server = await Server.start(certified('node'));
   assert.equal(await server.meets(certified('expired')), 'its certificate has expired');
   const foreign = selfSigned(new Uint8Array(32), 'node.example');
@@ -148,7 +148,7 @@ test('expired and foreign certificates are refused in words, on both sides', asy
   assert.match(await expired.meets(certified('client')), /the server: its certificate has expired/);
 });
 
-test('a client without a certificate is a stranger, also with a session from before', async () => {
+test('a client without a certificate is unauthenticated, even if it resumes an earlier TLS session', async () => {
   const secret = createSecret();
   const server = await Server.start({ secret });
   const [pair] = readSecret(secret, 'the test').client;
@@ -170,7 +170,7 @@ test('a client without a certificate is a stranger, also with a session from bef
   assert.equal(await connect({ session }), 'it presented no certificate');
 });
 
-test('silent strangers do not keep others out, and secure connections stay', async t => {
+test('idle unauthenticated connections do not block new clients or displace established connections', async t => {
   const secret = createSecret();
   const server = await Server.start({ secret });
   const forClients = clientFile(readSecret(secret, 'the test'));
@@ -202,7 +202,7 @@ test('silent strangers do not keep others out, and secure connections stay', asy
   assert.match(server.refused[0]!, /^127\.0\.0\.1:\d+ it closed the connection during the TLS handshake$/);
 });
 
-test('other secrets are shown and demanded while a server listens; one for clients only is refused', async () => {
+test('a listening server can switch to a new secret, but not to a client secret', async () => {
   const [first, second] = [createSecret(), createSecret()];
   const server = await Server.start({ secret: first });
   const forClients = clientFile(readSecret(second, 'the test'));
@@ -216,14 +216,14 @@ test('other secrets are shown and demanded while a server listens; one for clien
   assert.match(await server.meets({ secret: first }), /belongs to a different secret/);
 });
 
-test('a server learns that a client has another secret, although the client refuses the server first', async () => {
+test('a server detects that a client has a different secret, even if the client rejects the server first', async () => {
   const server = await Server.start({ secret: createSecret() });
   assert.match(await server.meets({ secret: createSecret() }), /belongs to a different secret/);
   await server.until(() => server.accepted.length + server.refused.length > 0);
   assert.deepEqual([server.accepted[0]?.defect, server.refused], ['its certificate belongs to a different secret', []]);
 });
 
-test('a server that speaks plain text, or nothing, is no TLS server', async t => {
+test('a TLS connection fails if the server responds in plain text or not at all', async t => {
   const greeter = net.createServer(socket => socket.on('error', () => {}).end('220 hello\r\n'));
   await new Promise<void>(resolve => greeter.listen(0, '127.0.0.1', resolve));
   t.after(() => greeter.close());
@@ -242,7 +242,7 @@ test('a server that speaks plain text, or nothing, is no TLS server', async t =>
   }
 });
 
-test('little that is sent behind an unfinished write is copied: its sender needs no new memory', async () => {
+test('small writes queued behind a pending write are copied, so the sender can reuse its buffer', async () => {
   const secret = createSecret();
   const server = await Server.start({ secret });
   const client = new TlsNet({ credentials: credentialsOf({ secret })!, onRefused() {}, mayBePlain: () => false });

@@ -25,14 +25,14 @@ test('a small entry does not hold the memory of a large one', () => {
   }
 });
 
-test('what came from elsewhere is not lent', () => {
+test('the buffer pool does not reuse buffers that it did not allocate', () => {
   const buffers = new EntryBuffers(32 * MIB);
   const other = new Uint8Array(4096);
   buffers.give(other);
   assert.notEqual(buffers.take(4096).buffer, other.buffer);
 });
 
-test('sizes that nobody asks for any more make room', () => {
+test('a full buffer pool evicts sizes that are no longer requested', () => {
   const buffers = new EntryBuffers(32 * MIB);
   const old = Array.from({ length: 32 }, () => buffers.take(MIB));
   for (const bytes of old) buffers.give(bytes);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { inPartOrder } from './pieces.ts';
 
-test('in a transaction that travels in parts, the pages are in order, and page 1 is the last', () => {
+test('a multi-part transaction sends its pages in order, with page 1 last', () => {
   const pageNumbers = fc.uniqueArray(fc.integer({ min: 1, max: 2 ** 31 - 1 }), { minLength: 1 });
   fc.assert(
     fc.property(pageNumbers, fc.boolean(), (numbers, hasFirst) => {

@@ -8,7 +8,7 @@ const receiptOf = (writer: number, sequence: number): Receipt => ({
   response: new Uint8Array(1000),
 });
 
-test('a writer takes the memory of one receipt, however often it writes', () => {
+test('each writer uses the memory of only one receipt, however often it writes', () => {
   const receipts = new CommittedReceipts(5000);
   receipts.add('a', 1, [receiptOf(1, 1)]);
   for (let index = 2; index < 1000; index++) receipts.add('a', index, [receiptOf(2, index)]);
@@ -27,7 +27,7 @@ test('a request whose receipt may have been evicted is never reported as absent'
   assert.equal(found(11), 'absent');
 });
 
-test('a snapshot hides the outcome of the requests before its end', () => {
+test('the outcome of a request is unknown if a snapshot covers it', () => {
   const receipts = new CommittedReceipts();
   receipts.add('a', 5, [receiptOf(1, 1)]);
   receipts.restored(9);

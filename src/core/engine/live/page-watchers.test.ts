@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PageWatchers } from './page-watchers.ts';
 
-test('the work for a large commit does not multiply with the number of queries', () => {
+test('the cost of a large commit does not scale with the number of live queries', () => {
   const watchers = new PageWatchers<number>();
   const pagesUpTo = (last: number): Uint32Array => Uint32Array.from({ length: 100 }, (_, i) => last - 99 + i);
   for (let query = 0; query < 100; query++) watchers.add(query, pagesUpTo(query === 7 ? 1000 : 999));

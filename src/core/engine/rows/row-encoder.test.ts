@@ -62,7 +62,7 @@ function flagsOf(statement: Statement, index: number): { read(): number; write(f
   };
 }
 
-test('values of every kind and size are on the wire what SQLite says they are', () => {
+test('encodes values of every type and size exactly as SQLite reports them', () => {
   const connection = world.renew().connect();
   const texts = Array.from({ length: 70 }, (_, size) => `'${'abcdefghij'.repeat(7).slice(0, size)}'`);
   const integers = ['0', '-1', '9007199254740993', '-9223372036854775807 - 1', '9223372036854775807', '4294967296'];
@@ -81,7 +81,7 @@ test('values of every kind and size are on the wire what SQLite says they are', 
   compare(prepare(connection, 'SELECT *, rowid, a + 1, typeof(a), r * 1 FROM t ORDER BY r'));
 });
 
-test('a value that SQLite has in two forms, or not written out, is what SQLite takes it for', () => {
+test('encodes zeroblobs and values with two internal representations as SQLite reports them', () => {
   const connection = world.renew().connect();
   const { exports } = world.sqlite;
   const zeros = prepare(connection, 'SELECT ?, 1');

@@ -18,7 +18,7 @@ function start(unread: UnreadAnswers): { readonly result: RemoteRead; readonly w
   return { result, wanted: () => wanted };
 }
 
-test('only small pieces are produced before the client has taken the last one', () => {
+test('produces only small result chunks until the client has consumed the previous one', () => {
   const unread = new UnreadAnswers(10 * MIB, clock, silentLogger);
   const { result, wanted } = start(unread);
   result.received(new Uint8Array(1000), false);
@@ -38,7 +38,7 @@ test('only small pieces are produced before the client has taken the last one', 
   assert.equal(result.fill(writer), true);
 });
 
-test('a piece for which there is no room ends the result with an error', () => {
+test('a result fails with an error if there is no memory for its next chunk', () => {
   const unread = new UnreadAnswers(10 * MIB, clock, silentLogger);
   const first = start(unread).result;
   first.received(new Uint8Array(8 * MIB), false);

@@ -7,7 +7,7 @@ import { timeLimitOf } from './time-limit.ts';
 
 const HINT = '/*+ MAX_EXECUTION_TIME(600000) */';
 
-test('a read has the time that it asks for', () => {
+test('a max_execution_time hint sets the time limit of a read', () => {
   for (const [sql, maxStatementMs, expected] of [
     ['SELECT 1', 60_000, 60_000],
     ['SELECT 1', 0, 0],

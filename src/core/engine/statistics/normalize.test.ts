@@ -11,7 +11,7 @@ function normalized(text: string, { strictNames = true } = {}): string {
   return decodeUtf8(keyBytes(normalize({ sql, strictNames }, 0, sql.length)));
 }
 
-test('replaces values, and keeps what the plan depends on', () => {
+test('normalization replaces literals but keeps everything that affects the query plan', () => {
   for (const [sql, expected] of [
     [
       "; -- me\nSELECT  größe,\n\tx'00' /* 'c' */ FROM t2 WHERE a=-1.5e3; SELECT 2",
@@ -49,7 +49,7 @@ test('hides double-quoted tokens that may be strings', () => {
   assert.equal(normalized(sql, { strictNames: false }), expected);
 });
 
-test('the outline of a statement that did not compile has only its verb and its table', () => {
+test('a statement that failed to compile is normalized to only its verb and table', () => {
   for (const [sql, expected] of [
     ["SELECT 'O'Brien from secret'", 'SELECT'],
     ['SELECT * FROM "missing" WHERE a = ‘secret’', 'SELECT ... FROM "missing"'],
@@ -62,7 +62,7 @@ test('the outline of a statement that did not compile has only its verb and its 
   }
 });
 
-test('bounds the text, also if the limit falls inside a literal', () => {
+test('truncates normalized SQL, even if the limit falls inside a literal', () => {
   assert.equal(normalized(`SELECT '${'secret '.repeat(20_000)}', 1`), 'SELECT ? [truncated]');
   assert.equal(
     normalized(`INSERT INTO t VALUES ${"('secret'),".repeat(20_000)}(1)`),
@@ -71,7 +71,7 @@ test('bounds the text, also if the limit falls inside a literal', () => {
   assert.ok(normalized(`SELECT ${'a + '.repeat(10_000)}a`).length < 17_000);
 });
 
-test('the text does not depend on any value', () => {
+test('normalized SQL does not depend on any literal value', () => {
   const value = fc.oneof(
     fc.string({ unit: fc.constantFrom(...'a\'";-/*()?, \nü'.split('')) }).map(quoteText),
     fc.string({ unit: fc.constantFrom(...'a\'";(, '.split('')) }).map(quoteName),

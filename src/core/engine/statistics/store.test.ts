@@ -25,7 +25,7 @@ test('the 99th percentile is never too low, and at most 19 % too high', () => {
   );
 });
 
-test('endless distinct statements evict the cheapest ones, and the totals of the database stay complete', () => {
+test('evicts the cheapest statements when the store is full, without losing database totals', () => {
   const { store } = newStore();
   store.entry('app', 'slow').addCall(50);
   for (let i = 0; i < 3 * MAX_ENTRIES; i++) store.entry('app', `cheap ${i}`).addCall(0.02);
@@ -35,7 +35,7 @@ test('endless distinct statements evict the cheapest ones, and the totals of the
   assert.equal(evictedCount, evictedTotals!.calls);
 });
 
-test('statements that were expensive long ago make room for current ones', () => {
+test('statements that were expensive long ago are evicted in favor of current ones', () => {
   const { store, time } = newStore();
   for (let i = 0; i <= MAX_ENTRIES; i++) store.entry('app', `old ${i}`).addCall(100);
   time.ms += 24 * 60 * 60_000;
@@ -44,7 +44,7 @@ test('statements that were expensive long ago make room for current ones', () =>
   assert.ok(store.find('app', 'current') !== undefined);
 });
 
-test('long texts and names of missing databases are bounded too', () => {
+test('long SQL strings and names of missing databases use bounded memory', () => {
   const { store } = newStore();
   for (let i = 0; i < 1000; i++) store.entry('app', `${i}`.padEnd(16_000)).addCall(0);
   assert.ok(textsOf(store).join('').length <= MAX_TEXT_BYTES + 16_000);

@@ -35,7 +35,7 @@ function receive(parser: PeerParser, bytes: Uint8Array, cut = 0): unknown {
 
 const filled = (value: number): Uint8Array => new Uint8Array(PAGE_SIZE).fill(value);
 
-test('rebuilds every entry exactly, whatever the connection has carried before', () => {
+test('delta decoding rebuilds every entry exactly, whatever the connection carried before', () => {
   const edit = fc.tuple(fc.nat(PAGE_SIZE - 1), fc.oneof(fc.nat(70), fc.nat(PAGE_SIZE)), fc.nat(255));
   // Pages 1, 1025 and 2049 share a slot.
   const page = fc.tuple(fc.constantFrom(1, 2, 1025, 2049, 0xfffffffe), fc.array(edit, { maxLength: 4 }));
@@ -83,7 +83,7 @@ test('sends only the blocks that have changed', () => {
   assert.deepEqual(saved, [0, PAGE_SIZE - 64]);
 });
 
-test('detects a wrong base', () => {
+test('detects a delta applied to the wrong base page', () => {
   fc.assert(
     fc.property(fc.nat(PAGE_SIZE - 1), position => {
       const [bases, parser] = [new Bases(), new PeerParser()];
@@ -96,7 +96,7 @@ test('detects a wrong base', () => {
   );
 });
 
-test('rejects damaged deltas, or rebuilds the original data', () => {
+test('a corrupt delta is either rejected or still yields the original data', () => {
   // Zeros are also the base of a new parser. The delta is then small, so most damage hits its structure.
   const bases = new Bases();
   encodeDeltas(append(frames('demo', [[2, filled(0)]])), bases);
@@ -132,7 +132,7 @@ test('rejects sizes and slots beyond the limits before it allocates memory for t
   }
 });
 
-test('keeps at most 4 MiB of bases, and counts them', () => {
+test('keeps at most 4 MiB of delta base pages and accounts for their memory', () => {
   const [bases, parser] = [new Bases(), new PeerParser()];
   for (let first = 1; first < 3000; first += 200) {
     const pages = Array.from({ length: 200 }, (_, i) => [first + i, filled(i)] as const);

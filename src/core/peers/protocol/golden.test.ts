@@ -58,7 +58,7 @@ function withoutGarbage(name: string): Buffer {
   return Buffer.concat([bytes.subarray(0, 16 + headerSize - 8), bytes.subarray(16 + headerSize)]);
 }
 
-test('every captured message is encoded as C encoded it, but for what C leaves uninitialised', () => {
+test("every captured message re-encodes to C dqlite's bytes, except for uninitialized padding", () => {
   let count = 0;
   for (const { name, payloadOmitted } of captured) {
     if (payloadOmitted) continue;
@@ -70,7 +70,7 @@ test('every captured message is encoded as C encoded it, but for what C leaves u
   assert.equal(count, 16);
 });
 
-test('what the captured messages say', () => {
+test('captured C dqlite messages decode to the expected fields', () => {
   assert.deepEqual(messageOf('heartbeat'), {
     kind: 'appendEntries',
     term: 1,
@@ -119,7 +119,7 @@ test('what the captured messages say', () => {
   );
 });
 
-test('the header of a snapshot, then its data as it comes', () => {
+test("the parser yields a snapshot's header first, then streams its data", () => {
   const bytes = bytesOf('InstallSnapshot');
   const size = 399_688;
   const events = parse(Buffer.concat([bytes, new Uint8Array(size)]), 64 * 1024);
@@ -144,7 +144,7 @@ test('the header of a snapshot, then its data as it comes', () => {
   assert.equal(actual.toString('hex'), expected.toString('hex'));
 });
 
-test('one byte at a time gives the same', () => {
+test('parsing one byte at a time yields the same messages', () => {
   const stream = Buffer.concat(captured.filter(one => !one.payloadOmitted).map(one => Buffer.from(one.bytes, 'hex')));
   assert.deepEqual(parse(stream, 1), parse(stream));
 });

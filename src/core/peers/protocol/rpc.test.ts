@@ -92,7 +92,7 @@ function raw(type: bigint, ...words: readonly bigint[]): Buffer {
   return bytes;
 }
 
-test('what is encoded decodes to itself, in chunks of any size', () => {
+test('Raft messages round-trip in chunks of any size', () => {
   fc.assert(
     fc.property(fc.array(messages, { maxLength: 6 }), fc.integer({ min: 1, max: 300 }), (sent, chunkSize) => {
       const stream = Buffer.concat(sent.map(bytesOf));
@@ -114,7 +114,7 @@ test('a read probe is an AppendEntries with previous index 2^62 + number', () =>
   ]);
 });
 
-test('an AppendEntries above the batch size comes out as several that say the same', () => {
+test('an AppendEntries larger than the batch size is split into equivalent smaller messages', () => {
   const entries: Entry[] = [8, 16, 200_000, 8, 8].map((size, i) => ({
     term: i + 1,
     type: 'command',
@@ -150,7 +150,7 @@ test('an AppendEntries above the batch size comes out as several that say the sa
   }
 });
 
-test('older and longer forms of headers', () => {
+test('parses older and extended forms of message headers', () => {
   const cases: [string, Buffer, Plain][] = [
     [
       'RequestVote without flags',
@@ -177,7 +177,7 @@ test('older and longer forms of headers', () => {
   for (const [name, bytes, message] of cases) assert.deepEqual(plain(parse([bytes])), [message], name);
 });
 
-test('what cannot be a message is refused', () => {
+test('rejects malformed Raft messages', () => {
   const tooLong = Buffer.from(raw(1n, 1n));
   tooLong.writeBigUInt64LE(BigInt(HEADER_SIZE_MAX + 1), 8);
   const absurd = Buffer.from(raw(1n, 1n));
@@ -211,7 +211,7 @@ test('what cannot be a message is refused', () => {
   }
 });
 
-test('any bytes give messages or a DecodeError', () => {
+test('parsing arbitrary bytes returns messages or throws a DecodeError', () => {
   const feed = (bytes: Uint8Array): void => {
     try {
       parse([bytes]);
@@ -240,7 +240,7 @@ test('any bytes give messages or a DecodeError', () => {
   );
 });
 
-test('memory follows what arrived, not what was announced', () => {
+test('the parser allocates memory for the bytes received, not for the declared length', () => {
   const parser = new PeerParser();
   const header = raw(1n, 1n, 0n, 0n, 0n, 1n, 1n, 1n | (8_000_000n << 32n));
   parser.push(Uint8Array.from(header));

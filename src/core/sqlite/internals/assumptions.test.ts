@@ -85,7 +85,7 @@ function assumption(number: number, sentence: string, check: (build: Build) => v
   });
 }
 
-test('the build is the one that everything was tried with', () => {
+test('the SQLite build is the exact one that these assumptions were tested against', () => {
   assert.doesNotThrow(() => new Instance());
 });
 

@@ -17,7 +17,7 @@ class GrowingMemory implements Memory {
   }
 }
 
-test('each view is renewed after the memory has grown, whichever is asked for first', () => {
+test('every heap view is refreshed after memory grows, whichever is accessed first', () => {
   for (const first of ['bytes', 'words', 'view', 'size', 'uint32', 'string'] as const) {
     const memory = new GrowingMemory();
     const heap = new Heap(memory);
@@ -40,7 +40,7 @@ test('each view is renewed after the memory has grown, whichever is asked for fi
   }
 });
 
-test('a text in the heap ends at its NUL, and the null pointer is no text', () => {
+test('a heap string ends at its NUL, and a null pointer yields no string', () => {
   const heap = new Heap(new GrowingMemory());
   heap.bytes.set(new TextEncoder().encode('äöü\0rest'), 100);
   assert.equal(heap.stringLength(100), 6);
@@ -49,7 +49,7 @@ test('a text in the heap ends at its NUL, and the null pointer is no text', () =
   assert.equal(heap.string(0), undefined);
 });
 
-test('everything goes on while the heap of SQLite grows under it', async () => {
+test('statements keep working while the SQLite heap grows', async () => {
   const world = await World.create();
   const connection = world.connect({ cachePages: 10 });
   const { heap } = world.sqlite;

@@ -21,7 +21,7 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
   ]);
 });
 
-test('a COMMIT that notices the loss of the lock ends the transaction', () => {
+test('a COMMIT that detects a lost write lock ends the transaction', () => {
   const calls: unknown[] = [];
   const call = (...values: unknown[]): object => {
     calls.push(values);

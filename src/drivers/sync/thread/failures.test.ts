@@ -6,14 +6,14 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
 import { failedOf } from './failures.ts';
 
-test('a transaction that was lost with its leader has to run again', () => {
+test('the error for a transaction lost with its leader advises a retry', () => {
   const hint = 'reconnect: another server is or will become the leader';
   const { code, committed, message } = failedOf(new DqliteError('NOT_LEADER', 'not leader', { hint }), 'rolled back');
   assert.deepEqual([code, committed], ['SQLITE_ABORT_ROLLBACK', false]);
   assert.equal(message, 'not leader: the transaction was not committed. Retry it from the beginning');
 });
 
-test('a database that is locked for long needs a longer timeout', () => {
+test('the error for a database that stays locked advises a longer timeout', () => {
   const hint = 'set a longer busyTimeoutMs';
   const locked = new DqliteError('SQLITE', 'database is locked', { hint, sqliteCode: SQLITE_BUSY, committed: false });
   const { code, message } = failedOf(locked, undefined);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { nodeHost } from '../../../base/host/index.ts';
 import { Mirror } from './mirror.ts';
 
-test('a copy that has not begun to arrive lets a call wait, and is behind', async () => {
+test('a mirror that has received no data yet blocks calls and is reported as behind', async () => {
   const { clock } = nodeHost();
   const unused = (): never => assert.fail('the entry is known');
   const copy = new Mirror({ clock, maxBytes: 4096, follow: unused, client: unused }, () => {});

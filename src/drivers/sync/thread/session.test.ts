@@ -18,7 +18,7 @@ function fakeClient(ran: string[]): Client {
   return { reserve: async () => ({ exec, release: async () => {} }) } as unknown as Client;
 }
 
-test('after the loss of its leader, a transaction refuses everything until it is rolled back', async () => {
+test('after losing its leader, a transaction rejects all statements until it is rolled back', async () => {
   const ran: string[] = [];
   const session = new DriverSession(fakeClient(ran), nodeHost(), 1000, false);
   await session.run('BEGIN', []);
@@ -39,7 +39,7 @@ test('after the loss of its leader, a transaction refuses everything until it is
   assert.deepEqual(ran, ['BEGIN IMMEDIATE', 'INSERT INTO a VALUES (1)', 'INSERT INTO a VALUES (6)']);
 });
 
-test('BEGIN is repeated when its connection breaks, and had no effect if there is no time left', async () => {
+test('BEGIN is retried when its connection breaks, and reports no effect if it times out', async () => {
   const lost = new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' });
   let losses = 1;
   const exec = async (): Promise<object> => {
@@ -57,7 +57,7 @@ test('BEGIN is repeated when its connection breaks, and had no effect if there i
   await assert.rejects(hasty.run('INSERT INTO a VALUES (1)', []), { committed: 'unknown' });
 });
 
-test('a statement that has failed half-way may have written', async () => {
+test('a statement that fails midway is treated as a possible write', async () => {
   const failures = [
     new DqliteError('SQLITE', 'UNIQUE constraint failed', { sqliteCode: SQLITE_CONSTRAINT, committed: 'unknown' }),
     new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' }),

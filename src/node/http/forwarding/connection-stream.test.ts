@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { ConnectionStream } from './connection-stream.ts';
 
-test('a chunk counts as written when the connection does not need its memory any more', async () => {
+test('a chunk counts as written once the connection has released its buffer', async () => {
   const stream = new ConnectionStream();
   const nothing = (): void => {};
   let isFree = true;

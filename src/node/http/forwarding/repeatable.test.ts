@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { onlyReads } from './repeatable.ts';
 
-test('only requests without effects are repeated, wherever their SQL stands', () => {
+test('only requests without side effects are retried, wherever the SQL appears in the request', () => {
   const hrana = (sql: string): boolean =>
     onlyReads({
       baton: null,

@@ -5,7 +5,7 @@ import { Failure } from '../failure.ts';
 import { pipeline, type StreamKeeper } from './pipeline.ts';
 import type { HranaStream } from './requests.ts';
 
-test('a stream that cannot be kept is refused before its statements run', async () => {
+test('a Hrana stream that cannot be kept open is rejected before its statements run', async () => {
   let served = 0;
   const stream = { serve: () => Promise.resolve(void served++) } as unknown as HranaStream;
   const admit = (): never => {

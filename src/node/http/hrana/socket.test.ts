@@ -8,7 +8,7 @@ import { HttpMemory } from '../memory.ts';
 
 const MIB = 1024 * 1024;
 
-test('batches that wait behind the first cursor count as requests until they have ended', async () => {
+test('batches queued behind the first cursor count as pending requests until they finish', async () => {
   const { clock } = nodeHost();
   const running: Answer[] = [];
   let isGone = false;
@@ -56,7 +56,7 @@ test('batches that wait behind the first cursor count as requests until they hav
   second.closed();
 });
 
-test('requests that wait are limited for each WebSocket, and for all together', () => {
+test('pending requests are limited per WebSocket and in total', () => {
   const { clock } = nodeHost();
   const engine = { unread: new UnreadAnswers(MIB, clock, silentLogger) } as Engine;
   const memory = new HttpMemory(clock);

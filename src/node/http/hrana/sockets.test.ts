@@ -9,7 +9,7 @@ import { nodeHost, silentLogger, type Net } from '../../../base/host/index.ts';
 import { HttpMemory } from '../memory.ts';
 import { Sockets } from './sockets.ts';
 
-test('a pong that nobody has asked for does no harm while the leader does not answer', async t => {
+test('an unsolicited pong is harmless while the leader is unresponsive', async t => {
   const { clock } = nodeHost();
   const engine = { unread: new UnreadAnswers(1000, clock, silentLogger) } as Engine;
   let connecting = (): void => {};

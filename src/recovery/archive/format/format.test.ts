@@ -36,7 +36,7 @@ const chunk: fc.Arbitrary<Chunk> = fc.record(
   record,
 );
 
-test('a chunk is read as it was written, and any other bytes are a DecodeError', () => {
+test('a log chunk round-trips, and decoding invalid bytes throws a DecodeError', () => {
   fc.assert(
     fc.property(chunk, value => {
       const bytes = encodeChunk(value);
@@ -57,7 +57,7 @@ test('a chunk is read as it was written, and any other bytes are a DecodeError',
   );
 });
 
-test('names describe their objects, and sort by entry', () => {
+test('object names encode their metadata and sort by log index', () => {
   const range = { first: 9, last: 100, previousTerm: 1, term: 2, fromMs: 1000, toMs: 2000, isLate: true };
   const chunk = { kind: 'chunk', ...range, node: 2n ** 64n - 1n } as const;
   const merged = { ...chunk, kind: 'merged', writtenMs: 3000, load: 7, indexSize: 120 } as const;
@@ -73,7 +73,7 @@ test('names describe their objects, and sort by entry', () => {
   assert.equal(parseSnapshot('7-2/'), undefined);
 });
 
-test('a series of integers is read as it was written', () => {
+test('a series of integers round-trips', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 2 ** 51 })), values => {
       const writer = new Writer();
@@ -119,7 +119,7 @@ test('a delta moves an array in which an element was inserted or removed', () =>
   );
 });
 
-test('packed content: each changed byte is found, with and without a key; other keys do not open it', () => {
+test('unpacking detects any changed byte, with or without encryption, and rejects a wrong key', () => {
   const content = Buffer.from('page '.repeat(1000));
   const [key, other] = [Buffer.alloc(32, 1), Buffer.alloc(32, 2)];
   for (const keys of [[], [key]]) {
@@ -139,7 +139,7 @@ test('packed content: each changed byte is found, with and without a key; other 
   );
 });
 
-test('a long run of a delta continues across a few unchanged bytes, and a short run does not', () => {
+test('a long delta run absorbs a gap of a few unchanged bytes, but a short run does not', () => {
   const isWhole = (run: number): boolean => {
     const cell = Buffer.concat([Buffer.alloc(run, 1), Buffer.alloc(8), Buffer.alloc(run, 2)]);
     const writer = new Writer();

@@ -101,7 +101,7 @@ test('small changes take a few bytes each, and combine into one command for each
   assert.equal([...contentOf(object).combined(100, 5000)].length, 3);
 });
 
-test('an object is full after a bounded number of distinct pages', () => {
+test('a merged object is full when it reaches its limit of distinct pages', () => {
   const builder = new MergedBuilder(1, 0);
   const page = headerPage(1);
   while (!builder.isFull) builder.add(framesEntry(1, 'a', [[builder.last + 1, page]]), 0, false);
@@ -136,7 +136,7 @@ test('merging a bulk load holds each page once', () => {
   assert.equal(Buffer.compare(decoded!.data, entry.data), 0);
 });
 
-test('damage anywhere in a merged object is found, also behind correct checksums', () => {
+test('detects corruption anywhere in a merged object, even if the checksums are valid', () => {
   const { name, bytes } = merged(randomLog(new SeededRandom(1), 20));
   const verify = (changed: Uint8Array, object = name): unknown =>
     new Jobs().verify({ source: 'x', bytes: changed, keys: [] }, object);
@@ -182,7 +182,7 @@ test('the entries of one database are decoded without those of the others', t =>
   }
 });
 
-test('cells that move between often-written pages are stored about once', () => {
+test('a merged object does not duplicate B-tree cells that move between frequently written pages', () => {
   const random = new SeededRandom(1);
   const bytesOf = (size: number): Uint8Array => Uint8Array.from({ length: size }, () => random.below(256));
   // Like index entries, the cells have a common prefix.

@@ -39,12 +39,12 @@ test('prefers merged objects, then exact commit times, then longer objects', () 
   assert.deepEqual(chain(paths), ['1-5 of 1-5 0>1 @2 merged', '6-7 of 6-7 1>1 @3', '8-9 of 5-9 1>1 @9 late']);
 });
 
-test('uses an unreadable object only where no other one has the entries', () => {
+test('uses an unreadable object only if no other object contains the entries', () => {
   const merged = '1-9 0>1 @3 merged';
   assert.deepEqual(chain([merged, '1-3 0>1 @1'], [merged]), ['1-3 of 1-3 0>1 @1', `4-9 of ${merged}`]);
 });
 
-test('reports gaps', () => {
+test('reports gaps in the archived log', () => {
   const slices = chainOf(['3-4 1>1 @1', '8-9 1>1 @2'].map(objectOf));
   assert.deepEqual(gapsIn(slices, 1, 10), [
     { first: 1, last: 2 },
@@ -54,7 +54,7 @@ test('reports gaps', () => {
   assert.deepEqual(gapsIn(slices, 8, 9), []);
 });
 
-test('of two histories that version 0.3.0 wrote side by side, the later one wins, whatever its term and length', () => {
+test('picks the later of two parallel histories written by version 0.3.0, regardless of term and length', () => {
   const abandoned = ['4-6 1>700 @10', '7-14 700>700 @11', '15-20 700>700 @12'];
   for (const term of [300, 900]) {
     const current = [`4-5 1>${term} @20`, `6-8 ${term}>${term} @21`];

@@ -16,7 +16,7 @@ async function queueOf(lastIndex: number, freeMib: number): Promise<Queue> {
   return queue;
 }
 
-test('keeps 1 GiB of unarchived entries, also if the end of the archive is unknown', async () => {
+test('keeps 1 GiB of unarchived entries, even if the end of the archive is unknown', async () => {
   const queue = await queueOf(1100, 500);
   assert.equal(queue.firstKept(1000), 1001);
   assert.equal(queue.firstKept(76), 77);
@@ -24,7 +24,7 @@ test('keeps 1 GiB of unarchived entries, also if the end of the archive is unkno
   assert.deepEqual(queue.outageFindings, []);
 });
 
-test('leaves 256 MiB free, and reports the lower limit', async () => {
+test('the backlog leaves 256 MiB of disk space free and reports its reduced limit', async () => {
   const queue = await queueOf(500, 200);
   assert.equal(queue.firstKept(0), 57);
   assert.match(queue.outageFindings[0]!.message, /^only 444 MiB/);
