@@ -105,6 +105,17 @@ test('a results update replaces only the measured section, with its command', t 
   assert.ok(written.includes('| INSERT | 16 | 400 | 100 | 2.00 | 0.90 |'), written);
 });
 
+test('a comparison with a baseline reports the geometric mean of its rows', t => {
+  const file = copyOfPage(t);
+  const cases = [200, 800].map(rate => ({
+    workload: 'insert' as const,
+    callers: 1,
+    turns: { ours: turns(rate), baseline: turns(100) },
+  }));
+  updateDocument(file, { ...REPORT, peers: { ...REPORT.peers!, cases } });
+  assert.match(readFileSync(file, 'utf8'), /baseline: 4\.000 \(geometric mean of 2 rows\)/);
+});
+
 test('a results update is rejected if the machine was busy, or may have been', t => {
   const file = copyOfPage(t);
   const busy = [{ others: 0.2, steal: 0, busiest: 'make' }, { others: 0, steal: 0.2, busiest: undefined }, undefined];

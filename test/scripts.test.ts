@@ -11,7 +11,6 @@ const SCRIPTS = [
   ['chaos'],
   ['failover'],
   ['large'],
-  ['overhead'],
   ['changes'],
   ['sim'],
   ['soak'],

@@ -40,6 +40,14 @@ function ratioCell(ours: readonly number[], other: readonly number[] | undefined
   return middle.toFixed(2) + quartiles;
 }
 
+/** `speeds` has one entry for each row: the speeds of this build and of the baseline, by round. */
+function baselineSummary(speeds: readonly (readonly (readonly number[] | undefined)[])[]): string {
+  const logs = speeds.flatMap(([ours, other]) => (ours && other ? [Math.log(ratioByRound(ours, other).median)] : []));
+  if (logs.length === 0) return '';
+  const mean = Math.exp(logs.reduce((sum, log) => sum + log) / logs.length);
+  return ` Speed relative to the baseline: ${mean.toFixed(3)} (geometric mean of ${logs.length} rows).`;
+}
+
 function medianCell<Turn>(turns: readonly Turn[] | undefined, ...fields: readonly ((turn: Turn) => number)[]): string {
   return turns === undefined ? '' : fields.map(field => number(median(turns.map(field)))).join(' / ');
 }
@@ -92,8 +100,9 @@ export function peerTables(cases: readonly PeerCase[], format: Format): Captione
     ([label]) => label !== APPLICATION_WORKLOADS.beside,
   );
   const latency = details(...(['p50', 'p99'] as const).map(part => (turn: PeerTurn) => turn[part]));
+  const summary = baselineSummary(rows.map(({ turns }) => [rates(turns.ours), rates(turns.baseline)]));
   return [
-    [`Calls per second. "${NOISE}" compares two identical clusters, and shows the noise.`, throughput],
+    [`Calls per second. "${NOISE}" compares two identical clusters, and shows the noise.${summary}`, throughput],
     ['CPU time per call in µs: leader / each follower / client.', cpu],
     ...(format === 'text' ? [['Latency in µs: median / 99th percentile.', latency] as const] : []),
   ];
@@ -116,5 +125,10 @@ export function syncTables(cases: readonly SyncCase[], format: Format): Captione
       return [SYNC_WORKLOADS[workload].label, ...shown.map(times), ...ratios];
     }),
   ]);
-  return [['CPU time / elapsed time per call in µs. The ratios compare elapsed time, so lower is better.', table]];
+  const summary = baselineSummary(
+    cases.map(({ turns }) => [turns.ours, turns.baseline].map(side => side?.map(({ us }) => 1 / us))),
+  );
+  return [
+    [`CPU time / elapsed time per call in µs. The ratios compare elapsed time, so lower is better.${summary}`, table],
+  ];
 }

@@ -59,7 +59,12 @@ function canLoad(library: string): boolean {
 function libraryOf(side: SyncSide, baseline: string | undefined): string | undefined {
   if (side === 'better-sqlite3' || side === 'node:sqlite') return canLoad(side) ? side : undefined;
   const root = side === 'baseline' ? baseline : ROOT;
-  return root && pathToFileURL(path.join(root, 'dist/src/drivers/sync/index.js')).href;
+  if (root === undefined) return undefined;
+  // The path of the driver differs between versions.
+  const manifest = createRequire(import.meta.url)(path.join(root, 'package.json')) as {
+    readonly exports: { readonly './sync': { readonly default: string } };
+  };
+  return pathToFileURL(path.join(root, manifest.exports['./sync'].default)).href;
 }
 
 /** The first application is measured. The others only contribute their nodes. */
