@@ -417,6 +417,7 @@ try {
   writeFileSync(path.join(folder, 'bench.svg'), chart(report));
   for (const warning of warningsOf(report)) console.error(`warning: ${warning}`);
   if ([...cases, ...encrypted, ...clusterCases, ...leases].some(({ ours }) => ours.errorRate > 0)) process.exitCode = 1;
+  if (failover !== undefined && failover.foundRows < failover.acknowledgedRows) process.exitCode = 1;
   if (values.update) {
     if (!updateDocument(DOCUMENT, report)) {
       console.error('docs/reference/performance.md was not updated: resolve the warnings and run again');

@@ -24,9 +24,8 @@ const ROWS_AFTER = 20;
 
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
 
-/** `latencyMs` is `--latency-ms` of the nodes; undefined: the defaults. */
-export async function measureFailover(folder: string, trials: number, latencyMs?: number): Promise<FailoverTimes> {
-  const nodes = await startCluster(folder, 3, latencyMs === undefined ? [] : ['--latency-ms', String(latencyMs)]);
+export async function measureFailover(folder: string, trials: number): Promise<FailoverTimes> {
+  const nodes = await startCluster(folder, 3, []);
   const servers = nodes.map(({ address }) => address);
   const db = await connect({ servers, database: 'failover.db', acquireTimeoutMs: 30_000 });
   await db.exec('CREATE TABLE t (x)');

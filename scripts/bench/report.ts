@@ -146,7 +146,7 @@ function memoryLine({ cluster }: Report): string {
   return `Memory at the end, the leader's first: of ours ${ours.join(', ')} MiB${theirs}.`;
 }
 
-export function failoverLines({ kills, handovers, acknowledgedRows, foundRows, failures }: FailoverTimes): string[] {
+function failoverLines({ kills, handovers, acknowledgedRows, foundRows, failures }: FailoverTimes): string[] {
   const line = (what: string, list: readonly number[]): string =>
     `${what}: median ${number(middle(list))} ms, shortest ${number(list[0]!)}, longest ${number(list.at(-1)!)}, of ${list.length}.`;
   return [
