@@ -26,7 +26,11 @@ const ENDS_ORDERING = /^(?:limit|having|window|select|rows|range|groups)$/i;
 const VERB = /^(?:select|with|values|insert|replace|update|delete|create|alter|drop|pragma|begin|commit|rollback)\b/i;
 const DEFAULT_KEYWORD = /^(?:null|true|false|values|current_(?:date|time|timestamp)|on|not|deferrable)$/i;
 /** Drivers generate savepoint names. */
-const SAVEPOINT = /^(savepoint|release|rollback(?: transaction)? to)\b.*/is;
+const SAVEPOINT = /^((?:explain (?:query plan )?)?(?:savepoint|release|rollback(?: transaction)? to))\b.*/is;
+/** File names and keys need no single quotes here: SQLite reads a bare or quoted name as a string. */
+const FILE_ARGUMENTS = /^((?:explain (?:query plan )?)?(?:attach|detach|vacuum\b.*?\binto))\b.*/is;
+/** SQLite stores these definitions without resolving their names, so a double-quoted token can be a string. */
+const UNRESOLVED = /^(?:explain (?:query plan )?)?create (?:temp(?:orary)? )?(?:view|trigger|virtual)\b/i;
 /** A pragma's argument can be a value without quotes. */
 const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
 
@@ -38,8 +42,10 @@ export function normalize(
 ): string {
   const start = skipBlank(sql, offset, true);
   const readEnd = Math.min(end, start + MAX_READ_BYTES);
-  const text = new Normalizer(bytesKey(sql.subarray(start, readEnd)), strictNames).run(readEnd < end);
-  return text.replace(SAVEPOINT, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
+  const source = bytesKey(sql.subarray(start, readEnd));
+  let text = new Normalizer(source, strictNames).run(readEnd < end);
+  if (strictNames && UNRESOLVED.test(text)) text = new Normalizer(source, false).run(readEnd < end);
+  return text.replace(SAVEPOINT, '$1 ?').replace(FILE_ARGUMENTS, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
 }
 
 /**
@@ -159,7 +165,7 @@ class Normalizer {
   #isValue(token: Token): boolean {
     const { kind, start } = token;
     if (kind === 'number') return !this.#isColumnPosition(token);
-    if (kind === 'name') return this.#sql[start] === '"' && this.#mayBeString();
+    if (kind === 'name') return this.#follows(/^default$/i) || (this.#sql[start] === '"' && this.#mayBeString());
     return kind === 'string' || kind === 'variable';
   }
 
@@ -170,10 +176,9 @@ class Normalizer {
   }
 
   #mayBeString(): boolean {
-    if (this.#follows(/^(?:default|attach|database)$/i)) return true;
     if (this.#follows(/^,$/) && /^(?:abort|fail|rollback)$/i.test(this.#textOf(this.#beforePrevious))) return true;
     if (this.#strictNames || this.#sql[this.#position] === '.') return false;
-    return !this.#follows(BEFORE_NAME) || /^(?:distinct|vacuum)$/i.test(this.#textOf(this.#beforePrevious));
+    return !this.#follows(BEFORE_NAME) || /^distinct$/i.test(this.#textOf(this.#beforePrevious));
   }
 
   /** Shortens an IN list that has several values and nothing else. Returns whether it did. */
