@@ -1,7 +1,7 @@
 /** The workloads of the benchmark: what a connection sends, as bytes. One request is in flight per connection. */
 
 import { encodeUtf8, Writer } from '../../src/base/lib/bytes.ts';
-import { encodeRequest, ParameterTuple, valueType, type Request } from '../../src/protocol/wire/index.ts';
+import { encodeRequest, ParameterTuple, valueType, type WireRequest } from '../../src/protocol/wire/index.ts';
 
 export const DATABASE = 'bench.db';
 export const ROWS = 10_000;
@@ -53,7 +53,7 @@ export function statementText(name: StatementName): string {
   return STATEMENTS[name];
 }
 
-export function bytesOf(request: Request): Buffer {
+export function bytesOf(request: WireRequest): Buffer {
   const writer = new Writer();
   encodeRequest(writer, request);
   return Buffer.from(writer.copy());
@@ -142,7 +142,7 @@ function template(name: StatementName, id: number): Buffer {
   return bytesOf({ kind, database: 0, statement: id, parameters });
 }
 
-export const openRequest: Request = {
+export const openRequest: WireRequest = {
   kind: 'open',
   name: encodeUtf8(DATABASE),
   flags: 0n,

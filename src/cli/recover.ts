@@ -7,7 +7,7 @@ import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
-import type { Configuration, Server } from '../core/raft/index.ts';
+import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../recovery/index.ts';
 import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
 import { confirmed } from './confirm.ts';
@@ -114,7 +114,7 @@ function configurationOf(texts: readonly string[]): Configuration {
   throw new UsageError('--member: at least one member must be a voter');
 }
 
-function memberOf(text: string): Server {
+function memberOf(text: string): RaftServer {
   const [idText, address, roleText, ...rest] = text.split(',').map(part => part.trim());
   const role = ROLES.find(name => name === roleText);
   if (address === undefined || address === '' || role === undefined || rest.length > 0) {
@@ -147,6 +147,6 @@ function plan(dir: string, present: Recoverable, next: Configuration): string {
   return lines.join('\n');
 }
 
-function serverText({ id, address, role }: Server): string {
+function serverText({ id, address, role }: RaftServer): string {
   return `  ${id} at ${address}, ${role}`;
 }

@@ -60,7 +60,7 @@ export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchi
   const commit = async ({ snapshot, cluster, writeIdentity }: StagedRestore): Promise<void> => {
     await writeIdentity();
     replica.identity.learn(cluster);
-    replica.foundWith(snapshot);
+    replica.bootstrapWith(snapshot);
     const unsubscribe = replica.whenApplied(() => {
       unsubscribe();
       // A failure is harmless: the `state` line is ignored once the log has entries.

@@ -23,7 +23,7 @@ import {
 import type { EncryptionReport } from '../client/cluster/index.ts';
 import { EVERYBODY, MEMBER } from '../core/engine/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import { Complaints } from '../core/peers/index.ts';
+import { PeerWarnings } from '../core/peers/index.ts';
 import type { IdFile, Identity } from '../core/replica/id-file.ts';
 import type { NodeOptions } from './options.ts';
 import { PlainTextLimit } from './plain-text.ts';
@@ -51,7 +51,7 @@ export class Encryption {
   readonly #plainText: PlainTextLimit | undefined;
   readonly #logger: Logger;
   /** Logs at most one line a minute for each machine. */
-  readonly #complaints: Complaints;
+  readonly #complaints: PeerWarnings;
   #credentials: Credentials | undefined;
   #protection: Protection;
   readonly #address: string;
@@ -61,7 +61,7 @@ export class Encryption {
   /** Throws DqliteError CONFIGURATION for a secret or a certificate that cannot be used. */
   constructor(options: NodeOptions, host: Host, logger: Logger) {
     this.#logger = logger;
-    this.#complaints = new Complaints(host.clock, logger);
+    this.#complaints = new PeerWarnings(host.clock, logger);
     const file = secretFileOf(options);
     this.#credentials = credentialsOf(options, file);
     this.#protection = options;

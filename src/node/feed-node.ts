@@ -5,7 +5,7 @@ import type { FeedNode } from '../core/feed/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
-import { getsData } from './gateway-node.ts';
+import { receivesLog } from './gateway-node.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { PastThread } from './past-thread.ts';
 
@@ -55,10 +55,10 @@ export function feedNode(parts: Parts, replica: Replica): FeedNode {
         );
       return leader && (await import('../client/cluster/index.ts')).commitIndexAt(host, leader);
     },
-    getsData: () => getsData(raft, raft.id),
-    readerCame: () => replica.readerCame(),
+    receivesLog: () => receivesLog(raft, raft.id),
+    addLocalReader: () => replica.addLocalReader(),
     askToRetain: async keys => {
-      const isOther = (id: bigint): boolean => keys.length > 0 && id !== raft.id && getsData(raft, id);
+      const isOther = (id: bigint): boolean => keys.length > 0 && id !== raft.id && receivesLog(raft, id);
       const addresses = raft.committedConfiguration.servers
         .filter(({ id }) => isOther(id))
         .map(({ address }) => address);

@@ -9,14 +9,14 @@ import { toJson } from '../base/lib/json.ts';
 import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
 import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
-import { Complaints } from '../core/peers/index.ts';
+import { PeerWarnings } from '../core/peers/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import type { HttpAccess } from './http-access.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
 
 /** Whether the cluster sends its data to a node. */
-export const getsData = ({ committedConfiguration }: Raft, id: bigint): boolean =>
+export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
 function freezeObstacle(raft: Raft): string | undefined {
@@ -43,7 +43,7 @@ export function gatewayNode(
     connection.destroy();
     return { received() {}, close() {} };
   };
-  const complaints = new Complaints(host.clock, logger);
+  const complaints = new PeerWarnings(host.clock, logger);
   return {
     id: raft.id,
     engine,
@@ -62,7 +62,7 @@ export function gatewayNode(
     },
     appliedIndex: () => replica.appliedIndex,
     whenApplied: listener => replica.whenApplied(listener),
-    getsData: id => getsData(raft, id),
+    receivesLog: id => receivesLog(raft, id),
     knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
     report: () => toJson(reporter.report()),
@@ -80,12 +80,12 @@ export function gatewayNode(
     },
     administered: ({ user, peer }, request, isRefused) => {
       if (isRefused) return complaints.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
-      const name = engine.rights.state.grants.find(({ client }) => client === user)?.name;
+      const name = engine.permissions.state.grants.find(({ client }) => client === user)?.name;
       const by = { by: user, ...(name === undefined || name === '' ? {} : { name }), peer };
       // Many loggers cannot print a bigint.
       return logger.info(JSON.parse(toJson({ ...request, ...by })) as object, 'a client changes the cluster');
     },
-    rightsObstacles: async () => {
+    permissionObstacles: async () => {
       const { rights, members } = await reporter.status();
       const silent = members.filter(({ hasAnswered }) => !hasAnswered);
       return [
@@ -98,7 +98,7 @@ export function gatewayNode(
     freezeObstacle: () => freezeObstacle(raft),
     witness: replica.witness,
     greeted: id => joiner?.greeted(id),
-    readerCame: () => replica.readerCame(),
+    addLocalReader: () => replica.addLocalReader(),
     found: (question, finished) => {
       if (joiner === undefined) return finished({ code: SQLITE_ERROR, message: 'it was started without --join' });
       joiner.found(question).then(

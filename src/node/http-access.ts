@@ -4,7 +4,7 @@ import type { Connection } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { HttpListener, HttpNode, HttpService } from './http/index.ts';
 import type { HttpOptions } from './http/options.ts';
-import type { Successor } from '../core/server/index.ts';
+import type { ProtocolHandler } from '../core/server/index.ts';
 
 export class HttpAccess {
   readonly #node: HttpNode;
@@ -31,8 +31,8 @@ export class HttpAccess {
   }
 
   /** Takes over a connection on which another member forwards HTTP requests. */
-  connected(connection: Connection): Successor {
-    let successor: Successor | undefined;
+  connected(connection: Connection): ProtocolHandler {
+    let successor: ProtocolHandler | undefined;
     let isOver = false;
     const early: Uint8Array[] = [];
     this.#load().then(

@@ -1,7 +1,7 @@
 /** Connects the management of roles (`client/cluster/role-keeper.ts`) with this node. */
 
 import type { LeadingNode, LedMember, RoleKeeper } from '../client/cluster/index.ts';
-import type { Change, Role, ServerId } from '../core/raft/index.ts';
+import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
 import type { Followers, Replica } from '../core/replica/index.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
@@ -31,8 +31,8 @@ function leadingNode(replica: Replica, followers: Followers): LeadingNode {
         return { ...server, isSilent };
       });
     },
-    change(id: ServerId, role: Role | undefined): Promise<string | undefined> {
-      const change: Change = role === undefined ? { kind: 'remove', id } : { kind: 'assign', id, role };
+    change(id: ServerId, role: ServerRole | undefined): Promise<string | undefined> {
+      const change: MembershipChange = role === undefined ? { kind: 'remove', id } : { kind: 'assign', id, role };
       return new Promise(resolve => replica.change(change, resolve));
     },
   };

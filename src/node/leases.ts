@@ -1,7 +1,7 @@
 /** Connects the leases of supervised applications (`core/server/leases.ts`) with this node. */
 
 import { leaseTimes } from '../protocol/lease/index.ts';
-import type { Server } from '../core/raft/index.ts';
+import type { RaftServer } from '../core/raft/index.ts';
 import type { Followers, Replica } from '../core/replica/index.ts';
 import { Leases } from '../core/server/index.ts';
 import type { Parts } from './directory/open-directory.ts';
@@ -13,7 +13,7 @@ export function makeLeases(
   followers: Followers,
 ): Leases {
   const { clock } = host;
-  const memberAt = (address: string): Server | undefined =>
+  const memberAt = (address: string): RaftServer | undefined =>
     raft.configuration.servers.find(server => server.address === address);
   return new Leases({
     ...{ address: raft.address, engine, clock, logger },

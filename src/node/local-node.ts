@@ -13,14 +13,14 @@ import {
   type Protection,
   type Timer,
 } from '../base/host/index.ts';
-import { bytesKey, nameDefect, SqliteError, type Engine } from '../core/engine/index.ts';
+import { bytesKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
 import { mailTo, type MessagePort } from '../base/host/mailbox.ts';
 import type { AppliedIndex } from '../base/lib/applied-index.ts';
 import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import type { ClusterStatus, Joiner, NodeMetrics, RoleKeeper } from '../client/cluster/index.ts';
-import { findServer, type Peer } from '../core/raft/index.ts';
+import { findServer, type RaftPeer } from '../core/raft/index.ts';
 import { Encryption } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
@@ -178,13 +178,13 @@ export class LocalNode implements RunningNode {
 
   share(database: string, port: MessagePort): void {
     const name = encodeUtf8(database);
-    if (nameDefect(name) !== undefined) return port.close();
+    if (nameError(name) !== undefined) return port.close();
     let readers: ReturnType<Engine['sharedReaders']>;
     try {
       readers = this.#parts.engine.sharedReaders(bytesKey(name));
     } catch (error) {
       // The page file could not be read. The client falls back to requests, which report the error.
-      if (error instanceof SqliteError) return port.close();
+      if (error instanceof SqlError) return port.close();
       throw error;
     }
     const end = mailTo(port, () => readers.remove(end));
@@ -201,7 +201,7 @@ export class LocalNode implements RunningNode {
   }
 
   addReader(): () => void {
-    return this.#services.replica.readerCame();
+    return this.#services.replica.addLocalReader();
   }
 
   hold(database: string): ReturnType<RunningNode['hold']> {
@@ -220,7 +220,7 @@ export class LocalNode implements RunningNode {
     const { clock } = this.#services.replica;
     const { progress, configuration } = this.#parts.raft;
     const heardMs = clock.monotonicMs() - SUCCESSOR_SILENCE_MS;
-    const isUp = ({ id }: Peer): boolean => (progress?.get(id)?.heardMs ?? -Infinity) > heardMs;
+    const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.heardMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // This node votes too. Without a majority nobody can take over.
     if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_MS, this.handover());

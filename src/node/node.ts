@@ -14,7 +14,7 @@ import {
 import type { HttpOptions } from './http/options.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { withTextIds } from '../base/lib/json.ts';
-import type { Configuration, Peer, Role, ServerId } from '../core/raft/index.ts';
+import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
 import { checkedOptions, checkHttp, type NodeOptions } from './options.ts';
 import { OwnClients, type OwnClientOptions, type OwnDatabasesOptions } from './own-clients.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
@@ -106,12 +106,12 @@ export class Node {
   }
 
   /** The leader, as far as this node knows. */
-  get leader(): Peer | undefined {
+  get leader(): RaftPeer | undefined {
     return this.#node.state.leader;
   }
 
   /** This node's role in the cluster's configuration; undefined if it is not a member. */
-  get role(): Role | undefined {
+  get role(): ServerRole | undefined {
     return this.#node.state.role;
   }
 

@@ -13,7 +13,7 @@ import {
   type Net,
   type Protection,
 } from '../base/host/index.ts';
-import type { LocalReader } from '../core/engine/local.ts';
+import type { InProcessReader } from '../core/engine/local.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import type { LocalSqlite } from '../core/in-process/index.ts';
 import type { NodeOptions } from './options.ts';
@@ -141,15 +141,15 @@ export class OwnClients {
   }
 
   /** Lets this thread read a database directly. The simulator has one thread and no shared memory. */
-  async #localReader(database: string): Promise<LocalReader | undefined> {
+  async #localReader(database: string): Promise<InProcessReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
-    const [{ LocalSqlite }, { LocalReader }] = await Promise.all([
+    const [{ LocalSqlite }, { InProcessReader: InProcessReader }] = await Promise.all([
       import('../core/in-process/index.ts'),
       import('../core/engine/local.ts'),
     ]);
     this.#sqlite ??= new LocalSqlite(this.#host);
     const copy = this.#sqlite.open(port => this.#node.share(database, port));
-    return new LocalReader(copy);
+    return new InProcessReader(copy);
   }
 
   /** Replaces the secret or certificates for new connections. The node must already have accepted them. */

@@ -6,7 +6,7 @@ import type { ByteStream, Net, PeerKind, Protection } from '../base/host/index.t
 import type { MessagePort } from '../base/host/mailbox.ts';
 import type { HttpOptions } from './http/options.ts';
 import type { HeldVersion } from '../core/in-process/index.ts';
-import type { Configuration, Peer, Role, ServerId } from '../core/raft/index.ts';
+import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 
 /** What stays the same while a node runs. */
@@ -20,8 +20,8 @@ export interface NodeSelf {
 /** What changes while a node runs. */
 export interface NodeState {
   readonly isLeader: boolean;
-  readonly leader: Peer | undefined;
-  readonly role: Role | undefined;
+  readonly leader: RaftPeer | undefined;
+  readonly role: ServerRole | undefined;
   readonly clusterId: string | undefined;
   readonly configuration: Configuration;
 }

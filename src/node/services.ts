@@ -9,13 +9,13 @@ import { AppliedIndex } from '../base/lib/applied-index.ts';
 import { toJson } from '../base/lib/json.ts';
 import { Peers } from '../core/peers/index.ts';
 import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOptions } from '../core/replica/index.ts';
-import { Acceptor, Gateway, RefusingHandler, type GatewayNode } from '../core/server/index.ts';
+import { Acceptor, Gateway, RejectingHandler, type GatewayNode } from '../core/server/index.ts';
 import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
 import type { Parts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
-import { gatewayNode, getsData } from './gateway-node.ts';
+import { gatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
 import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
@@ -144,7 +144,7 @@ export function appliedIndexOf(replica: Replica): AppliedIndex {
 
 /** Whether this node receives entries from a known leader. */
 function isFollowing(raft: Raft): boolean {
-  return raft.leader !== undefined && raft.leader.id !== raft.id && getsData(raft, raft.id);
+  return raft.leader !== undefined && raft.leader.id !== raft.id && receivesLog(raft, raft.id);
 }
 
 function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
@@ -160,7 +160,7 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
     get leaderCommit() {
       return isFollowing(raft) ? raft.leaderCommit : undefined;
     },
-    readerCame: () => replica.readerCame(),
+    addLocalReader: () => replica.addLocalReader(),
   };
 }
 
@@ -223,7 +223,7 @@ function makeAcceptor({ options, host, encryption }: Parts, node: GatewayNode): 
     },
     refusal: connection => encryption.refusal(connection),
     complain: (peer, reason) => encryption.complain(peer, reason),
-    refuse: (inbound, reason) => new RefusingHandler(inbound, node, reason),
+    refuse: (inbound, reason) => new RejectingHandler(inbound, node, reason),
   });
 }
 

@@ -7,13 +7,13 @@ import { Client, connect, type ConnectOptions } from '../../src/client/index.ts'
 import { ServerConnection } from '../../src/client/transport/connection.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { SQLITE_BUSY, SQLITE_MISUSE } from '../../src/base/lib/sqlite-codes.ts';
-import type { Request } from '../../src/protocol/wire/index.ts';
+import type { WireRequest } from '../../src/protocol/wire/index.ts';
 import { fails, requests, words } from '../support/client/connection.ts';
 import { TestNode, type StartOptions } from '../support/cluster/node.ts';
 import { until, within } from '../support/wait.ts';
 
 const ENDLESS = 'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT x, zeroblob(1000) FROM c';
-const LEADER: Request = { kind: 'leader' };
+const LEADER: WireRequest = { kind: 'leader' };
 
 async function start(t: TestContext, options?: StartOptions) {
   const node = await TestNode.start(options);
@@ -151,7 +151,7 @@ test('excess channels are closed immediately, and the accepted channel keeps wor
 test('rejects protocol switches on a channel, and MULTIPLEX after OPEN', async t => {
   const { node, channel } = await start(t);
   const one = await channel();
-  const switches: Request[] = [
+  const switches: WireRequest[] = [
     requests.connect({ id: 7n, address: '127.0.0.1:1' }),
     { kind: 'http' },
     { kind: 'multiplex' },

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Connection } from '../../src/base/host/types.ts';
-import { feature, type Request } from '../../src/protocol/wire/index.ts';
+import { feature, type WireRequest } from '../../src/protocol/wire/index.ts';
 import { notLeader, type FakeServer, type Reaction } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const CALLERS = 10;
 const noDatabase: Reaction = { kind: 'failure', code: 12, message: 'no database opened' };
 
-const isRead = ({ kind }: Request): boolean => kind === 'querySql';
+const isRead = ({ kind }: WireRequest): boolean => kind === 'querySql';
 
 /** Servers that read ahead, and a client that knows `SELECT 1` to `SELECT 10` as quick. */
 async function start(count: number, features: number = feature.readsAhead, maxConnections = 16) {

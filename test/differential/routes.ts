@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import path from 'node:path';
 import { administer, connect } from '../../src/client/index.ts';
 import { acceptsFiles, LeaderAccess, sendPiece } from '../../src/client/internal.ts';
-import { TRANSACTION_PATIENCE } from '../../src/core/engine/options.ts';
+import { TRANSACTION_TIME_FACTOR } from '../../src/core/engine/options.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { Node, type NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
@@ -49,16 +49,16 @@ const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThresho
 const NO_TIME: Patch = {
   file: 'core/sqlite/sqlite',
   find: 'this.#grantedMs = ms;',
-  replace: `if (ms === 1 || ms === ${TRANSACTION_PATIENCE}) ms = 1e-6; this.#grantedMs = ms;`,
+  replace: `if (ms === 1 || ms === ${TRANSACTION_TIME_FACTOR}) ms = 1e-6; this.#grantedMs = ms;`,
 };
 
 /** Transactions move to a runner at every third statement that could be slow, and return at every eighth there. */
 const MOVES: readonly Patch[] = [
   {
     file: 'core/engine/session/recorded-step',
-    find: 'return Math.min(TRANSACTION_PATIENCE',
+    find: 'return Math.min(TRANSACTION_TIME_FACTOR',
     replace:
-      'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_PATIENCE',
+      'if ((moveAfterMs.calls = (moveAfterMs.calls ?? 0) + 1) % 3 === 0) return 0; return Math.min(TRANSACTION_TIME_FACTOR',
   },
   {
     file: 'core/engine/runners/hosted-transaction',
@@ -253,8 +253,8 @@ export const ROUTES: Readonly<Record<string, Route>> = {
   'one-text': serverRoute(INLINE, 'one text'),
   'one-text-runners': serverRoute(RUNNERS, 'one text'),
   'one-text-handover': serverRoute({ ...HANDOVER, ...PAGED }, 'one text'),
-  'early-answers': earlyRoute(INLINE),
-  'paged-early-answers': earlyRoute({ ...INLINE, ...PAGED }),
+  'early-responses': earlyRoute(INLINE),
+  'paged-early-responses': earlyRoute({ ...INLINE, ...PAGED }),
   optimistic: serverRoute(INLINE, 'optimistic'),
   'optimistic-read-handover': serverRoute(READ_HANDOVER, 'optimistic'),
   'optimistic-handover': serverRoute(HANDOVER, 'optimistic'),

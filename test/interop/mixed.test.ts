@@ -8,7 +8,7 @@ import { before, test } from 'node:test';
 import { connect, type Client } from '../../src/client/index.ts';
 import { survey } from '../../src/client/cluster/survey.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
-import type { Request } from '../../src/protocol/wire/index.ts';
+import type { WireRequest } from '../../src/protocol/wire/index.ts';
 import { Child, run } from '../support/child.ts';
 import { Connection } from '../support/client/connection.ts';
 import { freeAddress, MixedCluster, type Member } from '../support/cluster/mixed-cluster.ts';
@@ -235,7 +235,7 @@ test('a leader that is unaware it was deposed does not answer reads', async t =>
   const reader = await Connection.open(near, 'x.db');
   assert.deepEqual(await reader.query('SELECT v FROM t'), [[1]]);
   const witness = await Connection.connect(near);
-  const request: Request = { kind: 'transfer', id: await cluster.idOf(c) };
+  const request: WireRequest = { kind: 'transfer', id: await cluster.idOf(c) };
 
   // It asks C to take over, and hears nothing of what comes of it.
   proxy.hold();

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { SqliteError } from '../../src/core/engine/index.ts';
+import { SqlError } from '../../src/core/engine/index.ts';
 import { fails, type Connection } from '../support/client/connection.ts';
 import { smallLimits, TestNode } from '../support/cluster/node.ts';
 
@@ -252,7 +252,7 @@ test('failed statements and a nested BEGIN take no lock', async () => {
 test('if BEGIN CONCURRENT fails, statements that were sent with it change nothing', async t => {
   const [one, two] = await fresh();
   const open = t.mock.method(server.engine.connections, 'open', () => {
-    throw new SqliteError(7, 'no memory for a connection');
+    throw new SqlError(7, 'no memory for a connection');
   });
   await fails(two.exec('BEGIN CONCURRENT'), 7, 'no memory for a connection');
   open.mock.restore();

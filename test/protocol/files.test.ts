@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
-import { UPLOAD_PIECE_BYTES } from '../../src/core/engine/index.ts';
+import { UPLOAD_CHUNK_BYTES } from '../../src/core/engine/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { EXTENSION_ID, feature, uploadOption } from '../../src/protocol/wire/index.ts';
 import { ask } from '../support/http/http.ts';
@@ -48,8 +48,8 @@ const upload: Send = async (name, body, replaces) => {
   const connection = await node.raw();
   const options = replaces ? uploadOption.replace : 0;
   try {
-    for (let offset = 0; ; offset += UPLOAD_PIECE_BYTES) {
-      const content = body.subarray(offset, offset + UPLOAD_PIECE_BYTES);
+    for (let offset = 0; ; offset += UPLOAD_CHUNK_BYTES) {
+      const content = body.subarray(offset, offset + UPLOAD_CHUNK_BYTES);
       const isLast = offset + content.length === body.length;
       const piece = { name: encodeUtf8(name), options: options | (isLast ? uploadOption.last : 0), content };
       const { kind } = await connection.call({ kind: 'upload', ...piece });
@@ -138,7 +138,7 @@ test('UPLOAD must be negotiated, and a client that disconnects during one change
       kind: 'upload',
       name: encodeUtf8(name),
       options,
-      content: file.subarray(0, UPLOAD_PIECE_BYTES),
+      content: file.subarray(0, UPLOAD_CHUNK_BYTES),
     });
     assert.ok(slabs.used >= before + 1000, 'the piece is there');
     sender.close();

@@ -254,10 +254,10 @@ test('an oversized statement in a commit group fails alone, and a slow one conti
   assert.deepEqual(await answerOf(first), [3, 1]);
   // The slow one starts again on another thread. The last one may overtake it.
   const inserted = [await answerOf(slow), await answerOf(last)];
-  const isOvertaken = inserted[0]?.[0] === 5004;
+  const isInvalidated = inserted[0]?.[0] === 5004;
   assert.deepEqual(
     inserted,
-    isOvertaken
+    isInvalidated
       ? [
           [5004, 5000],
           [4, 1],

@@ -7,7 +7,7 @@ import assert from 'node:assert/strict';
 import net from 'node:net';
 import { after, afterEach, before, test } from 'node:test';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
-import { requestType, responseType, type Request } from '../../src/protocol/wire/index.ts';
+import { requestType, responseType, type WireRequest } from '../../src/protocol/wire/index.ts';
 import {
   Connection,
   encoded,
@@ -113,7 +113,7 @@ test('garbage input closes its connection without harming the node', async () =>
 
 test('one connection survives every request that must never be sent to C dqlite', async () => {
   const connection = await server.connect('never');
-  const refused = async (request: Request): Promise<void> => {
+  const refused = async (request: WireRequest): Promise<void> => {
     await assert.rejects(connection.call(request), Failure);
   };
   connection.write(message(requestType.exec, Buffer.alloc(0)));

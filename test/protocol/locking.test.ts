@@ -3,7 +3,7 @@
  * rules, "Aborted transactions" and "Explicit transactions").
  */
 
-import { SqliteError } from '../../src/core/sqlite/index.ts';
+import { SqlError } from '../../src/core/sqlite/index.ts';
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
 import type { Session } from '../../src/core/engine/index.ts';
@@ -225,7 +225,7 @@ test('a statement that timed out leaves nothing behind on its connection', async
   const [holder, client] = clients as [Connection, Connection];
   await client.exec('CREATE TEMP TABLE x (a)');
   const sessions = server.database(name).sessions as Set<Session>;
-  const owner = [...sessions].find(({ client }) => client.needsOwnConnection)!;
+  const owner = [...sessions].find(({ client }) => client.needsDedicated)!;
   await holder.exec('BEGIN IMMEDIATE');
   // Neither is kept compiled: one is long, one uses a temporary table.
   const texts = [`INSERT INTO t VALUES (1) -- ${'x'.repeat(20_000)}`, 'INSERT INTO t SELECT a FROM x'];
@@ -367,7 +367,7 @@ test('the write lock is not passed to a waiter when leadership is lost', async (
   await holder!.exec('CREATE TABLE t (a); BEGIN IMMEDIATE');
   const waiting = fails(client!.exec('INSERT INTO t VALUES (1)'), 10250, 'not leader');
   await own.queued('deposed', 1);
-  own.engine.stopLeading(() => new SqliteError(10506, 'leadership lost'));
+  own.engine.stopLeading(() => new SqlError(10506, 'leadership lost'));
   await waiting;
   const { store } = own.database('deposed');
   assert.equal(store.newest, store.committed, 'nothing is executed by a node that does not lead');

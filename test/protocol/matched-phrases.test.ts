@@ -3,8 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ORPHANS } from '../../src/client/migrations/records.ts';
-import { keysStayOn, nestedBegin, noDatabase, noStatement, statementTail } from '../../src/core/engine/failure.ts';
-import { lacksRight } from '../../src/core/engine/index.ts';
+import {
+  foreignKeysStayOn,
+  nestedBegin,
+  noDatabase,
+  noStatement,
+  statementTail,
+} from '../../src/core/engine/failure.ts';
+import { accessDenied } from '../../src/core/engine/index.ts';
 import { defectText } from '../../src/base/host/tls/defects.ts';
 import { TOO_SLOW } from '../../src/base/lib/errors.ts';
 import { decodeRequest } from '../../src/protocol/wire/requests.ts';
@@ -14,9 +20,9 @@ const CERTIFICATE_ERRORS = ['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID', 'INVALID_P
 const UNKNOWN_REQUEST_TYPE = 255;
 
 test('error messages keep the phrases that released versions match on', () => {
-  assert.match(lacksRight('', 'admin').message, /administer the cluster/);
-  assert.match(lacksRight('app', 'read').message, /right to read/);
-  assert.match(keysStayOn().message, /foreign_keys=OFF/);
+  assert.match(accessDenied('', 'admin').message, /administer the cluster/);
+  assert.match(accessDenied('app', 'read').message, /right to read/);
+  assert.match(foreignKeysStayOn().message, /foreign_keys=OFF/);
   assert.match(noDatabase().message, /^no database opened/);
   assert.match(noStatement().message, /^no statement with/);
   assert.equal(statementTail().message, 'nonempty statement tail');

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { SqliteError, type Session } from '../../src/core/engine/index.ts';
-import { EXTENSION_ID, feature, type Request } from '../../src/protocol/wire/index.ts';
+import { SqlError, type Session } from '../../src/core/engine/index.ts';
+import { EXTENSION_ID, feature, type WireRequest } from '../../src/protocol/wire/index.ts';
 import { ask } from '../support/http/http.ts';
 import { NODE_ID, TestNode } from '../support/cluster/node.ts';
 import { fails, requests, type Connection } from '../support/client/connection.ts';
@@ -37,7 +37,7 @@ const pagesOf = (content: Buffer): Page[] =>
   }));
 
 /** By default the pages are built on everything that is committed now. */
-function changes(pages: readonly Page[], size = file.length / 4096): Extract<Request, { kind: 'changes' }> {
+function changes(pages: readonly Page[], size = file.length / 4096): Extract<WireRequest, { kind: 'changes' }> {
   const bytes = Buffer.alloc(pages.length * 4104);
   for (const [i, { number, content }] of pages.entries()) {
     bytes.writeUInt32LE(number, 4104 * i);
@@ -100,7 +100,7 @@ test('a transaction that follows one aborted by the server starts fresh', async 
   const client = await open('ended');
   await client.exec('BEGIN IMMEDIATE');
   const [session] = node.database('ended').sessions as unknown as Set<Session>;
-  session!.abort(new SqliteError(516, 'it took too long'));
+  session!.abort(new SqlError(516, 'it took too long'));
   await fails(client.call(changes(pagesOf(file))), 516, /rolled back: it took too long/);
   await fails(client.exec('COMMIT'), 516, /rolled back: it took too long/);
   await client.exec('ROLLBACK');

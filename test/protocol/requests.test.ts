@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import type { Request } from '../../src/protocol/wire/index.ts';
+import type { WireRequest } from '../../src/protocol/wire/index.ts';
 import { EXTENSION_ID, feature, requestType } from '../../src/protocol/wire/index.ts';
 import { encoded, fails, message, requests, text, words } from '../support/client/connection.ts';
 import { NODE_ADDRESS, NODE_ID, TestNode } from '../support/cluster/node.ts';
@@ -106,7 +106,7 @@ test('a database name can be any bytes, up to 511', async () => {
 });
 
 test('database requests require an open database with ID 0', async () => {
-  const all: readonly Request[] = [
+  const all: readonly WireRequest[] = [
     requests.prepare('SELECT 1'),
     requests.exec(0),
     requests.query(0),
@@ -120,8 +120,8 @@ test('database requests require an open database with ID 0', async () => {
   const connection = await server.connect('number');
   await connection.prepare('SELECT 1');
   for (const request of all) {
-    await fails(connection.call({ ...request, database: 1 } as Request), 12, 'no database opened');
-    await fails(connection.call({ ...request, database: 0xffffffff } as Request), 12, 'no database opened');
+    await fails(connection.call({ ...request, database: 1 } as WireRequest), 12, 'no database opened');
+    await fails(connection.call({ ...request, database: 0xffffffff } as WireRequest), 12, 'no database opened');
   }
   // Numbers of 64 bits are not cut to 32.
   connection.write(message(requestType.querySql, Buffer.concat([words(2n ** 32n), text('SELECT 1')])));
@@ -161,7 +161,7 @@ test('DESCRIBE returns the value set by WEIGHT and rejects unknown formats', asy
 
 test('invalid membership requests return the expected errors and change nothing', async () => {
   const connection = await server.raw();
-  const cases: readonly (readonly [Request, number, string | RegExp])[] = [
+  const cases: readonly (readonly [WireRequest, number, string | RegExp])[] = [
     [{ kind: 'add', id: NODE_ID, address: 'new:1' }, 1, 'server ID already in use'],
     [{ kind: 'add', id: 5n, address: NODE_ADDRESS }, 1, 'server address already in use'],
     [{ kind: 'add', id: NODE_ID, address: NODE_ADDRESS }, 1, 'server ID already in use'],

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Session } from '../../src/core/engine/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
-import { RowsReader, requestType, responseType, type Request } from '../../src/protocol/wire/index.ts';
+import { RowsReader, requestType, responseType, type WireRequest } from '../../src/protocol/wire/index.ts';
 import { fails, message, parameters, requests, text, words, type Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 
@@ -180,7 +180,12 @@ test('EXEC_SQL distributes its parameters across the statements', async () => {
   ]);
   const many = 'INSERT INTO t VALUES (?, ?);'.repeat(200);
   const values = Array.from({ length: 400 }, (_, index) => index);
-  const request = { kind: 'execSql', database: 0, sql: encodeUtf8(many), parameters: parameters(values) } as Request;
+  const request = {
+    kind: 'execSql',
+    database: 0,
+    sql: encodeUtf8(many),
+    parameters: parameters(values),
+  } as WireRequest;
   assert.equal((await connection.call(request)).kind, 'result');
   assert.deepEqual(await connection.query('SELECT count(*), max(b) FROM t WHERE rowid > 4'), [[200, 399]]);
 });

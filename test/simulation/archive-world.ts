@@ -21,7 +21,7 @@ import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { Snapshot } from '../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
-import type { Entry, Index, Term } from '../../src/core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../src/core/raft/index.ts';
 import { SimulatedClock } from '../../src/base/simulation/clock.ts';
 import { Scheduler, SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
 import { simulatedTemporaryFile } from '../../src/base/simulation/temporary-file.ts';
@@ -231,7 +231,7 @@ export class ArchiveWorld {
   readonly objects: SimulatedObjects;
   readonly nodes: readonly ModelNode[];
   /** The committed entries that some node still has. */
-  readonly entries: Map<Index, Entry> = new Map();
+  readonly entries: Map<Index, RaftEntry> = new Map();
   /** The last fields of each warning and error. */
   readonly logged: Map<string, object> = new Map();
   secrets: readonly Uint8Array[];
@@ -278,16 +278,16 @@ export class ArchiveWorld {
 
   elect(node: ModelNode): void {
     [this.leader, node.isCutOff] = [node, false];
-    const barrier: Entry = { term: ++this.term, type: 'barrier', data: new Uint8Array(8) };
+    const barrier: RaftEntry = { term: ++this.term, type: 'barrier', data: new Uint8Array(8) };
     this.workload.model.apply(barrier);
     this.#append(barrier);
   }
 
-  commit(entry: Entry = this.workload.next(this.term)): void {
+  commit(entry: RaftEntry = this.workload.next(this.term)): void {
     this.#append(entry);
   }
 
-  #append(entry: Entry): void {
+  #append(entry: RaftEntry): void {
     this.entries.set(++this.lastIndex, entry);
     this.#lastMs = Math.floor(this.clock.wallMs());
     for (const node of this.nodes) node.catchUp();

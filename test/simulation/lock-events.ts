@@ -2,8 +2,8 @@
 
 import { LockBarrier } from '../../src/core/engine/database/lock-barrier.ts';
 import { Engine, type ReplicatedDatabase } from '../../src/core/engine/index.ts';
-import { EarlyAnswers } from '../../src/core/engine/session/early-answers.ts';
-import { Response } from '../../src/core/engine/session/response.ts';
+import { EarlyResponses } from '../../src/core/engine/session/early-responses.ts';
+import { PendingResponse } from '../../src/core/engine/session/response.ts';
 import { watch } from './page-events.ts';
 
 export const UNDONE_HOLDERS = 'leader changes with several uncommitted holders';
@@ -25,9 +25,9 @@ export function countLockEvents(count: (what: string) => void): () => void {
       const [, latest] = locked.get(barrier) ?? [0, 0];
       if (barrier.version !== latest) locked.set(barrier, [latest, barrier.version]);
     }),
-    watch(EarlyAnswers, 'allowsRead', isEarly => isEarly && count('early answers to reads')),
-    watch(EarlyAnswers, 'allowsWrite', isEarly => isEarly && count('early answers to writes')),
-    watch(Response, 'retryAfterBarrier', () => count('reads that waited at the lock barrier')),
+    watch(EarlyResponses, 'allowsRead', isEarly => isEarly && count('early answers to reads')),
+    watch(EarlyResponses, 'allowsWrite', isEarly => isEarly && count('early answers to writes')),
+    watch(PendingResponse, 'retryAfterBarrier', () => count('reads that waited at the lock barrier')),
   ];
   return () => restores.forEach(restore => restore());
 }

@@ -33,7 +33,7 @@ test('the node simulation is deterministic for a given seed', async () => {
 });
 
 /** The first violation that runs with a defect meet. */
-async function foundWith(sabotage: (files: SimulatedFiles) => void): Promise<string> {
+async function bootstrapWith(sabotage: (files: SimulatedFiles) => void): Promise<string> {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure } = await simulate({ seed, sabotage });
     if (failure !== undefined) return failure.message;
@@ -42,7 +42,7 @@ async function foundWith(sabotage: (files: SimulatedFiles) => void): Promise<str
 }
 
 test('the simulation detects writes that are acknowledged before they are durable', async () => {
-  const found = await foundWith(files => {
+  const found = await bootstrapWith(files => {
     const open = files.open.bind(files);
     files.open = (path: string, { mode, durable = false }: OpenOptions) =>
       open(path, { mode, durable: durable && !path.includes('open-') });
@@ -51,14 +51,14 @@ test('the simulation detects writes that are acknowledged before they are durabl
 });
 
 test('the simulation detects files whose directory entries are not durable', async () => {
-  const found = await foundWith(files => {
+  const found = await bootstrapWith(files => {
     files.syncDirectory = () => Promise.resolve();
   });
   assert.notEqual(found, 'nothing');
 });
 
 test('the simulation detects an ignored disk error', async () => {
-  const found = await foundWith(files => {
+  const found = await bootstrapWith(files => {
     const open = files.open.bind(files);
     files.open = async (path: string, options: OpenOptions) => {
       const file = await open(path, options);

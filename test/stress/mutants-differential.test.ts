@@ -8,7 +8,7 @@ import { IGNORES_PAGES, IGNORES_ROWS, SKIPS_BARRIER } from './mutants-shipping.t
 
 const SEEDS = 200;
 const STATEMENTS = 'core/engine/session/optimistic-statements';
-const OPTIMISTIC = 'core/engine/session/concurrent-transaction';
+const OPTIMISTIC = 'core/engine/session/optimistic-transaction';
 
 /** Like a client of 0.6.0, which asks for the transaction status by sending BEGIN. */
 const PROBING_CLIENT: Patch = {
@@ -27,8 +27,8 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a transaction continues without its writes after a long one did not get the lock': {
     route: 'optimistic-handover',
     file: OPTIMISTIC,
-    find: 'this.#tornVersion !== undefined || !PRIVATE_KINDS',
-    replace: '!PRIVATE_KINDS',
+    find: 'this.#tornVersion !== undefined || !RECORDABLE_KINDS',
+    replace: '!RECORDABLE_KINDS',
   },
   'the replay loses a temporary table': {
     route: 'optimistic',
@@ -79,15 +79,15 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     find: "encodeUtf8('BEGIN IMMEDIATE')",
     replace: "encodeUtf8('BEGIN')",
   },
-  'a lock holder is answered from uncommitted pages': { route: 'early-answers', ...IGNORES_PAGES },
+  'a lock holder is answered from uncommitted pages': { route: 'early-responses', ...IGNORES_PAGES },
   'the row test ignores the number of changed rows': {
-    route: 'early-answers',
-    file: 'core/engine/session/early-answers',
+    route: 'early-responses',
+    file: 'core/engine/session/early-responses',
     find: 'other.changes !== client.changes',
     replace: 'false',
   },
-  'a read skips the lock barrier': { route: 'early-answers', ...SKIPS_BARRIER },
-  'a shadow connection accepts any rows': { route: 'early-answers', ...IGNORES_ROWS },
+  'a read skips the lock barrier': { route: 'early-responses', ...SKIPS_BARRIER },
+  'a shadow connection accepts any rows': { route: 'early-responses', ...IGNORES_ROWS },
   'a local read misses the temporary tables of its client': {
     route: 'local-reads',
     file: 'client/pool/retries',

@@ -7,7 +7,7 @@ const MODEL = 'agrees with its model';
 const SLOTS = 'core/pages/slots';
 const STORE = 'core/pages/page-store';
 const SNAPSHOTS = 'core/log/snapshot-store';
-const UPKEEP = 'core/replica/page-upkeep';
+const UPKEEP = 'core/replica/page-maintenance';
 
 export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   // Slots
@@ -38,7 +38,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ['a truncated page comes back', 'core/pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
   [
     'a runner keeps its claim',
-    'core/engine/session/lent-pages',
+    'core/engine/session/runner-pages',
     'this.#claim !== undefined',
     'false',
     'after a VACUUM on a runner',
@@ -60,7 +60,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'only after the write runners',
   ],
   // Readers
-  ['a hold does not keep evicted images', STORE, 'marks[0].version >= version', 'false', MODEL],
+  ['a hold does not keep evicted images', STORE, 'pins[0].version >= version', 'false', MODEL],
   [
     'a hold does not keep the images of its own version',
     'core/pages/image-chains',
@@ -69,13 +69,13 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     MODEL,
   ],
   ['a hold does not keep its base', STORE, '            retainBase();\n', '', MODEL],
-  ['a pin does not keep its base', STORE, '|| images.hasMarkIn(from, end)', '|| end > this.committed', MODEL],
-  ['old bases are never released', STORE, 'images.hasMarkIn(from, end)', 'true', MODEL],
+  ['a pin does not keep its base', STORE, '|| images.hasPinIn(from, end)', '|| end > this.committed', MODEL],
+  ['old bases are never released', STORE, 'images.hasPinIn(from, end)', 'true', MODEL],
   ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES, 1);', '', MODEL],
   ['a spilled commit keeps the shared table', 'core/pages/shared-table', '|| hasSpilled', '', MODEL],
   [
     'a dormant database is not retained',
-    'core/engine/database/databases',
+    'core/engine/database/catalog',
     'this.#pool.file.slots.retain(stored);',
     '',
     MODEL,

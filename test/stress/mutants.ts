@@ -116,7 +116,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a read is confirmed by answers to earlier probes',
     file: 'confirmation',
-    find: 'Math.max(progress.answeredProbe, number)',
+    find: 'Math.max(progress.ackedProbe, number)',
     replace: 'Infinity',
   },
   {
@@ -141,8 +141,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a lease as long as two election timeouts',
     file: 'reads',
-    find: 'LEASE_PART = 0.8',
-    replace: 'LEASE_PART = 2',
+    find: 'LEASE_FRACTION = 0.8',
+    replace: 'LEASE_FRACTION = 2',
   },
   {
     what: 'entries that make a database smaller go to members of old versions',

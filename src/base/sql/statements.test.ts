@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
 import fc from 'fast-check';
 import { hasStatement, statementKind } from '../../core/engine/text/sql-text.ts';
-import type { Connection } from '../../core/sqlite/index.ts';
+import type { SqlConnection } from '../../core/sqlite/index.ts';
 import { World } from '../../core/sqlite/sqlite.test.helpers.ts';
 import { scanSql, type StatementKind } from './statements.ts';
 
@@ -109,7 +109,7 @@ const statement = fc
     return { text: `${before_.join('')}${sql.replaceAll(' ', () => gaps[count++ % gaps.length]!)}`, kind };
   });
 
-let connection: Connection;
+let connection: SqlConnection;
 
 before(async () => {
   connection = (await World.create()).connect();

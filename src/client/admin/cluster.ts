@@ -5,7 +5,7 @@ import { withTextIds } from '../../base/lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter, type StatisticsReport } from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
-import { clientRole, type Request } from '../../protocol/wire/index.ts';
+import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
 import { Dump } from './dump.ts';
@@ -339,7 +339,7 @@ export class Cluster {
 
   /** Sends a request that only dqlite-node supports. `defect` is the error text if the leader does not. */
   async #askForJson(
-    request: Request,
+    request: WireRequest,
     defect: string,
     options: CallOptions | undefined,
     address?: string,
@@ -361,14 +361,14 @@ export class Cluster {
     }
   }
 
-  async #change(request: Request, options: CallOptions | undefined): Promise<void> {
+  async #change(request: WireRequest, options: CallOptions | undefined): Promise<void> {
     await this.#ask(undefined, request, 'empty', options);
   }
 
   /** Sends one request and checks the kind of its response. */
   async #ask<Kind extends Answer['kind']>(
     address: string | undefined,
-    request: Request,
+    request: WireRequest,
     kind: Kind,
     options: CallOptions | undefined,
   ): Promise<AnswerOf<Kind>> {

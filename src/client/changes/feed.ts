@@ -4,7 +4,7 @@ import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { feedOptionsDefect } from '../../protocol/feed-position.ts';
 import { parseToken } from '../../protocol/read-token.ts';
-import { feature, type Request } from '../../protocol/wire/index.ts';
+import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { ofKind } from '../transport/connection.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { decodeEvent } from './decode.ts';
@@ -77,7 +77,12 @@ async function* eventsOf(
   let { after } = options;
   let notBefore = 0;
   const name = encodeUtf8(source.database);
-  const request = (): Request => ({ kind: 'watch', name, notBefore, json: JSON.stringify({ tables, after, initial }) });
+  const request = (): WireRequest => ({
+    kind: 'watch',
+    name,
+    notBefore,
+    json: JSON.stringify({ tables, after, initial }),
+  });
   const stream = new NodeStream(source.context, { feature: feature.watch, what: 'change feeds', request, signal });
   left.signal.addEventListener('abort', stream.close);
   let delivered = { position: '', atMs: -Infinity };

@@ -8,7 +8,7 @@ import { delayOf } from '../../base/lib/backoff.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
-import { decodeResponse, encodeRequest, type Frame, type Request } from '../../protocol/wire/index.ts';
+import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
 import { allServersAt, type ClientHost } from '../host.ts';
 import { grants, ServerConnection, type Answer } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
@@ -41,7 +41,7 @@ export interface StreamOptions {
   /** The first version that has the feature. Default 0.5.0. */
   readonly since?: string;
   /** Called for each connection. */
-  readonly request: () => Request;
+  readonly request: () => WireRequest;
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -120,7 +120,7 @@ export class NodeStream {
   }
 
   /** Sends a further request on the connection that has carried the first one. If that is broken, the request is lost. */
-  send(request: Request): void {
+  send(request: WireRequest): void {
     if (this.#streaming === undefined) return;
     encodeRequest(this.#streaming.writer, request);
     this.#streaming.tell();

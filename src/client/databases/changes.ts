@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { databaseWatchDefect, type DatabaseChanges } from '../../protocol/feed-position.ts';
-import { feature, type Request } from '../../protocol/wire/index.ts';
+import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { endable } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { ofKind } from '../transport/connection.ts';
@@ -27,7 +27,7 @@ export function databaseChanges(
   const defect = databaseWatchDefect(options);
   if (defect !== undefined) throw new DqliteError('USAGE', `changes(): ${defect}`);
   const wanted = { ...options };
-  const request = (): Request => ({
+  const request = (): WireRequest => ({
     kind: 'watch',
     name: new Uint8Array(),
     notBefore: 0,

@@ -7,7 +7,7 @@ import { encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { isForeign, parseToken } from '../../protocol/read-token.ts';
 import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/wire/index.ts';
-import { STORED_ROWS_SCHEMA, type Request } from '../../protocol/wire/index.ts';
+import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
 import { endable, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
 import type { Bound } from '../query/plan.ts';
@@ -168,7 +168,7 @@ export class ClientLiveQueries {
   #connect(): void {
     if (this.#stream !== undefined) return;
     const { context, database, doubleQuotedStrings } = this.#source;
-    const request = (): Request => {
+    const request = (): WireRequest => {
       this.#isOpen = false;
       return { ...BLANK, action: liveAction.open, name: encodeUtf8(database) };
     };

@@ -12,7 +12,7 @@ import type { Bound } from '../query/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { Settings } from '../options.ts';
 
-/** Runs SQLite on the node's pages (`core/engine/runners/local-reader.ts`). */
+/** Runs SQLite on the node's pages (`core/engine/runners/in-process-reader.ts`). */
 export interface LocalReader {
   /**
    * Runs a statement. Returns the messages that the node would send, which are valid until the next call; undefined if the

@@ -3,18 +3,18 @@
 import type { Net } from '../../base/host/types.ts';
 import { encodeUtf8, uint32At } from '../../base/lib/bytes.ts';
 import {
-  copyOption,
+  mirrorOption,
   decodeResponse,
   encodeRequest,
   FETCH_FLAG,
   FOLLOW_PARTIAL,
-  type Response,
+  type WireResponse,
 } from '../../protocol/wire/index.ts';
 import { ServerConnection } from '../transport/connection.ts';
 
 const CONNECT_MS = 2000;
 
-export type CopiedPages = Omit<Extract<Response, { kind: 'copy' }>, 'kind' | 'options'> & {
+export type CopiedPages = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' | 'options'> & {
   /** True if these pages complete a consistent version. */
   readonly isLast: boolean;
   /** If true, the schema may have changed even though the schema cookie has not. */
@@ -74,9 +74,9 @@ export class CopyStream {
           return true;
         }
         const { kind: _kind, options, ...copied } = response;
-        const isLast = (options & copyOption.last) !== 0;
-        const partial = (options & copyOption.partial) === 0 ? undefined : partialUpdateOf(copied.pages);
-        receiver.copied({ ...copied, ...partial, isLast, hasNewSchema: (options & copyOption.newSchema) !== 0 });
+        const isLast = (options & mirrorOption.last) !== 0;
+        const partial = (options & mirrorOption.partial) === 0 ? undefined : partialUpdateOf(copied.pages);
+        receiver.copied({ ...copied, ...partial, isLast, hasNewSchema: (options & mirrorOption.newSchema) !== 0 });
         return false;
       },
       broken: () => receiver.ended(),

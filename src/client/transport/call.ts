@@ -6,7 +6,7 @@
 
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
-import { decodeFailure, encodeRequest, responseType, type Failure, type Frame } from '../../protocol/wire/index.ts';
+import { decodeFailure, encodeRequest, responseType, type WireFailure, type Frame } from '../../protocol/wire/index.ts';
 import type { Receiver, ServerConnection } from './connection.ts';
 import type { Plan } from '../query/plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
@@ -18,7 +18,7 @@ export type CallEnd =
   | { readonly kind: 'done' }
   /** Ended by an INTERRUPT. If `tookEffect`, the server completed the statement and the client only discarded rows. */
   | { readonly kind: 'stopped'; readonly tookEffect: boolean }
-  | { readonly kind: 'failed'; readonly failure: Failure }
+  | { readonly kind: 'failed'; readonly failure: WireFailure }
   /** The response contains a value that JavaScript cannot represent in the requested format. */
   | { readonly kind: 'unreadable'; readonly error: RangeError }
   /** An earlier call on the shared connection is slow. The response to this one will be discarded. */

@@ -15,13 +15,13 @@ import {
   protocolVersion,
   responseType,
   type Frame,
-  type Request,
-  type Response,
+  type WireRequest,
+  type WireResponse,
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import { failureError } from './failure.ts';
 
-export type Answer = Exclude<Response, { kind: 'failure' }>;
+export type Answer = Exclude<WireResponse, { kind: 'failure' }>;
 export type AnswerOf<Kind> = Extract<Answer, { kind: Kind }>;
 
 /** Returns the response if it has the expected kind. Otherwise throws DqliteError PROTOCOL. */
@@ -143,7 +143,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Sends a request whose response is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
-  call(request: Request): Promise<Answer> {
+  call(request: WireRequest): Promise<Answer> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) throw this.#error;
       try {
@@ -165,7 +165,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Like `call`, but closes the connection if there is no response within `limitMs`. */
-  async callWithin(clock: Clock, limitMs: number, request: Request): Promise<Answer> {
+  async callWithin(clock: Clock, limitMs: number, request: WireRequest): Promise<Answer> {
     const timer = this.closeAfter(clock, limitMs);
     try {
       return await this.call(request);
@@ -186,7 +186,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Sends a request whose response may not fit in memory. No other request may be pending. */
-  divert(request: Request, receiver: RawReceiver): void {
+  divert(request: WireRequest, receiver: RawReceiver): void {
     assert(this.#receivers.length === 0, 'no other request waits for its answer');
     if (this.#error !== undefined) throw this.#error;
     encodeRequest(this.writer, request);

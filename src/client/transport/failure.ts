@@ -25,7 +25,7 @@ import {
   SQLITE_PERM,
   SQLITE_READONLY_FROZEN,
 } from '../../base/lib/sqlite-codes.ts';
-import type { Failure } from '../../protocol/wire/index.ts';
+import type { WireFailure } from '../../protocol/wire/index.ts';
 
 /** The statement that failed. */
 export interface Sent {
@@ -40,7 +40,7 @@ export interface Sent {
   readonly statesKeptRows: boolean;
 }
 
-function errorCode({ code, message }: Failure): ErrorCode {
+function errorCode({ code, message }: WireFailure): ErrorCode {
   switch (code) {
     case SQLITE_IOERR_NOT_LEADER:
     case LEGACY_IOERR_NOT_LEADER:
@@ -96,7 +96,7 @@ function notAuthorizedHint(sql: string): string {
 }
 
 /** For requests without SQL. */
-function requestHint({ code, message }: Failure): string | undefined {
+function requestHint({ code, message }: WireFailure): string | undefined {
   if (code === SQLITE_AUTH) {
     return message.includes('its certificate')
       ? 'connect with a certificate or a secret that the cluster accepts'
@@ -124,7 +124,7 @@ const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
  * Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined
  * for reads.
  */
-export function committedAfter(sent: Sent, failure: Failure | undefined): false | 'unknown' | undefined {
+export function committedAfter(sent: Sent, failure: WireFailure | undefined): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
   if (failure === undefined || !sent.isSingle) return 'unknown';
@@ -151,7 +151,7 @@ function errorForProgram(code: ErrorCode, message: string, options: DqliteErrorO
   }
 }
 
-function hintFor(failure: Failure, code: ErrorCode, sent: Sent | undefined): string | undefined {
+function hintFor(failure: WireFailure, code: ErrorCode, sent: Sent | undefined): string | undefined {
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
   if (failure.code === SQLITE_PERM) return noRightHint(failure.message);
   if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
@@ -162,7 +162,7 @@ function hintFor(failure: Failure, code: ErrorCode, sent: Sent | undefined): str
 }
 
 /** Returns a FAILURE as an error. `sent` is undefined for requests without SQL. */
-export function failureError(failure: Failure, sent: Sent | undefined): DqliteError {
+export function failureError(failure: WireFailure, sent: Sent | undefined): DqliteError {
   const code = errorCode(failure);
   return errorForProgram(code, failure.message, {
     sqliteCode: failure.code,

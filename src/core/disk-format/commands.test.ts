@@ -6,7 +6,7 @@ import { AssertionError } from '../../base/lib/assert.ts';
 import { DecodeError, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { assertTotal, damaged, textBytes } from '../../protocol/wire/arbitraries.test.helpers.ts';
 import {
-  type Command,
+  type LogCommand,
   FramesCommand,
   PartialFramesError,
   type PageImages,
@@ -45,7 +45,7 @@ function encodeFrames(name: Uint8Array, pages: readonly Page[], offset = 0): Uin
   return target.subarray(offset, offset + size);
 }
 
-function contentOf(command: Command): object {
+function contentOf(command: LogCommand): object {
   if (!(command instanceof FramesCommand)) return command;
   const indexes = Array.from({ length: command.count }, (_, index) => index);
   return {

@@ -7,14 +7,14 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { DecodeError, Reader, WORD_SIZE, Writer, pad8 } from '../../base/lib/bytes.ts';
-import { decodeReceipts, type Receipt } from './receipts.ts';
+import { decodeReceipts, type LoggedReceipt } from './receipts.ts';
 
 const FORMAT = 1;
 
 /**
- * `part` is dqlite-node's own. It is not FRAMES with is_commit 0, because C dqlite 1.11.1 would gather the parts of all
- * databases in one buffer and write them into the wrong one. It refuses an unknown type instead. `fork` is
- * dqlite-node's own too.
+ * `part` is a dqlite-node extension. It is not FRAMES with is_commit 0, because C dqlite 1.11.1 would gather the parts
+ * of all databases in one buffer and write them into the wrong one. It rejects an unknown type instead. `fork` is also
+ * a dqlite-node extension.
  */
 const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fork: 0xd8 } as const;
 
@@ -49,8 +49,8 @@ export interface PageImages {
   pageData(index: number): Uint8Array;
 }
 
-/** What a part of a large transaction says about itself. */
-export interface Part {
+/** The position of a part within its large transaction. */
+export interface FramesPart {
   /** The number of pages in the parts before this one. */
   readonly pagesBefore: number;
   /** All parts take effect with the last one. */
@@ -74,8 +74,8 @@ export class FramesCommand implements PageImages {
   /** The position of page 1; -1 if it is missing. */
   readonly firstPageIndex: number = -1;
   /** Undefined if the command is a whole transaction. */
-  readonly part: Part | undefined;
-  readonly receipts: readonly Receipt[];
+  readonly part: FramesPart | undefined;
+  readonly receipts: readonly LoggedReceipt[];
   /** Set for a fork. It has only page 1, and all other pages are copied from the database with this name. */
   readonly source: Uint8Array | undefined;
   /** The offset of the first page in the entry's data. The others follow without gaps. */
@@ -132,7 +132,7 @@ export class FramesCommand implements PageImages {
   }
 }
 
-export type Command =
+export type LogCommand =
   | FramesCommand
   /** OPEN, UNDO and CHECKPOINT occur in the logs of C nodes. They have no effect here. */
   | { readonly kind: 'open'; readonly name: Uint8Array }
@@ -140,7 +140,7 @@ export type Command =
   | { readonly kind: 'checkpoint'; readonly name: Uint8Array };
 
 /** Decodes a command. The result refers to `bytes`. Throws `PartialFramesError` or another `DecodeError`. */
-export function decodeCommand(bytes: Uint8Array): Command {
+export function decodeCommand(bytes: Uint8Array): LogCommand {
   const reader = new Reader(bytes);
   const format = reader.uint8('command format');
   if (format !== FORMAT) throw new DecodeError(`unknown command format ${format}`, 0);
@@ -186,7 +186,7 @@ export function writeFrames(
   offset: number,
   name: Uint8Array,
   pages: PageImages,
-  part?: Part,
+  part?: FramesPart,
 ): void {
   const size = framesSize(name, pages.count);
   assert(pages.count > 0, 'a FRAMES command has at least one page');

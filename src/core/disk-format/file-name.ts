@@ -10,12 +10,12 @@ export type FileName =
   | { readonly kind: 'closed'; readonly first: number; readonly last: number }
   /** An open segment. */
   | { readonly kind: 'open'; readonly counter: number }
-  | ({ readonly kind: 'snapshot' } & SnapshotName)
-  | ({ readonly kind: 'snapshotMeta' } & SnapshotName)
+  | ({ readonly kind: 'snapshot' } & SnapshotFileName)
+  | ({ readonly kind: 'snapshotMeta' } & SnapshotFileName)
   /** The rest of an interrupted write, which can be deleted. `of`: the final name that the file would have got. */
   | { readonly kind: 'temporary'; readonly of: string };
 
-export interface SnapshotName {
+export interface SnapshotFileName {
   readonly term: number;
   /** The index of the last entry in the snapshot. */
   readonly index: number;
@@ -88,6 +88,6 @@ function paddedIndex(index: number): string {
   return String(index).padStart(INDEX_DIGITS, '0');
 }
 
-function snapshotStem({ term, index, timestampMs }: SnapshotName): string {
+function snapshotStem({ term, index, timestampMs }: SnapshotFileName): string {
   return `snapshot-${term}-${index}-${timestampMs}`;
 }

@@ -1,11 +1,11 @@
 /** Encodes and decodes data directory files and log commands (docs/internals/raft-and-disk-format.md). */
 
 export {
-  type Command,
+  type LogCommand,
   FramesCommand,
   MAX_UNWRITTEN_PAGES,
   type PageImages,
-  type Part,
+  type FramesPart,
   decodeCommand,
   encodeFork,
   framesSize,
@@ -14,7 +14,7 @@ export {
   writeFrames,
 } from './commands.ts';
 export { crc32 } from '../../base/lib/crc32.ts';
-export { formatFileName, parseFileName, type FileName, type SnapshotName } from './file-name.ts';
+export { formatFileName, parseFileName, type FileName, type SnapshotFileName } from './file-name.ts';
 export type { FileScan, ReadRequest } from './file-window.ts';
 export { isLz4Frame, lz4ContentSize, Lz4FrameDecoder, StoredFrameWriter } from './lz4.ts';
 export {
@@ -26,7 +26,7 @@ export {
   type MetadataChoice,
   type MetadataFile,
 } from './metadata.ts';
-export { receiptsSize, writeReceipts, type Receipt } from './receipts.ts';
+export { receiptsSize, writeReceipts, type LoggedReceipt } from './receipts.ts';
 export {
   batchHeaderSize,
   encodeBatchHeader,
@@ -37,7 +37,7 @@ export {
   type SegmentEntry,
   type StoredEntry,
 } from './segment.ts';
-export { findLaterBatch, scanSegment, type Batch, type SegmentVerdict } from './segment-scan.ts';
+export { findLaterBatch, scanSegment, type SegmentBatch, type SegmentVerdict } from './segment-scan.ts';
 export {
   encodeDatabaseHeader,
   encodePageSources,

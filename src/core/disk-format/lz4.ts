@@ -8,7 +8,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { DecodeError, Reader, Writer } from '../../base/lib/bytes.ts';
-import { PieceCutter } from './piece-cutter.ts';
+import { StreamSplitter } from './stream-splitter.ts';
 import { XxHash32, xxhash32 } from './xxhash32.ts';
 
 const MAGIC = 0x184d2204;
@@ -63,7 +63,7 @@ export class Lz4FrameDecoder {
   readonly #output: (content: Uint8Array) => void;
   readonly #checksum = new XxHash32();
   #state: 'header' | 'blockSize' | 'block' | 'contentChecksum' | 'end' = 'header';
-  readonly #pieces = new PieceCutter(HEADER_SIZE, HEADER_SIZE, piece => this.#consume(piece));
+  readonly #pieces = new StreamSplitter(HEADER_SIZE, HEADER_SIZE, piece => this.#consume(piece));
   #flags = 0;
   #blockSizeMax = 0;
   #isBlockStored = false;

@@ -7,7 +7,7 @@ import { DecodeError, WORD_SIZE, Writer, type Reader } from '../../base/lib/byte
 
 const MAGIC = 0x7374_7069_6563_6572n; // "receipts"
 
-export interface Receipt {
+export interface LoggedReceipt {
   /** A random number that identifies a connection. */
   readonly writer: bigint;
   /** Identifies the request on that connection. */
@@ -19,13 +19,13 @@ export interface Receipt {
 }
 
 /** Returns how many bytes the receipts add to a command. */
-export function receiptsSize(receipts: readonly Receipt[]): number {
+export function receiptsSize(receipts: readonly LoggedReceipt[]): number {
   if (receipts.length === 0) return 0;
   return receipts.reduce((size, { response }) => size + 4 * WORD_SIZE + response.length, WORD_SIZE);
 }
 
 /** Writes `receiptsSize` bytes into `target` at `offset`. */
-export function writeReceipts(target: Uint8Array, offset: number, receipts: readonly Receipt[]): void {
+export function writeReceipts(target: Uint8Array, offset: number, receipts: readonly LoggedReceipt[]): void {
   if (receipts.length === 0) return;
   const writer = new Writer(receiptsSize(receipts));
   writer.uint64(MAGIC);
@@ -40,8 +40,8 @@ export function writeReceipts(target: Uint8Array, offset: number, receipts: read
 }
 
 /** Decodes the rest of a command. The result refers to the reader's bytes. Throws `DecodeError`. */
-export function decodeReceipts(reader: Reader): Receipt[] {
-  const receipts: Receipt[] = [];
+export function decodeReceipts(reader: Reader): LoggedReceipt[] {
+  const receipts: LoggedReceipt[] = [];
   if (reader.remaining < WORD_SIZE || reader.uint64('receipts') !== MAGIC) return receipts;
   while (reader.remaining > 0) {
     const writer = reader.uint64('writer');

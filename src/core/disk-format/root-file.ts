@@ -12,7 +12,7 @@ const CHECKSUM_SIZE = 8;
 /** The number of pages that one table describes. */
 const TABLE_PAGES = 512;
 
-export interface Root {
+export interface RootEntry {
   readonly name: Uint8Array;
   /** The size in pages, and the slot and checksum of each table. */
   readonly stored: { readonly size: number; readonly root: Int32Array };
@@ -20,7 +20,7 @@ export interface Root {
 
 export const isRootFile = (start: Uint8Array): boolean => MAGIC.every((byte, i) => start[i] === byte);
 
-export function encodeRootFile(databases: readonly Root[]): Uint8Array {
+export function encodeRootFile(databases: readonly RootEntry[]): Uint8Array {
   const writer = new Writer();
   writer.raw(MAGIC);
   writer.safeUint64(databases.length);
@@ -34,14 +34,14 @@ export function encodeRootFile(databases: readonly Root[]): Uint8Array {
 }
 
 /** Throws DecodeError. */
-export function decodeRootFile(bytes: Uint8Array): Root[] {
+export function decodeRootFile(bytes: Uint8Array): RootEntry[] {
   const content = bytes.subarray(0, -CHECKSUM_SIZE);
   if (new Reader(bytes.subarray(content.length)).uint64('checksum') !== BigInt(crc32(content))) {
     throw new DecodeError('the root file has a wrong checksum', content.length);
   }
   const reader = new Reader(content);
   reader.slice(MAGIC.length, 'format');
-  const databases: Root[] = [];
+  const databases: RootEntry[] = [];
   for (let count = reader.safeUint64('database count'); count > 0; count--) {
     const name = reader.textBytes('database name').slice();
     const size = reader.safeUint64('database size');

@@ -21,8 +21,8 @@ import {
   type StoredEntry,
 } from './segment.ts';
 
-/** A batch with two right CRCs. */
-export interface Batch {
+/** A batch with two valid CRCs. */
+export interface SegmentBatch {
   readonly kind: 'batch';
   /** The offset of the header. */
   readonly offset: number;
@@ -46,7 +46,7 @@ export type BatchFault =
       readonly check: 'entry count' | 'header checksum' | 'data checksum';
       readonly resumeOffset: number;
     }
-  /** The CRC of the header is right, but it describes impossible entries. A torn write does not cause this. */
+  /** The CRC of the header is valid, but it describes impossible entries. A torn write does not cause this. */
   | { readonly kind: 'malformed'; readonly end: number; readonly reason: string };
 
 export type SegmentVerdict =
@@ -58,7 +58,7 @@ export type SegmentVerdict =
   | BatchFault;
 
 /** Calls `onBatch` for each valid batch, up to the first invalid one. */
-export function* scanSegment(fileSize: number, onBatch: (batch: Batch) => void): FileScan<SegmentVerdict> {
+export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) => void): FileScan<SegmentVerdict> {
   const file = new FileWindow(fileSize);
   if (fileSize < SEGMENT_HEADER_SIZE) {
     return (yield* isZeroFrom(file, 0)) ? { kind: 'unused' } : { kind: 'truncated', end: 0, resumeOffset: fileSize };
@@ -120,7 +120,7 @@ function findCandidate(bytes: Uint8Array, sizeLeft: number): number | undefined 
   return undefined;
 }
 
-function* readBatch(file: FileWindow, offset: number): FileScan<Batch | BatchFault> {
+function* readBatch(file: FileWindow, offset: number): FileScan<SegmentBatch | BatchFault> {
   const sizeLeft = file.fileSize - offset;
   if (sizeLeft < BATCH_PREFIX_SIZE) {
     if (yield* isZeroFrom(file, offset)) return { kind: 'zeroTail', end: offset };

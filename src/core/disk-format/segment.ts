@@ -81,7 +81,7 @@ function dataCrcOf(entries: readonly SegmentEntry[]): number {
   return entries.reduce((crc, { data }) => crc32(data, crc), 0);
 }
 
-/** Returns whether the CRC of a header is right. The header must have the right size. */
+/** Returns whether the CRC of a header is valid. The header must have the right size. */
 export function isBatchHeaderIntact(header: Uint8Array): boolean {
   return viewOf(header).getUint32(0, true) === crc32(header.subarray(CRCS_SIZE));
 }

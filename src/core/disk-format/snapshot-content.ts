@@ -6,7 +6,7 @@
 
 import { DecodeError, pad8, Reader, textLength, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
 import { MAX_UNWRITTEN_PAGES, NAME_SIZE_MAX } from './commands.ts';
-import { PieceCutter } from './piece-cutter.ts';
+import { StreamSplitter } from './stream-splitter.ts';
 import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from './wal.ts';
 
 const FORMAT = 1n;
@@ -94,7 +94,7 @@ export class SnapshotContentReader {
   readonly #sink: SnapshotSink;
   readonly #parser: Parser<void>;
   /** The size of the next piece is 0 when the snapshot is complete. */
-  readonly #pieces: PieceCutter;
+  readonly #pieces: StreamSplitter;
   /** The names of all databases so far, as byte strings. */
   readonly #names = new Set<string>();
   /** The sizes of all complete databases in pages; undefined unless shared pages are left out. */
@@ -103,7 +103,7 @@ export class SnapshotContentReader {
   constructor(sink: SnapshotSink) {
     this.#sink = sink;
     this.#parser = this.#content();
-    this.#pieces = new PieceCutter(this.#parser.next().value ?? 0, WAL_FRAME_SIZE, piece => this.#consume(piece));
+    this.#pieces = new StreamSplitter(this.#parser.next().value ?? 0, WAL_FRAME_SIZE, piece => this.#consume(piece));
   }
 
   push(chunk: Uint8Array): void {

@@ -1,7 +1,4 @@
-/**
- * What clients do at this moment, for operators who ask why others wait. Nothing is recorded for it: a look goes through
- * the open sessions.
- */
+/** Lists running statements and lock holders for operators. It inspects the open sessions, and records nothing. */
 
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';
@@ -17,7 +14,7 @@ const MAX_CLIENTS = 200;
 const MAX_SQL_BYTES = 2000;
 
 export interface Activity {
-  /** Databases whose write lock somebody holds or waits for. */
+  /** Databases whose write lock is held or requested. */
   readonly locks: readonly LockActivity[];
   readonly clients: readonly ClientActivity[];
 }
@@ -31,12 +28,12 @@ interface LockActivity {
 }
 
 interface ClientActivity {
-  /** Names this work, and no later work of the same client. */
+  /** Identifies this request or transaction. Later ones of the same client get other ids. */
   readonly id: string;
   readonly database: string;
   /** The address of the client, if it is known. */
   readonly client: string | undefined;
-  /** The beginning of the running text; undefined between two requests. */
+  /** The beginning of the running SQL; undefined between two requests. */
   readonly sql: string | undefined;
   readonly runsForMs: number | undefined;
   readonly transactionForMs: number | undefined;
@@ -54,7 +51,7 @@ export class Activities {
   /** Sessions get a number when they are first listed. */
   readonly #numbers = new WeakMap<Session, number>();
   #lastNumber = 0;
-  /** Tells the ids of this process from those of others. */
+  /** Distinguishes the ids of this process from those of other processes. */
   readonly #origin: string;
 
   constructor(engine: Engine) {
@@ -74,7 +71,7 @@ export class Activities {
     return { locks, clients: clients.slice(0, MAX_CLIENTS).map(({ client }) => client) };
   }
 
-  /** Ends work that `list` has named. Returns `ended`, or why that is impossible. */
+  /** Cancels a request or transaction from `list`. Returns `ended`, or why that is impossible. */
   end(id: string, cause: string): 'ended' | 'finished' | 'committing' {
     const found = this.#busy().find(({ session }) => this.#idOf(session) === id);
     if (found === undefined) return 'finished';

@@ -13,40 +13,40 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { Observer } from '../../base/lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
-import { InstanceBroken, Sqlite, SqliteError, type Environment } from '../sqlite/index.ts';
+import { InstanceBroken, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
 import { decodeCommand, isFork, type FramesCommand } from '../disk-format/index.ts';
 import { ReplicatedDatabase } from './database/database.ts';
 import { ChangeIndex } from './database/change-index.ts';
 import { DatabaseImage } from './database/database-image.ts';
-import { Databases, type DatabaseSize } from './database/databases.ts';
+import { Catalog, type DatabaseSize } from './database/catalog.ts';
 import { Flusher } from './database/flusher.ts';
 import { Forks } from './database/forks.ts';
 import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
 import { EntryBuffers } from './database/entry-buffers.ts';
 import { notLeader } from './failure.ts';
-import { HeapRoom } from './upkeep/heap-room.ts';
+import { HeapLimiter } from './heap-limiter.ts';
 import type {
-  Callback,
+  DoneCallback,
   DatabaseEngine,
   MaintenanceEngine,
-  Obstacle,
+  ObstacleKind,
   OldReader,
   ProposerEngine,
   Replicator,
-  RestingDatabase,
+  ClosableDatabase,
   SessionEngine,
 } from './interfaces.ts';
 import { LiveQueries } from './live/live-queries.ts';
 import { Maintenance } from './maintenance.ts';
 import { bufferBytesOf, RESIDENT_TRANSACTION_BYTES, type EngineOptions } from './options.ts';
-import { DedicatedConnections } from './upkeep/dedicated-connections.ts';
+import { DedicatedConnections } from './dedicated-connections.ts';
 import type { HeldSpace } from './old-reads.ts';
 import { Pause } from './database/pause.ts';
-import { isLast, Unfinished } from './database/pieces.ts';
+import { isLast, SplitTransactions } from './database/batch-slice.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
-import { isSystemDatabase, Rights, RIGHTS_DATABASE } from './rights.ts';
+import { isSystemDatabase, Permissions, PERMISSIONS_DATABASE } from './permissions.ts';
 import { Epochs } from './epochs.ts';
 import { EPOCHS_DATABASE } from './system-database.ts';
 import { ReadRunners } from './runners/read-runners.ts';
@@ -54,7 +54,7 @@ import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type Dialect } from './session/session.ts';
 import { StatisticsStore } from './statistics/store.ts';
 import { bytesKey } from './text/sql-text.ts';
-import { UnreadAnswers } from './unread.ts';
+import { UnreadResponses } from './unread.ts';
 import { Upload } from './database/upload.ts';
 import { EngineSnapshot, SnapshotRestorer } from './database/snapshot.ts';
 
@@ -66,21 +66,21 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   observer: Observer | undefined = undefined;
   readonly statistics: StatisticsStore;
   preparedBytes = 0;
-  concurrentBytes = 0;
+  optimisticBytes = 0;
   recordedBytes = 0;
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
-  readonly catalog: Databases = new Databases(this.pool, key => this.#newDatabase(key), isSystemDatabase);
+  readonly catalog: Catalog = new Catalog(this.pool, key => this.#newDatabase(key), isSystemDatabase);
   readonly changeIndex: ChangeIndex = new ChangeIndex(this.catalog);
   readonly flusher: Flusher = new Flusher(this);
   readonly forks: Forks = new Forks(this);
   readonly live: LiveQueries = new LiveQueries(this);
-  readonly unread: UnreadAnswers;
-  readonly heapRoom: HeapRoom;
+  readonly unread: UnreadResponses;
+  readonly heapLimiter: HeapLimiter;
   readonly pause: Pause;
   /** Buffers for log entries. The replica returns them once the log and the network are done with them. */
   readonly entryBuffers: EntryBuffers;
-  readonly #environment: Environment;
+  readonly #environment: SqliteEnvironment;
   readonly #logger: Logger;
   /** Replaced when it breaks, or when it is idle and its heap has grown. */
   sqlite: Sqlite;
@@ -93,7 +93,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Requests that wait for the end of an election or of a restart of SQLite. */
   #waiting: (() => void)[] = [];
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
-  #diskRefusal: (() => SqliteError) | undefined = undefined;
+  #diskRefusal: (() => SqlError) | undefined = undefined;
   readonly streams: Set<OldReader> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: Maintenance;
@@ -105,18 +105,29 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   #appliedIndex = 0;
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
   isInstalling = false;
-  readonly rights: Rights = new Rights(this);
+  readonly permissions: Permissions = new Permissions(this);
   readonly epochs: Epochs = new Epochs(this);
   readonly receipts: CommittedReceipts = new CommittedReceipts();
-  readonly unfinished: Unfinished = new Unfinished();
+  readonly unfinished: SplitTransactions = new SplitTransactions();
   readonly lockBarriers: Set<LockBarrier> = new Set();
 
   /** Long statements run on the calling thread until `useThreads`. */
-  static async create(options: EngineOptions, clock: Clock, environment: Environment, logger: Logger): Promise<Engine> {
+  static async create(
+    options: EngineOptions,
+    clock: Clock,
+    environment: SqliteEnvironment,
+    logger: Logger,
+  ): Promise<Engine> {
     return new Engine(options, clock, environment, logger, await Sqlite.create(environment, options.sqlite));
   }
 
-  private constructor(options: EngineOptions, clock: Clock, environment: Environment, logger: Logger, sqlite: Sqlite) {
+  private constructor(
+    options: EngineOptions,
+    clock: Clock,
+    environment: SqliteEnvironment,
+    logger: Logger,
+    sqlite: Sqlite,
+  ) {
     this.options = options;
     const { limits } = this.pool;
     if (options.maxDatabaseBytes > 0) limits.maxDatabasePages = Math.floor(options.maxDatabaseBytes / PAGE_SIZE);
@@ -129,8 +140,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#logger = logger;
     this.sqlite = sqlite;
     this.proposer = new Proposer(this);
-    this.unread = new UnreadAnswers(options.maxUnreadBytes, clock, logger);
-    this.heapRoom = new HeapRoom(this, logger);
+    this.unread = new UnreadResponses(options.maxUnreadBytes, clock, logger);
+    this.heapLimiter = new HeapLimiter(this, logger);
     this.#maintenance = new Maintenance(this, logger);
   }
 
@@ -151,7 +162,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   start(replicator: Replicator): void {
     this.#replicator = replicator;
     this.proposer.replicator = replicator;
-    this.rights.renew();
+    this.permissions.renew();
     this.epochs.renew();
     this.#maintenance.start();
   }
@@ -167,7 +178,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Returns the databases that have content, and that a client may read. */
   readableBy(user: string): DatabaseSize[] {
-    return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.rights.refusal(user, key, 'read'));
+    return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.permissions.refusal(user, key, 'read'));
   }
 
   /** Set while long reads keep much disk space in use. */
@@ -200,7 +211,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * Undoes everything that is not committed, and ends all sessions, because this node has lost leadership. Clients must
    * open their databases again. `proposed` returns the error for writes that the next leader may still commit.
    */
-  stopLeading(proposed: () => SqliteError): void {
+  stopLeading(proposed: () => SqlError): void {
     this.#state = 'following';
     this.#undo(proposed, notLeader, true);
     for (const database of this.databases.values()) {
@@ -230,7 +241,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       if (elapsedMs > limitMs) return false;
       if (elapsedMs > graceMs) {
         // With this code, a client retries an autocommit write on the next leader.
-        const cause = new SqliteError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
+        const cause = new SqlError(SQLITE_IOERR_NOT_LEADER, 'leadership is being transferred to another node');
         for (const { lock } of all) lock.owner?.abort(cause);
       }
       await new Promise<void>(resolve => this.clock.setTimer(DRAIN_POLL_MS, resolve, true));
@@ -273,7 +284,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * Rejects writes from now on, because the log cannot be written. Undoes everything that is not committed; reads
    * continue.
    */
-  writeFailed(refusal: () => SqliteError): void {
+  writeFailed(refusal: () => SqlError): void {
     this.#diskRefusal = refusal;
     this.#undo(refusal, refusal, false);
     this.forks.failAll(refusal);
@@ -315,11 +326,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Returns why requests that need the leader are rejected now, or undefined. */
-  refusal(): SqliteError | undefined {
+  refusal(): SqlError | undefined {
     return this.#state === 'leading' ? undefined : notLeader();
   }
 
-  writeRefusal(): SqliteError | undefined {
+  writeRefusal(): SqlError | undefined {
     return this.refusal() ?? this.#diskRefusal?.();
   }
 
@@ -327,7 +338,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * Calls back, possibly synchronously, when a response that depends only on committed data may be sent, which is once
    * leadership has been confirmed after this call. Calls back with an error if the confirmation fails.
    */
-  whenSendable(callback: Callback): void {
+  whenSendable(callback: DoneCallback): void {
     if (this.#state !== 'leading') callback(notLeader());
     else if (this.#replicator!.hasLease()) callback(undefined);
     else this.#replicator!.confirmLeadership(leads => callback(leads ? undefined : notLeader()));
@@ -338,17 +349,17 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * leave").
    */
   readCommitted(read: () => void): void {
-    if (this.#state === 'leading') this.#replicator!.confirmBeside(read);
+    if (this.#state === 'leading') this.#replicator!.confirmDuring(read);
     else read();
   }
 
   // --- Clients --------------------------------------------------------------------------------------------------
 
-  // `key` is a database name as a byte string, and `user` identifies the client. Permission errors throw SqliteError.
+  // `key` is a database name as a byte string, and `user` identifies the client. Permission errors throw SqlError.
 
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: Dialect, user: string, peer?: string): Session {
-    this.rights.check(user, key, 'read');
+    this.permissions.check(user, key, 'read');
     const fenced = this.epochs.refusal(dialect.epoch);
     if (fenced !== undefined) throw fenced;
     return new Session(this, this.catalog.open(key), dialect, user, peer);
@@ -356,9 +367,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Pins the committed content of a database. Returns undefined if there is none with that name. */
   image(key: string, user: string): DatabaseImage | undefined {
-    this.rights.check(user, key, 'read');
+    this.permissions.check(user, key, 'read');
     const database = this.catalog.find(key);
-    return database && new DatabaseImage(database, this, undefined, () => this.rights.refusal(user, key, 'read'));
+    return database && new DatabaseImage(database, this, undefined, () => this.permissions.refusal(user, key, 'read'));
   }
 
   /** Returns the threads of this process that read a database directly. */
@@ -380,7 +391,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** Starts uploading an SQLite file, either into an empty database or to replace the existing contents. */
   upload(key: string, user: string, replaces: boolean, epoch?: Epoch): Upload {
-    this.rights.check(user, key, 'owner');
+    this.permissions.check(user, key, 'owner');
     const { maxWholePages, maxResidentPages } = this.pool.limits;
     return new Upload({
       replaces,
@@ -389,7 +400,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       runners: this.readRunners,
       clock: this.clock,
       refusal: () => this.writeRefusal(),
-      rightRefusal: () => this.epochs.refusal(epoch) ?? this.rights.replacementRefusal(user, key),
+      permissionError: () => this.epochs.refusal(epoch) ?? this.permissions.replacementRefusal(user, key),
       maxBytes: Math.min(
         this.options.sqlite.maxTransactionBytes,
         Math.min(maxWholePages, maxResidentPages) * PAGE_SIZE,
@@ -398,8 +409,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Whether every client served before the last proposal is waiting for its commit. */
-  get allWait(): boolean {
-    return this.proposer.allWait;
+  get allClientsWait(): boolean {
+    return this.proposer.allClientsWait;
   }
 
   /** Removes a database that is empty and not in use any more (wire spec section 5.12). */
@@ -413,10 +424,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#maintenance.databaseUsed(database);
   }
 
-  putToSleep(resting: RestingDatabase): void {
+  makeDormant(resting: ClosableDatabase): void {
     const database = resting as ReplicatedDatabase;
     const isLocked = database.lock.owner !== undefined || database.lock.waiting > 0;
-    if (!isLocked && this.catalog.putToSleep(database)) this.proposer.remove(database);
+    if (!isLocked && this.catalog.makeDormant(database)) this.proposer.remove(database);
   }
 
   // --- Replication ----------------------------------------------------------------------------------------------
@@ -431,17 +442,17 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
    * proposed the command as the current leader, and has therefore already executed it. Returns why some members could
    * not apply the command, or undefined. Throws DecodeError for an unknown command.
    */
-  apply(index: number, data: Uint8Array | undefined): Obstacle | undefined {
-    const own = data !== undefined && isFork(data) ? undefined : this.proposer.entryCommitted(index);
+  apply(index: number, data: Uint8Array | undefined): ObstacleKind | undefined {
+    const proposal = data !== undefined && isFork(data) ? undefined : this.proposer.entryCommitted(index);
     this.#appliedIndex = index;
-    if (own !== undefined) {
-      own.database.changedIndex = index;
-      if (isLast(own.piece)) this.changeIndex.add(own.database.key, index);
-      this.receipts.add(own.database.key, index, own.piece.receipts);
-      const obstacle = own.database.committed(own.piece);
-      this.#maintenance.recycle(own.database.store);
-      if (obstacle === 'shrink' && own.database.isEmpty) this.statistics.drop(own.database.key);
-      this.dropIfUnused(own.database);
+    if (proposal !== undefined) {
+      proposal.database.changedIndex = index;
+      if (isLast(proposal.slice)) this.changeIndex.add(proposal.database.key, index);
+      this.receipts.add(proposal.database.key, index, proposal.slice.receipts);
+      const obstacle = proposal.database.committed(proposal.slice);
+      this.#maintenance.recycle(proposal.database.store);
+      if (obstacle === 'shrink' && proposal.database.isEmpty) this.statistics.drop(proposal.database.key);
+      this.dropIfUnused(proposal.database);
       return obstacle;
     }
     assert(data !== undefined, `entry ${index} has no data`);
@@ -460,7 +471,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return obstacle;
   }
 
-  #applyUnreadable(index: number, command: FramesCommand): Obstacle | undefined {
+  #applyUnreadable(index: number, command: FramesCommand): ObstacleKind | undefined {
     const key = bytesKey(command.name);
     const obstacle = this.catalog.applyDormant(index, command, this.unfinished);
     this.receipts.add(key, index, command.receipts);
@@ -476,12 +487,12 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
     if (this.#isHandingOver) database.lock.pause('handover');
-    if (key === RIGHTS_DATABASE) database.changes.listen({ committed: () => this.rights.renew() });
+    if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.permissions.renew() });
     if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.renew() });
     return database;
   }
 
-  #undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
+  #undo(proposed: () => SqlError, executed: () => SqlError, keepsParts: boolean): void {
     this.proposer.clear();
     for (const database of this.databases.values()) {
       if (database.hasUncommitted) database.undo(proposed, executed, keepsParts);
@@ -542,12 +553,12 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   instanceBroken(error: InstanceBroken): void {
     if (this.#isRestarting || this.sqlite.broken === undefined) return;
     this.#isRestarting = true;
-    this.defect('the SQL engine failed and is being restarted', error.cause);
+    this.logError('the SQL engine failed and is being restarted', error.cause);
     const broken = this.sqlite;
     broken.abandon();
     this.connections.clear();
     for (const database of this.databases.values()) {
-      const cause = new SqliteError(SQLITE_ERROR, error.message);
+      const cause = new SqlError(SQLITE_ERROR, error.message);
       for (const session of database.sessions) session.connectionLost(cause);
       database.instanceLost(cause);
     }
@@ -555,7 +566,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       sqlite => {
         this.sqlite = sqlite;
         this.#isRestarting = false;
-        this.rights.renew();
+        this.permissions.renew();
         this.epochs.renew();
         this.#wake();
       },
@@ -570,7 +581,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       .then(sqlite => {
         if (!this.#isRestarting && mayReplace()) this.sqlite = sqlite;
       })
-      .catch((error: unknown) => this.defect('a new SQLite instance could not be created', error))
+      .catch((error: unknown) => this.logError('a new SQLite instance could not be created', error))
       .finally(() => (this.#isReplacing = false));
   }
 
@@ -583,7 +594,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     }
   }
 
-  defect(what: string, error: unknown): void {
+  logError(what: string, error: unknown): void {
     this.#logger.error({ error: error === undefined ? undefined : messageOf(error) }, what);
   }
 

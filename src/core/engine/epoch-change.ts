@@ -3,22 +3,22 @@
 import type { Assignment } from '../../protocol/lease/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { quoteText } from '../../base/sql/quote.ts';
-import type { SqliteError } from '../sqlite/index.ts';
+import type { SqlError } from '../sqlite/index.ts';
 import type { Engine } from './engine.ts';
 import { notLeader } from './failure.ts';
-import type { Callback } from './interfaces.ts';
+import type { DoneCallback } from './interfaces.ts';
 import { EPOCHS_DATABASE } from './system-database.ts';
 import { writeAsNode } from './system-write.ts';
 
-const TABLE = `CREATE TABLE IF NOT EXISTS applications (
+const EPOCHS_TABLE = `CREATE TABLE IF NOT EXISTS applications (
   name TEXT PRIMARY KEY, epoch INTEGER NOT NULL, address TEXT NOT NULL, supervisor TEXT NOT NULL
 ) WITHOUT ROWID`;
 
 /** The node must be the leader. `finished` is called when the new epoch is committed, or with an error. */
-export function advanceEpoch(engine: Engine, application: string, next: Assignment, finished: Callback): void {
+export function advanceEpoch(engine: Engine, application: string, next: Assignment, finished: DoneCallback): void {
   const { epochs } = engine;
   assert(!epochs.advancing.has(application), 'one change of an epoch at a time');
-  const done: Callback = error => {
+  const done: DoneCallback = error => {
     epochs.advancing.delete(application);
     finished(error);
   };
@@ -27,7 +27,7 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
     const refusal = engine.writeRefusal() ?? (isOutdated ? notLeader() : undefined);
     if (refusal !== undefined) return done(refusal);
     const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');
-    writeAsNode(engine, EPOCHS_DATABASE, `${TABLE}; REPLACE INTO applications VALUES (${values})`, done);
+    writeAsNode(engine, EPOCHS_DATABASE, `${EPOCHS_TABLE}; REPLACE INTO applications VALUES (${values})`, done);
   };
   epochs.advancing.add(application);
   for (const { sessions } of engine.databases.values()) for (const session of sessions) session.epochChanged();
@@ -38,14 +38,14 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
 }
 
 /** Databases are proposed independently, so the new epoch could otherwise overtake a write that is already executed. */
-function whenAllCommitted(engine: Engine, callback: Callback): void {
+function whenAllCommitted(engine: Engine, callback: DoneCallback): void {
   const databases = [...engine.databases.values()];
   engine.guard(() => {
     for (const database of databases) database.closeGroup();
   });
   let waiting = databases.length + 1;
-  let failure: SqliteError | undefined;
-  const committed: Callback = error => {
+  let failure: SqlError | undefined;
+  const committed: DoneCallback = error => {
     failure ??= error;
     if (--waiting === 0) callback(failure);
   };

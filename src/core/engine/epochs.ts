@@ -5,9 +5,9 @@
 
 import { epochText, type Assignment, type Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../sqlite/index.ts';
+import { SqlError } from '../sqlite/index.ts';
 import { notLeader } from './failure.ts';
-import type { RightsEngine } from './rights.ts';
+import type { PermissionEngine } from './permissions.ts';
 import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
 
 const UNASSIGNED: Assignment = { epoch: 0, address: '', supervisor: '' };
@@ -15,11 +15,11 @@ const UNASSIGNED: Assignment = { epoch: 0, address: '', supervisor: '' };
 export class Epochs {
   /** The applications whose next epoch is not committed yet. Their current epoch is suspended. */
   readonly advancing: Set<string> = new Set();
-  readonly #engine: RightsEngine;
+  readonly #engine: PermissionEngine;
   /** Undefined if the table cannot be read. No epoch is valid then. */
   #assignments: ReadonlyMap<string, Assignment> | undefined = undefined;
 
-  constructor(engine: RightsEngine) {
+  constructor(engine: PermissionEngine) {
     this.#engine = engine;
   }
 
@@ -29,13 +29,13 @@ export class Epochs {
   }
 
   /** Returns the error for a client of this epoch, or undefined if the epoch is current or the client has none. */
-  refusal(epoch: Epoch | undefined): SqliteError | undefined {
+  refusal(epoch: Epoch | undefined): SqlError | undefined {
     if (epoch === undefined) return undefined;
     const current = this.of(epoch.application);
     if (current !== undefined && current.epoch !== epoch.number) {
       const now = epochText({ ...epoch, number: current.epoch });
       const message = `this instance of the application is fenced: its epoch is ${epochText(epoch)}, but the current one is ${now}`;
-      return new SqliteError(SQLITE_PERM_FENCED, message);
+      return new SqlError(SQLITE_PERM_FENCED, message);
     }
     // The next epoch may fail to commit, so the client must retry.
     return current === undefined || this.advancing.has(epoch.application) ? notLeader() : undefined;
@@ -62,8 +62,8 @@ export class Epochs {
           ]),
         );
       } catch (error) {
-        if (!(error instanceof SqliteError)) throw error;
-        engine.defect('the epochs of applications cannot be read: "dqlite-node run" starts no application', error);
+        if (!(error instanceof SqlError)) throw error;
+        engine.logError('the epochs of applications cannot be read: "dqlite-node run" starts no application', error);
       }
     });
   }

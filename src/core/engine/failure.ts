@@ -17,63 +17,60 @@ import {
   SQLITE_OK,
   SQLITE_READONLY,
 } from '../../base/lib/sqlite-codes.ts';
-import { CANNOT_SHRINK, SqliteError } from '../sqlite/index.ts';
+import { CANNOT_SHRINK, SqlError } from '../sqlite/index.ts';
 
 /** This node is not the leader, and the request had no effect. */
-export const notLeader = (): SqliteError => new SqliteError(SQLITE_IOERR_NOT_LEADER, 'not leader');
+export const notLeader = (): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, 'not leader');
 
 /** The write was proposed, and the next leader may still commit it. */
-export const leadershipLost = (): SqliteError => new SqliteError(SQLITE_IOERR_LEADERSHIP_LOST, 'leadership lost');
+export const leadershipLost = (): SqlError => new SqlError(SQLITE_IOERR_LEADERSHIP_LOST, 'leadership lost');
 
 /** The error for a client that is restricted to reading the local replica. */
-export const needsLeader = (): SqliteError =>
-  new SqliteError(
-    SQLITE_READONLY,
-    'only the leader can run this statement, because it is not a simple read-only query',
-  );
+export const needsLeader = (): SqlError =>
+  new SqlError(SQLITE_READONLY, 'only the leader can run this statement, because it is not a simple read-only query');
 
 /** `cause` describes what the client waited for, if known. */
-export const databaseLocked = (cause?: string): SqliteError =>
-  new SqliteError(SQLITE_BUSY, cause === undefined ? 'database is locked' : `database is locked: ${cause}`);
+export const databaseLocked = (cause?: string): SqlError =>
+  new SqlError(SQLITE_BUSY, cause === undefined ? 'database is locked' : `database is locked: ${cause}`);
 
-export const clientLeft = (): SqliteError =>
-  new SqliteError(SQLITE_INTERRUPT, 'the write was canceled because the client closed the connection');
+export const clientClosed = (): SqlError =>
+  new SqlError(SQLITE_INTERRUPT, 'the write was canceled because the client closed the connection');
 
-export const emptyStatement = (): SqliteError => new SqliteError(SQLITE_OK, 'empty statement');
+export const emptyStatement = (): SqlError => new SqlError(SQLITE_OK, 'empty statement');
 
-export const statementTail = (): SqliteError => new SqliteError(SQLITE_ERROR, 'nonempty statement tail');
+export const statementTail = (): SqlError => new SqlError(SQLITE_ERROR, 'nonempty statement tail');
 
-export const noDatabase = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, 'no database opened');
+export const noDatabase = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no database opened');
 
-export const missingDatabase = (name: string): SqliteError => new SqliteError(SQLITE_CANTOPEN, missingText(name));
+export const missingDatabase = (name: string): SqlError => new SqlError(SQLITE_CANTOPEN, missingText(name));
 
-export const noStatement = (): SqliteError => new SqliteError(SQLITE_NOTFOUND, 'no statement with the given id');
+export const noStatement = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no statement with the given id');
 
-/** Ends a result that nobody will read. */
-export const resultUnwanted = (): SqliteError =>
-  new SqliteError(SQLITE_INTERRUPT, 'the client disconnected or canceled the query');
+/** Ends a result that will never be read. */
+export const resultCanceled = (): SqlError =>
+  new SqlError(SQLITE_INTERRUPT, 'the client disconnected or canceled the query');
 
-export const rowsFromExec = (): SqliteError =>
-  new SqliteError(SQLITE_ERROR, 'rows yielded when none expected for EXEC request');
+export const rowsFromExec = (): SqlError =>
+  new SqlError(SQLITE_ERROR, 'rows yielded when none expected for EXEC request');
 
-export const keysStayOn = (): SqliteError =>
-  new SqliteError(
+export const foreignKeysStayOn = (): SqlError =>
+  new SqlError(
     SQLITE_ERROR,
     'this statement would change rows in other tables through foreign key actions, because PRAGMA ' +
       'foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN on the same connection ' +
       '(reserve() in the client), and turn foreign keys back on after COMMIT',
   );
 
-export const cannotShrink = (): SqliteError => new SqliteError(SQLITE_IOERR_WRITE, CANNOT_SHRINK);
+export const cannotShrink = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CANNOT_SHRINK);
 
 /** The server has ended the transaction. The client must send ROLLBACK (design rules, "Aborted transactions"). */
-export const transactionAborted = (cause: string): SqliteError =>
-  new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to continue`);
+export const transactionAborted = (cause: string): SqlError =>
+  new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to continue`);
 
 /** A transaction on a runner cannot continue after one of its writes was stopped. */
-export const statementCanceled = (): SqliteError =>
-  new SqliteError(SQLITE_ABORT_ROLLBACK, 'one of its statements was canceled');
+export const statementCanceled = (): SqlError =>
+  new SqlError(SQLITE_ABORT_ROLLBACK, 'one of its statements was canceled');
 
 /** SQLite's own error for a BEGIN inside a transaction. */
-export const nestedBegin = (): SqliteError =>
-  new SqliteError(SQLITE_ERROR, 'cannot start a transaction within a transaction');
+export const nestedBegin = (): SqlError =>
+  new SqlError(SQLITE_ERROR, 'cannot start a transaction within a transaction');

@@ -3,11 +3,11 @@
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../sqlite/index.ts';
+import { SqlError } from '../sqlite/index.ts';
 import type { Engine } from './engine.ts';
-import type { Callback } from './interfaces.ts';
-import { RIGHTS_TABLES } from './rights-change.ts';
-import { isSystemDatabase, RIGHTS_DATABASE } from './rights.ts';
+import type { DoneCallback } from './interfaces.ts';
+import { PERMISSION_TABLES } from './permission-change.ts';
+import { isSystemDatabase, PERMISSIONS_DATABASE } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
 import { bytesKey } from './text/sql-text.ts';
 
@@ -19,38 +19,38 @@ export interface FreezeChange {
   readonly frozen: string;
 }
 
-const TABLES = `${RIGHTS_TABLES} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
+const FREEZE_TABLES = `${PERMISSION_TABLES} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
 /** `obstacle` is why a future leader might ignore a freeze. `finished` is called once, with an error on failure. */
 export function changeFreeze(
   engine: Engine,
   { kind, frozen: name }: FreezeChange,
   obstacle: string | undefined,
-  finished: Callback,
+  finished: DoneCallback,
 ): void {
   const key = bytesKey(encodeUtf8(name));
-  const isFrozen = engine.rights.isFrozen(key);
+  const isFrozen = engine.permissions.isFrozen(key);
   const reject = (reason: string, code = SQLITE_ERROR): void =>
-    finished(new SqliteError(code, `the database ${JSON.stringify(name)} ${reason}`));
+    finished(new SqlError(code, `the database ${JSON.stringify(name)} ${reason}`));
   if (kind === 'unfreeze') {
     if (!isFrozen) return finished(undefined);
-    return write(engine, RIGHTS_DATABASE, `DELETE FROM frozen WHERE database = ${quoteText(name)}`, finished);
+    return writeLater(engine, PERMISSIONS_DATABASE, `DELETE FROM frozen WHERE database = ${quoteText(name)}`, finished);
   }
   if (kind === 'deleteFrozen') {
-    return isFrozen ? write(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
+    return isFrozen ? writeLater(engine, key, 'PRAGMA delete_database', finished) : reject('is not frozen');
   }
   if (isFrozen) return drain(engine, key, finished);
   if (isSystemDatabase(key)) return reject('belongs to the cluster, and cannot be frozen');
   if (engine.catalog.find(key)?.isEmpty !== false) return reject('does not exist', SQLITE_CANTOPEN);
   if (obstacle !== undefined) return reject(`cannot be frozen, because ${obstacle}`);
-  write(engine, RIGHTS_DATABASE, `${TABLES} REPLACE INTO frozen VALUES (${quoteText(name)})`, error =>
+  writeLater(engine, PERMISSIONS_DATABASE, `${FREEZE_TABLES} REPLACE INTO frozen VALUES (${quoteText(name)})`, error =>
     error === undefined ? drain(engine, key, finished) : finished(error),
   );
 }
 
 /** Waits for the writes that passed their permission check before the freeze. */
-function drain(engine: Engine, key: string, finished: Callback): void {
-  write(engine, key, '', error => {
+function drain(engine: Engine, key: string, finished: DoneCallback): void {
+  writeLater(engine, key, '', error => {
     const database = engine.databases.get(key);
     if (error !== undefined || database === undefined) finished(error);
     else database.whenAllCommitted(finished);
@@ -58,14 +58,14 @@ function drain(engine: Engine, key: string, finished: Callback): void {
 }
 
 /** The caller may be inside a commit callback, which must not start a transaction. */
-function write(engine: Engine, key: string, sql: string, finished: Callback): void {
+function writeLater(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const start = (): void => {
     try {
       const refusal = engine.writeRefusal();
       if (refusal !== undefined) throw refusal;
       writeAsNode(engine, key, sql, finished);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       finished(error);
     }
   };

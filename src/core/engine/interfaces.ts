@@ -7,26 +7,26 @@ import type { Clock } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import type { Observer } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
-import type { Connection, InstanceBroken, Sqlite, SqliteError } from '../sqlite/index.ts';
-import type { Changes } from './database/changes.ts';
+import type { SqlConnection, InstanceBroken, Sqlite, SqlError } from '../sqlite/index.ts';
+import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
-import type { LongTexts } from './text/long-texts.ts';
+import type { SlowWrites } from './text/long-texts.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
 import type { Pause } from './database/pause.ts';
 import type { LongReads } from './runners/remote-read.ts';
 import type { LongWrites } from './runners/write-messages.ts';
 import type { StatisticsStore } from './statistics/store.ts';
-import type { UnreadAnswers } from './unread.ts';
+import type { UnreadResponses } from './unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
 
 /** Called with an error, or with undefined on success. */
-export type Callback = (error: SqliteError | undefined) => void;
+export type DoneCallback = (error: SqlError | undefined) => void;
 
 // --- Outside the engine -----------------------------------------------------------------------------------------
 
 /** What a leader proposes. */
-export interface Command {
+export interface ProposedCommand {
   readonly data: Uint8Array;
   /** The command makes a database smaller, or deletes it. */
   readonly shrinks: boolean;
@@ -36,14 +36,14 @@ export interface Command {
  * Why some members cannot apply a command: it makes a database smaller (design rules, "Shrinking databases"), is a
  * part of a transaction ("Large transactions"), or is a fork ("Forks").
  */
-export type Obstacle = 'shrink' | 'part' | 'fork';
+export type ObstacleKind = 'shrink' | 'part' | 'fork';
 
 /** The replica that the engine belongs to. */
 export interface Replicator {
   /** Whether `propose` may be called. */
   readonly canPropose: boolean;
   /** Appends commands to the log of the leader. Returns the index of the first. */
-  propose(commands: readonly Command[]): number;
+  propose(commands: readonly ProposedCommand[]): number;
   /** Whether a lease proves that this node is the leader. */
   hasLease(): boolean;
   /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
@@ -52,7 +52,7 @@ export interface Replicator {
    * Runs a read of committed data, possibly while contacting other members. Their replies count toward the first
    * `confirmLeadership` call during the read.
    */
-  confirmBeside(read: () => void): void;
+  confirmDuring(read: () => void): void;
   /** Stops the node because of this error. */
   fail(error: unknown): void;
 }
@@ -66,10 +66,10 @@ export interface DatabaseEngine<Database> {
   readonly pool: PagePool;
   readonly flusher: { consider(): void };
   readonly options: EngineOptions;
-  readonly unfinished: Set<DividedDatabase>;
+  readonly unfinished: Set<SplitDatabase>;
   /** The lock barriers that are up. */
   readonly lockBarriers: Set<LockBarrier>;
-  readonly proposer: { add(database: Database): void; answerWaitedForCommit(): void };
+  readonly proposer: { add(database: Database): void; responseWaitedForCommit(): void };
   /** Removes the database if it is empty and not in use any more. */
   dropIfUnused(database: Database): void;
   /** Called when a statement needs the shared connections of a database. */
@@ -77,11 +77,11 @@ export interface DatabaseEngine<Database> {
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
   /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
-  whenSendable(callback: Callback): void;
+  whenSendable(callback: DoneCallback): void;
 }
 
 /** A database with a split transaction whose last part is not committed yet. */
-export interface DividedDatabase {
+export interface SplitDatabase {
   /** Forgets the parts: the transaction will never be complete. */
   dropParts(): void;
 }
@@ -100,11 +100,11 @@ export interface DatabaseUser {
    * Closes the client's dedicated connection, because it may have seen changes that were rolled back, or because its
    * SQLite instance is broken.
    */
-  connectionLost(cause: SqliteError): void;
+  connectionLost(cause: SqlError): void;
   /** Ends the session. */
-  forget(error: SqliteError): void;
+  forget(error: SqlError): void;
   /** Must be called when the permissions of clients have changed. */
-  rightsChanged(): void;
+  permissionsChanged(): void;
   /** Ends the session if its epoch is ending. */
   epochChanged(): void;
   /** Must be called when a deletion of the database was published, before the write lock is released. */
@@ -113,10 +113,10 @@ export interface DatabaseUser {
 
 /** The database as its write group sees it. */
 export interface GroupDatabase {
-  readonly longTexts: LongTexts;
+  readonly slowWrites: SlowWrites;
   readonly store: PageStore;
   readonly lock: WriteLock;
-  readonly changes: Changes;
+  readonly changes: ChangeHub;
   /** Must be called after the first statement of a group, so that the group is soon committed and proposed. */
   groupBegan(): void;
 }
@@ -147,12 +147,12 @@ export interface StreamEngine {
 export interface StreamResponse {
   readonly meter: { fail(): void };
   /** Calls back, possibly synchronously, when the first rows may be sent. */
-  whenSendable(callback: Callback): void;
+  whenSendable(callback: DoneCallback): void;
   /** Ends the request, because the client has all rows or wants no more. */
   end(): void;
 }
 
-// --- Clients' own connections -----------------------------------------------------------------------------------
+// --- Dedicated connections --------------------------------------------------------------------------------------
 
 /** A session, as seen by its requests and by the code that reclaims connections and memory. */
 export interface ConnectionHolder extends OldReader, LockOwner {
@@ -164,11 +164,11 @@ export interface ConnectionHolder extends OldReader, LockOwner {
   requestEnded(): void;
 }
 
-export interface Connections {
+export interface ConnectionSource {
   readonly holders: ReadonlySet<OldReader>;
-  /** Opens a connection for one client. Throws SqliteError. */
-  open(holder: ConnectionHolder, store: PageStore): Connection;
-  close(connection: Connection): void;
+  /** Opens a connection for one client. Throws SqlError. */
+  open(holder: ConnectionHolder, store: PageStore): SqlConnection;
+  close(connection: SqlConnection): void;
   /** Closes the connections that were only kept for the next request. */
   disposeIdle(): void;
   /** Must be called when a session ends. */
@@ -176,7 +176,7 @@ export interface Connections {
 }
 
 export interface SessionEngine extends StreamEngine {
-  whenSendable(callback: Callback): void;
+  whenSendable(callback: DoneCallback): void;
   /** If undefined, every statement runs on this thread. */
   readonly readRunners: LongReads | undefined;
   /** If undefined, every write runs on this thread. */
@@ -186,37 +186,37 @@ export interface SessionEngine extends StreamEngine {
   /** Calls back when this node can run or reject requests: immediately, or after an election or a restart of SQLite. */
   whenReady(ready: () => void): void;
   /** Returns why a write is rejected now, or undefined. */
-  writeRefusal(): SqliteError | undefined;
+  writeRefusal(): SqlError | undefined;
   /** What each client may do with each database. */
-  readonly rights: {
+  readonly permissions: {
     sessionLevelOf(client: string, key: string): number;
     isFrozen(key: string): boolean;
-    denial(key: string, right: 'write' | 'owner'): SqliteError;
+    denial(key: string, right: 'write' | 'owner'): SqlError;
   };
-  readonly epochs: { refusal(epoch: Epoch | undefined): SqliteError | undefined };
+  readonly epochs: { refusal(epoch: Epoch | undefined): SqlError | undefined };
   readonly observer: Observer | undefined;
   readonly statistics: StatisticsStore;
-  readonly unread: UnreadAnswers;
+  readonly unread: UnreadResponses;
   /** Whether all members have a page file. */
   readonly hasPagedMembers: boolean;
   /** The total size of all prepared SQL, in bytes. */
   preparedBytes: number;
   /** The memory used by optimistic transactions, in bytes. */
-  concurrentBytes: number;
+  optimisticBytes: number;
   /** The memory used by the records of locked transactions, in bytes. */
   recordedBytes: number;
-  readonly connections: Connections;
-  readonly heapRoom: { keep(): void };
+  readonly connections: ConnectionSource;
+  readonly heapLimiter: { keep(): void };
   /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
   guard(work: () => void): void;
-  readonly proposer: { answerSent(session: object): void };
+  readonly proposer: { responseSent(session: object): void };
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
   /** Logs a violated invariant that was handled. */
-  defect(what: string, error: unknown): void;
+  logError(what: string, error: unknown): void;
 }
 
-// --- Work beside requests ---------------------------------------------------------------------------------------
+// --- Background work --------------------------------------------------------------------------------------------
 
 export interface ProposerEngine {
   readonly options: EngineOptions;
@@ -232,12 +232,12 @@ export interface HeapEngine {
   readonly options: EngineOptions;
   readonly sqlite: Sqlite;
   readonly streams: ReadonlySet<OldReader>;
-  readonly connections: Connections;
+  readonly connections: ConnectionSource;
   guard(work: () => void): void;
 }
 
-/** A database whose shared connections can be closed while nobody needs them. */
-export interface RestingDatabase {
+/** A database whose shared connections can be closed while they are unused. */
+export interface ClosableDatabase {
   readonly store: PageStore;
   readonly lock: WriteLock;
   /** The monotonic time when the last client closed the database. Undefined if it is open or has never been opened. */
@@ -249,9 +249,9 @@ export interface RestingDatabase {
 export interface MaintenanceEngine extends HeapEngine {
   readonly pool: PagePool;
   readonly clock: Clock;
-  readonly databases: ReadonlyMap<string, RestingDatabase>;
+  readonly databases: ReadonlyMap<string, ClosableDatabase>;
   /** Makes a database dormant if that is possible. */
-  putToSleep(database: RestingDatabase): void;
+  makeDormant(database: ClosableDatabase): void;
   /** Creates a new SQLite instance, and switches to it if `mayReplace` returns true. */
   replaceSqlite(mayReplace: () => boolean): void;
 }

@@ -6,7 +6,7 @@
 
 import type { Logger, Timer } from '../../base/host/types.ts';
 import type { PageStore } from '../pages/index.ts';
-import type { MaintenanceEngine, RestingDatabase } from './interfaces.ts';
+import type { MaintenanceEngine, ClosableDatabase } from './interfaces.ts';
 import { OldReads } from './old-reads.ts';
 
 const INTERVAL_MS = 1000;
@@ -30,8 +30,8 @@ export class Maintenance {
   /** The next slice is already scheduled. */
   #isScheduled = false;
   /** The databases that may have shared connections, the least recently used first. */
-  readonly #open = new Set<RestingDatabase>();
-  #lastUsed: RestingDatabase | undefined = undefined;
+  readonly #open = new Set<ClosableDatabase>();
+  #lastUsed: ClosableDatabase | undefined = undefined;
   #isTrimScheduled = false;
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
@@ -57,7 +57,7 @@ export class Maintenance {
   }
 
   /** Must be called when a database uses its shared connections. Limits the number of databases that have them. */
-  databaseUsed(database: RestingDatabase): void {
+  databaseUsed(database: ClosableDatabase): void {
     if (database === this.#lastUsed) return;
     this.#lastUsed = database;
     this.#open.delete(database);
@@ -123,7 +123,7 @@ export class Maintenance {
       const { unusedSinceMs } = database;
       if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;
       if (unusedSinceMs !== undefined) database.closeShared();
-      this.#engine.putToSleep(database);
+      this.#engine.makeDormant(database);
     }
     if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeAll()) this.#engine.replaceSqlite(() => this.#closeAll());
   }
@@ -132,7 +132,7 @@ export class Maintenance {
   #closeAll(): boolean {
     const { clock, databases, sqlite, streams, connections } = this.#engine;
     if (streams.size > 0 || sqlite.broken !== undefined) return false;
-    if (clock.monotonicMs() - sqlite.lookedAtMs <= IDLE_MS) return false;
+    if (clock.monotonicMs() - sqlite.clockCheckedMs <= IDLE_MS) return false;
     connections.disposeIdle();
     for (const database of databases.values()) database.closeShared();
     return sqlite.connections.size === 0;

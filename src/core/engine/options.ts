@@ -141,7 +141,7 @@ export const SMALL_APPEND_BYTES: number = 64 * 1024;
  * When the records and private pages of all optimistic transactions exceed this size, further statements take the write
  * lock.
  */
-export const MAX_CONCURRENT_BYTES: number = 64 * MIB;
+export const MAX_OPTIMISTIC_BYTES: number = 64 * MIB;
 /** The memory for the record of one locked transaction, and for all of them. Without a record, it cannot move. */
 export const MAX_RECORD_BYTES: number = 16 * MIB;
 export const MAX_RECORDED_BYTES: number = 64 * MIB;
@@ -149,10 +149,10 @@ export const MAX_RECORDED_BYTES: number = 64 * MIB;
  * A statement in an interactive transaction gets this many times `maxFastWriteMs` before it moves, because the move
  * repeats all earlier statements and slows down all later ones.
  */
-export const TRANSACTION_PATIENCE = 5;
+export const TRANSACTION_TIME_FACTOR = 5;
 /** A query or script yields to other clients after this time. */
 export const SLICE_MS = 10;
 /** A read younger than this is never canceled to free old page versions. */
 export const OLD_READ_MS = 10_000;
 /** A read that returns more than this many bytes restarts on a runner. */
-export const FAST_BYTES: number = MIB;
+export const FAST_READ_BYTES: number = MIB;

@@ -1,20 +1,20 @@
-/** A request that compiles or runs SQL, and the interfaces by which its answer reaches the client. */
+/** A request that compiles or runs SQL, and the interfaces that deliver its response. */
 
 import type { Writer } from '../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../protocol/wire/index.ts';
-import type { SqliteError } from '../sqlite/index.ts';
+import type { SqlError } from '../sqlite/index.ts';
 import { statementTail } from './failure.ts';
 import type { Form } from './rows/form.ts';
-import type { Callback } from './interfaces.ts';
-import { hasStatement, type SqlText } from './text/sql-text.ts';
+import type { DoneCallback } from './interfaces.ts';
+import { hasStatement, type SqlSource } from './text/sql-text.ts';
 
 /**
- * `prepare`: compile the first statement. `exec`: run one statement, no rows. `script`: run all statements of a
- * text, no rows. `query`: run one statement, with rows.
+ * `prepare`: compile the first statement. `exec`: run one statement, no rows. `script`: run all statements of an SQL
+ * string, no rows. `query`: run one statement, with rows.
  */
 export type ExecutionMode = 'prepare' | 'exec' | 'script' | 'query';
 
-export interface ExecutionRequest extends SqlText {
+export interface ExecutionRequest extends SqlSource {
   readonly mode: ExecutionMode;
   /** Binds the parameters and encodes the rows of a request in another protocol; undefined for dqlite's protocol. */
   readonly form: Form | undefined;
@@ -24,11 +24,11 @@ export interface ExecutionRequest extends SqlText {
 }
 
 /**
- * Returns a request for a text. All requests come from this one literal: V8 is several times slower with objects that
- * are copied from others, or have properties in different orders.
+ * Creates a request. All requests use this one object literal: V8 is several times slower with objects that are copied
+ * from others, or have properties in different orders.
  */
 export function executionRequest(
-  { sql, key, strictNames }: SqlText,
+  { sql, key, strictNames }: SqlSource,
   mode: ExecutionMode,
   parameters: ParameterTuple | undefined,
   { mayHaveTail = false, form }: { readonly mayHaveTail?: boolean; readonly form?: Form | undefined } = {},
@@ -37,31 +37,31 @@ export function executionRequest(
 }
 
 /** Receives the outcome of a request: exactly one of these methods is called, once. */
-export interface Answer {
+export interface ResponseSink {
   /** `tail`: offset in the text after the statement. */
   prepared(parameterCount: number, tail: number): void;
   /** `newRowids`: the rowids that the COMMIT of an optimistic transaction has reassigned. */
   result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void;
   rows(source: RowSource): void;
-  failed(error: SqliteError): void;
+  failed(error: SqlError): void;
 }
 
-/** The rows of a result, which the client's connection fetches piece by piece. */
+/** The rows of a result, which the client's connection fetches chunk by chunk. */
 export interface RowSource {
   /** Whether INTERRUPT may end the result: its statement has changed nothing. */
   readonly mayStop: boolean;
   /**
-   * Appends messages to `writer`, up to about `size` bytes. Returns whether the result is complete. Throws SqliteError.
+   * Appends messages to `writer`, up to about `size` bytes. Returns whether the result is complete. Throws SqlError.
    */
   fill(writer: Writer, size: number): boolean;
   /**
    * Calls back when the next `fill` can write something, and others have had their turn. Without this method, that is
-   * in the next turn of the event loop. A `fill` that comes earlier may write nothing.
+   * in the next turn of the event loop. An earlier `fill` may write nothing.
    */
   whenMore?(callback: () => void): void;
-  /** Calls back, perhaps at once, when the outcome of the first `fill`, rows or error, may be sent. */
-  whenSendable(callback: Callback): void;
-  /** Frees what the result holds. To be called once, whether it was read to its end or not. */
+  /** Calls back, possibly synchronously, when the outcome of the first `fill`, rows or error, may be sent. */
+  whenSendable(callback: DoneCallback): void;
+  /** Frees what the result holds. Must be called once, whether it was read to its end or not. */
   close(): void;
 }
 
@@ -70,8 +70,8 @@ export function needsRows({ mode, form }: ExecutionRequest): boolean {
   return mode === 'query' && form === undefined;
 }
 
-/** Throws SqliteError if another statement follows at `tail` in a request that may have only one. */
-export function refuseTail(
+/** Throws SqlError if another statement follows at `tail` in a request that may have only one. */
+export function rejectTail(
   { mode, sql, mayHaveTail = false }: Pick<ExecutionRequest, 'mode' | 'sql'> & { readonly mayHaveTail?: boolean },
   tail: number,
 ): void {

@@ -1,17 +1,17 @@
 /** Reads the databases that belong to the node itself: permissions and epochs. */
 
 import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
-import { Connection, type Sqlite } from '../sqlite/index.ts';
+import { SqlConnection, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 
 /** The database with the epoch of each supervised application. Only `advanceEpoch` writes to it. */
 export const EPOCHS_DATABASE = 'dqlite-node-run';
 
-/** Runs a query on the committed version, and returns its values as text. Throws SqliteError. */
+/** Runs a query on the committed version, and returns its values as text. Throws SqlError. */
 export function readTexts(sqlite: Sqlite, { store }: ReplicatedDatabase, sql: string, columns: number): string[][] {
-  const connection = new Connection(sqlite, store, 'shared');
+  const connection = new SqlConnection(sqlite, store, 'shared');
   try {
-    const statement = connection.prepareOwn(sql);
+    const statement = connection.prepareInternal(sql);
     const rows: string[][] = [];
     for (let code = statement.step(); code !== SQLITE_DONE; code = statement.step()) {
       if (code !== SQLITE_ROW) throw connection.error(code);

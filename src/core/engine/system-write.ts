@@ -3,14 +3,14 @@
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';
 import { noDatabase } from './failure.ts';
-import type { Callback } from './interfaces.ts';
+import type { DoneCallback } from './interfaces.ts';
 import { executionRequest } from './request.ts';
-import { NODE } from './rights.ts';
+import { NODE } from './permissions.ts';
 
 /** Runs statements in one transaction. `finished` is called when it is committed, or with an error. */
-export function writeAsNode(engine: Engine, key: string, sql: string, finished: Callback): void {
+export function writeAsNode(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const session = engine.open(key, { storedValues: true, strictNames: true }, NODE);
-  const done: Callback = error => {
+  const done: DoneCallback = error => {
     session.forget(noDatabase());
     finished(error);
   };

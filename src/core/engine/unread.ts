@@ -5,28 +5,28 @@
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 import { SQLITE_NOMEM } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../sqlite/index.ts';
+import { SqlError } from '../sqlite/index.ts';
 
 /** Responses up to this size are never rejected, because the connection limit bounds their total memory. */
 const SMALL_BYTES = 256 * 1024;
 /** When other clients need the memory, a response that has been unread for this long is discarded. */
-const PATIENCE_MS = 10_000;
+const STALL_MS = 10_000;
 
 /** One client's unread data. */
-export class UnreadAnswer {
-  readonly #all: UnreadAnswers;
+export class UnreadResponse {
+  readonly #all: UnreadResponses;
   /** Frees the memory: disconnects the client, or ends its result with an error. */
   readonly disconnect: () => void;
   bytes = 0;
   /** When the bytes were counted last, on the monotonic clock. */
   sinceMs = 0;
 
-  constructor(all: UnreadAnswers, disconnect: () => void) {
+  constructor(all: UnreadResponses, disconnect: () => void) {
     this.#all = all;
     this.disconnect = disconnect;
   }
 
-  /** Records that a response has grown to `size` bytes. Throws SqliteError if there is no room. */
+  /** Records that a response has grown to `size` bytes. Throws SqlError if there is no room. */
   grow(size: number): void {
     this.#all.admit(size, this.bytes);
     this.set(size);
@@ -38,13 +38,13 @@ export class UnreadAnswer {
   }
 }
 
-export class UnreadAnswers {
+export class UnreadResponses {
   readonly #limit: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
   #bytes = 0;
-  /** Answers with unread bytes, in the order in which these were counted. */
-  readonly #answers = new Set<UnreadAnswer>();
+  /** Responses with unread bytes, in the order in which these were counted. */
+  readonly #responses = new Set<UnreadResponse>();
 
   constructor(limit: number, clock: Clock, logger: Logger) {
     this.#limit = limit;
@@ -61,8 +61,8 @@ export class UnreadAnswers {
   }
 
   /**
-   * Makes room for an answer of `size` bytes, of which `counted` are counted already. Disconnects clients that do not
-   * read, if necessary. Throws SqliteError if there is no room.
+   * Makes room for a response of `size` bytes, of which `counted` are counted already. Disconnects clients that do not
+   * read, if necessary. Throws SqlError if there is no room.
    */
   admit(size: number, counted = 0): void {
     const others = this.#bytes - counted;
@@ -70,30 +70,30 @@ export class UnreadAnswers {
     this.#disconnectIdle(others + size - this.#limit);
     if (size <= SMALL_BYTES || this.#bytes - counted + size <= this.#limit) return;
     const message = `unread responses would exceed ${this.#limit} bytes (maxUnreadBytes): request less data at a time, or retry later`;
-    throw new SqliteError(SQLITE_NOMEM, message);
+    throw new SqlError(SQLITE_NOMEM, message);
   }
 
-  count(answer: UnreadAnswer, size: number): void {
-    this.#bytes += size - answer.bytes;
-    answer.bytes = size;
-    this.#answers.delete(answer);
+  count(response: UnreadResponse, size: number): void {
+    this.#bytes += size - response.bytes;
+    response.bytes = size;
+    this.#responses.delete(response);
     if (size === 0) return;
-    answer.sinceMs = this.#clock.monotonicMs();
-    this.#answers.add(answer);
+    response.sinceMs = this.#clock.monotonicMs();
+    this.#responses.add(response);
     if (this.#bytes > this.#limit) this.#disconnectIdle(this.#bytes - this.#limit);
   }
 
   /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */
   #disconnectIdle(excess: number): void {
-    const beforeMs = this.#clock.monotonicMs() - PATIENCE_MS;
+    const beforeMs = this.#clock.monotonicMs() - STALL_MS;
     let left = excess;
-    for (const answer of this.#answers) {
-      if (left <= 0 || answer.sinceMs > beforeMs) return;
-      const { bytes } = answer;
+    for (const response of this.#responses) {
+      if (left <= 0 || response.sinceMs > beforeMs) return;
+      const { bytes } = response;
       left -= bytes;
-      this.count(answer, 0);
+      this.count(response, 0);
       this.#logger.warn({ bytes }, 'a client lost its answer: it did not read it, and others need the memory');
-      answer.disconnect();
+      response.disconnect();
     }
   }
 }

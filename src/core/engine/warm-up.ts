@@ -1,24 +1,24 @@
 /**
- * V8 compiles SQLite and this program function by function, when they are first called. Without a warm-up the first
+ * V8 compiles SQLite and the engine function by function, when they are first called. Without a warm-up the first
  * writes wait for that, 50 to 80 ms on a fast machine.
  */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import type { Engine } from './engine.ts';
 import { notLeader } from './failure.ts';
-import type { Command, Replicator } from './interfaces.ts';
-import { executionRequest, type Answer, type ExecutionRequest } from './request.ts';
-import { NODE } from './rights.ts';
+import type { ProposedCommand, Replicator } from './interfaces.ts';
+import { executionRequest, type ResponseSink, type ExecutionRequest } from './request.ts';
+import { NODE } from './permissions.ts';
 import type { Session } from './session/session.ts';
 
-/** What the warm-up runs: statements like the first ones of most programs. */
+/** What the warm-up runs: typical first statements of an application. */
 const STATEMENTS: readonly (readonly [ExecutionRequest['mode'], string])[] = [
   ['script', 'CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT)'],
   ['script', "INSERT INTO t (name) VALUES ('x')"],
   ['query', 'SELECT * FROM t WHERE id = 1'],
 ];
 
-/** Takes the place of the log: commits all proposals at once. */
+/** Replaces the log: commits all proposals at once. */
 class ImmediateReplicator implements Replicator {
   readonly canPropose = true;
   readonly #engine: Engine;
@@ -28,7 +28,7 @@ class ImmediateReplicator implements Replicator {
     this.#engine = engine;
   }
 
-  propose(commands: readonly Command[]): number {
+  propose(commands: readonly ProposedCommand[]): number {
     const first = this.#lastIndex + 1;
     this.#lastIndex += commands.length;
     this.#engine.clock.defer(() => {
@@ -46,7 +46,7 @@ class ImmediateReplicator implements Replicator {
     confirmed(true);
   }
 
-  confirmBeside(read: () => void): void {
+  confirmDuring(read: () => void): void {
     read();
   }
 
@@ -71,7 +71,7 @@ export async function warmUp(engine: Engine): Promise<void> {
 
 function run(session: Session, mode: ExecutionRequest['mode'], sql: Uint8Array): Promise<void> {
   return new Promise(resolve => {
-    const answer: Answer = {
+    const sink: ResponseSink = {
       prepared() {},
       result: () => resolve(),
       rows: source => {
@@ -80,6 +80,6 @@ function run(session: Session, mode: ExecutionRequest['mode'], sql: Uint8Array):
       },
       failed: () => resolve(),
     };
-    session.execute(executionRequest(session.text(sql), mode, undefined), answer);
+    session.execute(executionRequest(session.text(sql), mode, undefined), sink);
   });
 }

@@ -3,7 +3,7 @@
  * because it is as old as the queue of its link. Only a commit index that was requested after the wait began is.
  */
 
-import { SqliteError } from '../engine/index.ts';
+import { SqlError } from '../engine/index.ts';
 import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import type { FeedNode } from './interfaces.ts';
 
@@ -24,7 +24,7 @@ export class AwaitedEntries {
 
   /**
    * Returns whether the entry that a client has awaited since `sinceMs` is lost, and this node has all others. Must be
-   * called repeatedly. Throws SqliteError if that is likely, but the leader cannot confirm it.
+   * called repeatedly. Throws SqlError if that is likely, but the leader cannot confirm it.
    */
   isLost(index: number, sinceMs: number): boolean {
     const node = this.#node;
@@ -33,7 +33,7 @@ export class AwaitedEntries {
     if (!isLate || applied >= index || applied < (node.leaderCommit() ?? Infinity)) return false;
     const committed = this.#answer !== undefined && this.#answer.askedMs > sinceMs ? this.#answer.index : undefined;
     if (committed === 'unsupported') {
-      throw new SqliteError(
+      throw new SqlError(
         SQLITE_ERROR,
         `this node has not received log entry ${index}, and the leader (C dqlite or a version before 0.5.0) cannot confirm that it exists: ` +
           'try again, or start without a position if the cluster was recovered',

@@ -4,7 +4,7 @@ import { PageSet } from '../pages/index.ts';
 const MAX_LISTED_PAGES = 16_384;
 
 /** The numbers of the pages that a step has changed. A snapshot or a VACUUM changes all pages of a database. */
-export class ChangedPages {
+export class ChangedPageSet {
   #pages: Set<number> | PageSet = new Set();
 
   get size(): number {

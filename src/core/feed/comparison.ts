@@ -3,10 +3,10 @@
 import { Queue } from '../../base/lib/queue.ts';
 import { PAGE_SIZE, sizeField } from '../pages/index.ts';
 import { EMPTY, readSchema, type PageHints, type PageView, type Version } from '../row-diff/index.ts';
-import { ChangedPages } from './changed-pages.ts';
+import { ChangedPageSet } from './changed-pages.ts';
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion, SchemaSlot } from './history.ts';
-import { partsOf, type Part, type Step } from './parts.ts';
+import { partsOf, type FeedPart, type FeedStep } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { TimeSlice } from './time-slice.ts';
 
@@ -17,7 +17,7 @@ const KEPT_BYTES = 16 * 1024 * 1024;
 const MAX_SHARED = 32;
 
 /** A part, with the events that were made from it for each filter. */
-export interface SharedPart extends Part {
+export interface SharedPart extends FeedPart {
   readonly events: Map<TableFilter, FeedEvent>;
 }
 
@@ -29,23 +29,23 @@ export interface ComparisonKey {
 }
 
 /** The parts that all comparisons keep, from the oldest on. */
-interface Kept {
+interface RetainedParts {
   readonly parts: Queue<{ readonly comparison: StepComparison; readonly bytes: number }>;
   bytes: number;
 }
 
 export class StepComparison {
   readonly key: ComparisonKey;
-  readonly #source: Generator<Part | undefined, void>;
+  readonly #source: Generator<FeedPart | undefined, void>;
   readonly #parts: SharedPart[] = [];
   /** The number of the first kept part. */
   #first = 0;
-  readonly #kept: Kept;
+  readonly #kept: RetainedParts;
   #isComplete = false;
   #failure: { readonly error: unknown } | undefined = undefined;
   #users = 1;
 
-  constructor(key: ComparisonKey, source: Generator<Part | undefined, void>, kept: Kept) {
+  constructor(key: ComparisonKey, source: Generator<FeedPart | undefined, void>, kept: RetainedParts) {
     this.#kept = kept;
     this.key = key;
     this.#source = source;
@@ -78,7 +78,7 @@ export class StepComparison {
   }
 
   /** Drops older parts, of any comparison, to make room for a new one. */
-  #keep({ bytes }: Part): void {
+  #keep({ bytes }: FeedPart): void {
     const kept = this.#kept;
     kept.bytes += bytes;
     while (kept.parts.length >= KEPT_PARTS || (kept.parts.length > 0 && kept.bytes > KEPT_BYTES)) {
@@ -90,7 +90,7 @@ export class StepComparison {
     kept.parts.push({ comparison: this, bytes });
   }
 
-  #next(): Part | undefined {
+  #next(): FeedPart | undefined {
     try {
       return this.#source.next().value ?? undefined;
     } catch (error) {
@@ -115,7 +115,7 @@ export class Comparisons {
   readonly #slice: TimeSlice;
   /** From the newest on. */
   readonly #shared: StepComparison[] = [];
-  readonly #kept: Kept = { parts: new Queue(), bytes: 0 };
+  readonly #kept: RetainedParts = { parts: new Queue(), bytes: 0 };
 
   constructor(slice: TimeSlice) {
     this.#slice = slice;
@@ -154,7 +154,7 @@ function* compare(
   { from, to, filter }: ComparisonKey,
   hints: PageHints,
   slice: TimeSlice,
-): Generator<Part | undefined, void> {
+): Generator<FeedPart | undefined, void> {
   const { store } = to.history.database;
   // A pin is not enough: a flush would free the images that a paused diff still refers to.
   const holds = [to, from ?? to].map(({ pin }) => store.hold(pin.version));
@@ -187,9 +187,9 @@ function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<un
   return { view, schema: slot.schema };
 }
 
-function changedBetween(from: RetainedVersion | undefined, to: RetainedVersion): Step['changed'] {
+function changedBetween(from: RetainedVersion | undefined, to: RetainedVersion): FeedStep['changed'] {
   if (from?.next === to) return from.changed;
-  const changed = new ChangedPages();
+  const changed = new ChangedPageSet();
   for (let version = from; version !== undefined && version !== to; version = version.next)
     changed.addAll(version.changed);
   return changed;

@@ -3,7 +3,7 @@
  * It opens no database and retains no version.
  */
 
-import { keyBytes, notLeader, RIGHTS_DATABASE, SqliteError } from '../engine/index.ts';
+import { keyBytes, notLeader, PERMISSIONS_DATABASE, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { parsePosition, type DatabaseChanges, type DatabaseWatchOptions } from '../../protocol/feed-position.ts';
 import type { FeedPosition } from '../../protocol/feed-position.ts';
@@ -18,7 +18,7 @@ export interface DatabaseWatchSink {
   readonly isFull: boolean;
   /** Sends an event, or else a heartbeat. */
   send(event: DatabaseChanges | undefined): void;
-  end(error: SqliteError): void;
+  end(error: SqlError): void;
 }
 
 const NO_CHANGES = { changed: [], deleted: [], reset: false };
@@ -54,8 +54,8 @@ export class DatabaseWatch {
     this.#after = position === undefined || isForeign(position, node.clusterId()) ? undefined : position;
     this.#notBefore = this.#after?.index ?? Infinity;
     this.#ends = [
-      feeds.attend(this),
-      node.readerCame(),
+      feeds.addHeartbeatStream(this),
+      node.addLocalReader(),
       node.whenApplied(() => this.wake()),
       node.engine.changeIndex.listen(key => this.#pending?.add(key)),
     ];
@@ -90,7 +90,7 @@ export class DatabaseWatch {
         this.#notBefore = 0;
       }
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return this.end(error);
     }
     if (this.#sink.isFull) return;
@@ -108,14 +108,14 @@ export class DatabaseWatch {
     if (this.#sink.isFull || engine.isInstalling) this.#pending = undefined;
     if (this.#isClosed || this.#sink.isFull || engine.isInstalling || index < this.#notBefore) return undefined;
     const isFirst = this.#sent === undefined;
-    const grants = engine.rights.fingerprintOf(this.#user);
+    const grants = engine.permissions.fingerprintOf(this.#user);
     const keys = this.#changedKeys(grants);
     this.#sent = { index, grants };
     this.#pending = new Set();
     const [changed, deleted]: [string[], string[]] = [[], []];
     for (const key of keys ?? engine.readableBy(this.#user).map(database => database.key)) {
       const name = nameOf(key);
-      if (!this.#matches(name) || engine.rights.refusal(this.#user, key, 'read') !== undefined) continue;
+      if (!this.#matches(name) || engine.permissions.refusal(this.#user, key, 'read') !== undefined) continue;
       (engine.catalog.exists(key) ? changed : deleted).push(name);
     }
     if (!isFirst && keys !== undefined && changed.length + deleted.length === 0) return undefined;
@@ -134,10 +134,10 @@ export class DatabaseWatch {
     if (after === undefined || (after.term !== undefined && terms.matches(after.index, after.term) !== true))
       return undefined;
     const keys = changeIndex.since(after.index);
-    return keys?.includes(RIGHTS_DATABASE) === true ? undefined : keys;
+    return keys?.includes(PERMISSIONS_DATABASE) === true ? undefined : keys;
   }
 
-  end(error: SqliteError): void {
+  end(error: SqlError): void {
     if (this.#isClosed) return;
     this.close();
     this.#sink.end(error);

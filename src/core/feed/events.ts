@@ -1,12 +1,12 @@
 /** The events of a feed, before they are encoded for a protocol. */
 
-import { LargeValue, type Table, type Value } from '../row-diff/index.ts';
+import { LargeValue, type DiffTable, type FieldValue } from '../row-diff/index.ts';
 
-export type FeedValue = Value | LargeValue;
+export type FeedValue = FieldValue | LargeValue;
 
 export interface FeedChange {
   readonly kind: 'insert' | 'update' | 'delete';
-  readonly key: readonly Value[];
+  readonly key: readonly FieldValue[];
   /** One value for each column of `TableChanges.before`. */
   readonly before: readonly FeedValue[] | undefined;
   readonly after: readonly FeedValue[] | undefined;
@@ -14,8 +14,8 @@ export interface FeedChange {
 
 export interface TableChanges {
   /** The table in the old and in the new version. Both are the same if it exists in only one. */
-  readonly before: Table;
-  readonly after: Table;
+  readonly before: DiffTable;
+  readonly after: DiffTable;
   readonly changes: FeedChange[];
 }
 
@@ -48,7 +48,7 @@ export function* slicesOfValue(
 }
 
 /** Returns a function that encodes each object only once, however many listeners receive it. */
-export function oncePer<Source extends object, Result>(encode: (source: Source) => Result): (source: Source) => Result {
+export function memoize<Source extends object, Result>(encode: (source: Source) => Result): (source: Source) => Result {
   const encoded = new WeakMap<Source, Result>();
   return source => {
     let bytes = encoded.get(source);

@@ -1,6 +1,6 @@
 /** All change feeds of a node. Without a listener anywhere in the cluster, it has no timer and observes no database. */
 
-import { keyBytes, nameDefect, SqliteError } from '../engine/index.ts';
+import { keyBytes, nameError, SqlError } from '../engine/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { feedOptionsDefect } from '../../protocol/feed-position.ts';
 import { Queue } from '../../base/lib/queue.ts';
@@ -26,12 +26,12 @@ const MAX_LISTENERS = 10_000;
 /** Requests to retain further databases are ignored. */
 const MAX_DATABASES = 30_000;
 
-const elsewhere = (reason: string): SqliteError => new SqliteError(SQLITE_IOERR_NOT_LEADER, reason);
+const useAnotherNode = (reason: string): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, reason);
 
 /** A stream that gets a heartbeat each second, and ends when its client should use another node. */
-interface Attended {
+interface HeartbeatStream {
   beat(): void;
-  end(error: SqliteError): void;
+  end(error: SqlError): void;
 }
 
 export class Feeds implements HistoryOwner, SubscriptionOwner {
@@ -46,18 +46,18 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly #databases = new Map<string, WatchedDatabase>();
   readonly #subscriptions = new Set<FeedSubscription>();
   /** The connections of live queries. */
-  readonly #attended = new Set<Attended>();
+  readonly #heartbeatStreams = new Set<HeartbeatStream>();
   /** The subscriptions that can advance. They take turns. */
   readonly #ready = new Queue<FeedSubscription>();
   /** The subscriptions that wait for this node to catch up. */
-  readonly #early = new Set<FeedSubscription>();
+  readonly #waitingForLog = new Set<FeedSubscription>();
   readonly #replayQueue = new Set<FeedSubscription>();
   #replays = 0;
   #lastReplayId = 0;
   #isScheduled = false;
   #timer: Timer | undefined = undefined;
   #stopObserving: (() => void) | undefined = undefined;
-  #readerGone: (() => void) | undefined = undefined;
+  #removeLocalReader: (() => void) | undefined = undefined;
   /** The state at the last tick, and for how many ticks this node has made no progress although it should have. */
   #progress = { applied: 0, leaderCommit: 0, stuckTicks: 0 };
   #isClosed = false;
@@ -78,29 +78,31 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Returns why a listener should use another node now, or undefined. */
-  unavailable(): SqliteError | undefined {
-    if (this.#isClosed) return elsewhere('this node is shutting down');
-    if (!this.node.getsData()) return elsewhere('this node does not have a replica of the data');
-    if (this.node.leaderCommit() === undefined) return elsewhere('this node has no contact with a leader');
-    return this.#progress.stuckTicks < STUCK_TICKS ? undefined : elsewhere('this node has fallen behind the leader');
+  unavailable(): SqlError | undefined {
+    if (this.#isClosed) return useAnotherNode('this node is shutting down');
+    if (!this.node.receivesLog()) return useAnotherNode('this node does not have a replica of the data');
+    if (this.node.leaderCommit() === undefined) return useAnotherNode('this node has no contact with a leader');
+    return this.#progress.stuckTicks < STUCK_TICKS
+      ? undefined
+      : useAnotherNode('this node has fallen behind the leader');
   }
 
   /** Returns why this node accepts no further listener now, or undefined. */
-  refusal(): SqliteError | undefined {
-    const isFull = this.#subscriptions.size + this.#attended.size >= MAX_LISTENERS;
-    return isFull ? elsewhere(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
+  refusal(): SqlError | undefined {
+    const isFull = this.#subscriptions.size + this.#heartbeatStreams.size >= MAX_LISTENERS;
+    return isFull ? useAnotherNode(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
   }
 
-  /** Throws SqliteError if the request is invalid or not permitted, or if this node cannot serve it now. */
+  /** Throws SqlError if the request is invalid or not permitted, or if this node cannot serve it now. */
   subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
     const defect = feedOptionsDefect(request);
-    if (defect !== undefined) throw new SqliteError(SQLITE_MISUSE, defect);
+    if (defect !== undefined) throw new SqlError(SQLITE_MISUSE, defect);
     const refusal = this.refusal();
     if (refusal !== undefined) throw refusal;
     const database = this.#watch(request.key, request.user);
     const subscription = new FeedSubscription(this, database, request, sink);
     this.#subscriptions.add(subscription);
-    this.#readerGone ??= this.node.readerCame();
+    this.#removeLocalReader ??= this.node.addLocalReader();
     if (database.notice === 'none') {
       database.notice = 'sent';
       void this.node.askToRetain([request.key]).then(() => {
@@ -112,18 +114,18 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     return subscription;
   }
 
-  /** Retains the versions of a database for a while, because it has a listener on another node. Throws SqliteError. */
+  /** Retains the versions of a database for a while, because it has a listener on another node. Throws SqlError. */
   retain(key: string, user: string): void {
     if (!this.#isClosed && (this.#databases.has(key) || this.#databases.size < MAX_DATABASES)) this.#watch(key, user);
   }
 
   #watch(key: string, user: string): WatchedDatabase {
     const { engine, clock } = this.node;
-    engine.rights.check(user, key, 'read');
+    engine.permissions.check(user, key, 'read');
     let database = this.#databases.get(key);
     if (database === undefined) {
-      const defect = nameDefect(keyBytes(key));
-      if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
+      const defect = nameError(keyBytes(key));
+      if (defect !== undefined) throw new SqlError(SQLITE_CANTOPEN, defect);
       this.#databases.set(key, (database = new WatchedDatabase(engine.catalog.open(key), this)));
     }
     database.wantedMs = clock.monotonicMs();
@@ -131,11 +133,14 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     return database;
   }
 
-  /** Gives a stream that is not a change feed the same heartbeats and failover, until the returned function is called. */
-  attend(stream: Attended): () => void {
-    this.#attended.add(stream);
+  /**
+   * Provides the same heartbeats and failover to a stream that is not a change feed, until the returned function is
+   * called.
+   */
+  addHeartbeatStream(stream: HeartbeatStream): () => void {
+    this.#heartbeatStreams.add(stream);
     this.#observe();
-    return () => void this.#attended.delete(stream);
+    return () => void this.#heartbeatStreams.delete(stream);
   }
 
   #observe(): void {
@@ -148,8 +153,8 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   #applied(): void {
     this.indexBeforeSnapshot = this.node.appliedIndex();
     this.terms.applied(this.indexBeforeSnapshot);
-    for (const subscription of this.#early) subscription.wake();
-    this.#early.clear();
+    for (const subscription of this.#waitingForLog) subscription.wake();
+    this.#waitingForLog.clear();
   }
 
   // --- Running the subscriptions --------------------------------------------------------------------------------
@@ -160,7 +165,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   awaitEntries(subscription: FeedSubscription): void {
-    this.#early.add(subscription);
+    this.#waitingForLog.add(subscription);
   }
 
   beginReplay(subscription: FeedSubscription): number | undefined {
@@ -176,10 +181,10 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   closed(subscription: FeedSubscription): void {
-    for (const set of [this.#subscriptions, this.#early, this.#replayQueue]) set.delete(subscription);
+    for (const set of [this.#subscriptions, this.#waitingForLog, this.#replayQueue]) set.delete(subscription);
     if (this.#subscriptions.size > 0) return;
-    this.#readerGone?.();
-    this.#readerGone = undefined;
+    this.#removeLocalReader?.();
+    this.#removeLocalReader = undefined;
   }
 
   /** Runs after the current turn of the event loop, so that the responses to the writers leave first. */
@@ -194,12 +199,12 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     });
   }
 
-  // --- Upkeep ---------------------------------------------------------------------------------------------------
+  // --- Maintenance ----------------------------------------------------------------------------------------------
 
   #tick(): void {
     this.#noteProgress();
-    const refusal = this.#progress.stuckTicks < STUCK_TICKS && this.node.getsData() ? undefined : this.unavailable();
-    for (const subscription of [...this.#subscriptions, ...this.#attended]) {
+    const refusal = this.#progress.stuckTicks < STUCK_TICKS && this.node.receivesLog() ? undefined : this.unavailable();
+    for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams]) {
       if (refusal === undefined) subscription.beat();
       else subscription.end(refusal);
     }
@@ -208,7 +213,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#limitHeld();
     this.largeSteps.tick();
     this.#renew();
-    if (this.#databases.size + this.#attended.size === 0) this.#rest();
+    if (this.#databases.size + this.#heartbeatStreams.size === 0) this.#rest();
     else this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
   }
 
@@ -220,7 +225,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#progress = { applied, leaderCommit: leaderCommit ?? 0, stuckTicks: isStuck ? last.stuckTicks + 1 : 0 };
   }
 
-  /** Takes the oldest versions from listeners that keep too much memory or disk space in use. */
+  /** Releases the oldest versions of listeners that keep too much memory or disk space in use. */
   #limitHeld(): void {
     const { held, maxBytes } = this.recent;
     let heldBytes = 0;
@@ -246,7 +251,9 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.comparisons.clear();
   }
 
-  /** Tells the other members which databases have listeners here, and drops the databases that have none anywhere. */
+  /**
+   * Notifies the other members which databases have listeners here, and drops the databases that have none anywhere.
+   */
   #renew(): void {
     const nowMs = this.node.clock.monotonicMs();
     const keepMs = Math.max(this.node.engine.options.changeHistoryMs, 2 * TICK_MS);
@@ -273,7 +280,8 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   /** Sends all listeners to other nodes. */
   close(): void {
     this.#isClosed = true;
-    for (const subscription of [...this.#subscriptions, ...this.#attended]) subscription.end(this.unavailable()!);
+    for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams])
+      subscription.end(this.unavailable()!);
     this.comparisons.clear();
     for (const { history } of this.#databases.values()) history.close();
     this.#databases.clear();

@@ -8,12 +8,12 @@ import type { ChangeListener, CommittedChange, ReplicatedDatabase } from '../eng
 import type { Clock } from '../../base/host/types.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { PAGE_SIZE, type Pin } from '../pages/index.ts';
-import type { Schema } from '../row-diff/index.ts';
-import { ChangedPages } from './changed-pages.ts';
+import type { DiffSchema } from '../row-diff/index.ts';
+import { ChangedPageSet } from './changed-pages.ts';
 
 /** Shared by consecutive versions with the same schema, and filled at first use. */
 export interface SchemaSlot {
-  schema: Schema | undefined;
+  schema: DiffSchema | undefined;
 }
 
 export class RetainedVersion {
@@ -26,7 +26,7 @@ export class RetainedVersion {
   previous: RetainedVersion | undefined = undefined;
   next: RetainedVersion | undefined = undefined;
   /** The pages that may differ in `next`. */
-  readonly changed: ChangedPages = new ChangedPages();
+  readonly changed: ChangedPageSet = new ChangedPageSet();
   /** The number of pages that later versions have truncated, as a deletion or VACUUM does. */
   truncated = 0;
   /** The number of listeners that need this version. */

@@ -2,7 +2,7 @@
 
 export { DatabaseWatch, type DatabaseWatchSink } from './database-watch.ts';
 export {
-  oncePer,
+  memoize,
   slicesOfValue,
   type FeedChange,
   type FeedEvent,
@@ -12,7 +12,7 @@ export {
 export { Feeds } from './feeds.ts';
 export type { FeedNode, FeedRequest, FeedSink } from './interfaces.ts';
 export type { FeedSubscription } from './subscription.ts';
-export { LargeValue, type Table, type Value } from '../row-diff/index.ts';
+export { LargeValue, type DiffTable, type FieldValue } from '../row-diff/index.ts';
 export { partsOf } from './parts.ts';
 export { MAX_REPLAYS, type ArchivedPart, type FeedTask, type ReplayBatch, type ReplayEnd } from './replay.ts';
 export { TableFilter } from './table-filter.ts';

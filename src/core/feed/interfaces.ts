@@ -1,6 +1,6 @@
 /** What the change feed needs from its node and from the connection of a listener. */
 
-import type { Engine, SqliteError } from '../engine/index.ts';
+import type { Engine, SqlError } from '../engine/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { formatPosition, type FeedOptions, type PartPosition } from '../../protocol/feed-position.ts';
 import type { FeedEvent } from './events.ts';
@@ -28,9 +28,9 @@ export interface FeedNode {
    */
   confirmCommit(): Promise<number | 'unsupported' | undefined>;
   /** Whether this node receives the log: it is a voter or a standby. */
-  getsData(): boolean;
+  receivesLog(): boolean;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
-  readerCame(): () => void;
+  addLocalReader(): () => void;
   /**
    * Asks the other members to retain the versions of these databases. Resolves once they have responded, or after a
    * short wait. Never rejects.
@@ -55,12 +55,12 @@ export interface FeedSink {
   /** Whether the listener has not read earlier events. The owner calls `FeedSubscription.drained` when it has. */
   readonly isFull: boolean;
   /**
-   * Listeners of the same tables receive the same object, so an encoding can be cached (`oncePer`). A `LargeValue` can be
+   * Listeners of the same tables receive the same object, so an encoding can be cached (`memoize`). A `LargeValue` can be
    * read only until `isFull` is false or the subscription has ended.
    */
   send(event: FeedEvent): void;
   /** Called every second. `position` is set if the listener has received everything up to it. */
   beat(position: string | undefined): void;
   /** The subscription has ended. With SQLITE_IOERR_NOT_LEADER, the listener should continue on another node. */
-  end(error: SqliteError): void;
+  end(error: SqlError): void;
 }

@@ -5,29 +5,29 @@
  */
 
 import type { Engine } from '../engine/index.ts';
-import type { Listener } from './watched-database.ts';
+import type { FeedListener } from './watched-database.ts';
 
 const KINDS = ['initial', 'changes'] as const;
 type Kind = (typeof KINDS)[number];
 
 export class LargeSteps {
   readonly #engine: Engine;
-  readonly #waiting = { initial: new Set<Listener>(), changes: new Set<Listener>() };
-  readonly #computing = new Map<Kind, Listener>();
+  readonly #waiting = { initial: new Set<FeedListener>(), changes: new Set<FeedListener>() };
+  readonly #computing = new Map<Kind, FeedListener>();
 
   constructor(engine: Engine) {
     this.#engine = engine;
   }
 
   /** Returns whether the listener may work on its next part. If not, it is woken later. */
-  enter(listener: Listener, kind: Kind): boolean {
+  enter(listener: FeedListener, kind: Kind): boolean {
     if (!this.#computing.has(kind) && !this.#engine.unread.isOverLimit) this.#computing.set(kind, listener);
     if (this.#computing.get(kind) !== listener) this.#waiting[kind].add(listener);
     return this.#computing.get(kind) === listener;
   }
 
   /** Must be called when the listener has its part, or does not want it now. */
-  leave(listener: Listener): void {
+  leave(listener: FeedListener): void {
     for (const kind of KINDS) {
       this.#waiting[kind].delete(listener);
       if (this.#computing.get(kind) !== listener) continue;

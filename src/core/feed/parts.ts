@@ -5,7 +5,7 @@
 
 import { PAGE_SIZE } from '../pages/index.ts';
 import { byPrimaryKey, changedTables, diffRows, valuesOf } from '../row-diff/index.ts';
-import type { PageHints, PageNumbers, Row, RowChange, Table, Value, Version } from '../row-diff/index.ts';
+import type { PageHints, PageNumbers, DiffRow, RowDelta, DiffTable, FieldValue, Version } from '../row-diff/index.ts';
 import type { FeedValue, TableChanges } from './events.ts';
 import type { TableFilter } from './table-filter.ts';
 
@@ -16,10 +16,10 @@ const PART_BYTES = 64 * 1024;
 /** Added to the size of each change, so that tiny rows do not make a part expensive. */
 const CHANGE_BYTES = 64;
 
-export interface Part {
+export interface FeedPart {
   readonly tables: readonly TableChanges[];
   /** The tables that were created, dropped or altered. Only the first part has them. */
-  readonly schema: readonly Table[];
+  readonly schema: readonly DiffTable[];
   readonly isLast: boolean;
   /** Its approximate size. */
   readonly bytes: number;
@@ -27,7 +27,7 @@ export interface Part {
   readonly needsPages: boolean;
 }
 
-export interface Step {
+export interface FeedStep {
   readonly before: Version;
   readonly after: Version;
   /** A superset of the pages that differ. */
@@ -37,13 +37,13 @@ export interface Step {
 }
 
 /** Yields undefined whenever a version has paused. */
-export function* partsOf(step: Step): Generator<Part | undefined, void> {
+export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> {
   const { before, after, changed, filter, hints } = step;
-  const tableNamed = (name: string): Table => after.schema.tables.get(name) ?? before.schema.tables.get(name)!;
+  const tableNamed = (name: string): DiffTable => after.schema.tables.get(name) ?? before.schema.tables.get(name)!;
   let schema = changedTables(before.schema, after.schema).map(tableNamed).filter(filter.has);
-  const diff = (tables: (table: Table) => boolean): Generator<RowChange | undefined, void> =>
+  const diff = (tables: (table: DiffTable) => boolean): Generator<RowDelta | undefined, void> =>
     diffRows(before, after, changed, { tables, hints });
-  const partOf = (changes: readonly RowChange[], isLast: boolean): Part => {
+  const partOf = (changes: readonly RowDelta[], isLast: boolean): FeedPart => {
     const bytes = changes.reduce((sum, change) => sum + sizeOf(change), 0);
     const needsPages = changes.some(change => (change.before?.large ?? change.after?.large) !== undefined);
     return { tables: grouped(changes, step), schema, isLast, bytes, needsPages };
@@ -51,10 +51,10 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
 
   // Rows can be paired by primary key only while all of them are in memory.
   const all = diff(filter.has);
-  const taken: RowChange[] = [];
+  const taken: RowDelta[] = [];
   if (before.schema.tables.size > 0 && (yield* takeAll(all, taken))) return yield partOf(taken, true);
 
-  let rows: RowChange[] = [];
+  let rows: RowDelta[] = [];
   let bytes = 0;
   for (const change of deletionsFirst(step, diff, { taken, rest: all })) {
     if (change === undefined) {
@@ -71,11 +71,11 @@ export function* partsOf(step: Step): Generator<Part | undefined, void> {
   yield partOf(rows, true);
 }
 
-const bytesOf = (row: Row | undefined): number => row?.large?.recordBytes ?? row?.record.length ?? 0;
-const sizeOf = ({ before, after }: RowChange): number => CHANGE_BYTES + bytesOf(before) + bytesOf(after);
+const bytesOf = (row: DiffRow | undefined): number => row?.large?.recordBytes ?? row?.record.length ?? 0;
+const sizeOf = ({ before, after }: RowDelta): number => CHANGE_BYTES + bytesOf(before) + bytesOf(after);
 
 /** Moves changes to `taken` until they exceed `WHOLE_BYTES`. Returns whether that was all of them. */
-function* takeAll(changes: Iterator<RowChange | undefined, void>, taken: RowChange[]): Generator<undefined, boolean> {
+function* takeAll(changes: Iterator<RowDelta | undefined, void>, taken: RowDelta[]): Generator<undefined, boolean> {
   for (let bytes = 0; bytes <= WHOLE_BYTES;) {
     const { done, value: change } = changes.next();
     if (done === true) return true;
@@ -86,12 +86,12 @@ function* takeAll(changes: Iterator<RowChange | undefined, void>, taken: RowChan
 }
 
 /** A diff that was interrupted. It is continued instead of repeated, because a single row can be very large. */
-interface BegunDiff {
-  readonly taken: RowChange[];
-  readonly rest: Iterable<RowChange | undefined>;
+interface PausedDiff {
+  readonly taken: RowDelta[];
+  readonly rest: Iterable<RowDelta | undefined>;
 }
 
-function* continued({ taken, rest }: BegunDiff): Generator<RowChange | undefined, void> {
+function* continued({ taken, rest }: PausedDiff): Generator<RowDelta | undefined, void> {
   while (taken.length > 0) yield taken.shift();
   yield* rest;
 }
@@ -101,16 +101,16 @@ function* continued({ taken, rest }: BegunDiff): Generator<RowChange | undefined
  * another part. Its deletion must then arrive before its insertion, which takes a separate pass.
  */
 function* deletionsFirst(
-  { before, after, filter }: Step,
-  diff: (tables: (table: Table) => boolean) => Iterable<RowChange | undefined>,
-  begun: BegunDiff,
-): Generator<RowChange | undefined, void> {
+  { before, after, filter }: FeedStep,
+  diff: (tables: (table: DiffTable) => boolean) => Iterable<RowDelta | undefined>,
+  begun: PausedDiff,
+): Generator<RowDelta | undefined, void> {
   const movable = new Set<string>();
   for (const [name, old] of before.schema.tables) {
     const table = after.schema.tables.get(name);
     if (table !== undefined && filter.has(old) && mayMoveKeys(old, table)) movable.add(name);
   }
-  const leavesKey = (change: RowChange): boolean =>
+  const leavesKey = (change: RowDelta): boolean =>
     change.before !== undefined &&
     movable.has(change.before.table.name) &&
     (change.after === undefined || byPrimaryKey([change]).length > 1);
@@ -126,12 +126,12 @@ function* deletionsFirst(
   }
 }
 
-function mayMoveKeys(old: Table, table: Table): boolean {
+function mayMoveKeys(old: DiffTable, table: DiffTable): boolean {
   const isRowid = table.key.every(column => table.columns[column]!.field === undefined);
   return old.sql !== table.sql || !(table.withoutRowid || isRowid);
 }
 
-function grouped(rows: readonly RowChange[], { before, after }: Step): TableChanges[] {
+function grouped(rows: readonly RowDelta[], { before, after }: FeedStep): TableChanges[] {
   const tables = new Map<string, TableChanges>();
   for (const change of byPrimaryKey(rows)) {
     let group = tables.get(change.table);
@@ -143,17 +143,17 @@ function grouped(rows: readonly RowChange[], { before, after }: Step): TableChan
     const { kind, key } = change;
     group.changes.push({
       kind,
-      key: key.map(owned),
-      before: ownedValues(change.before),
-      after: ownedValues(change.after),
+      key: key.map(detach),
+      before: detachValues(change.before),
+      after: detachValues(change.after),
     });
   }
   return [...tables.values()];
 }
 
 /** A blob may be a view of a page, which is reused once its version is released. A larger one is in a record's copy. */
-const owned = (value: Value): Value =>
+const detach = (value: FieldValue): FieldValue =>
   value instanceof Uint8Array && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
 
-const ownedValues = (row: Row | undefined): FeedValue[] | undefined =>
-  row && valuesOf(row).map((value, column) => row.large?.values[column] ?? owned(value));
+const detachValues = (row: DiffRow | undefined): FeedValue[] | undefined =>
+  row && valuesOf(row).map((value, column) => row.large?.values[column] ?? detach(value));

@@ -3,7 +3,7 @@
 import { formatPosition, type FeedPosition } from '../../protocol/feed-position.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { emptyEvent, type FeedEvent } from './events.ts';
-import type { Part } from './parts.ts';
+import type { FeedPart } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 
 /** Asks for the next events of a change feed that is replayed from the archive. */
@@ -23,7 +23,7 @@ export interface FeedTask {
 /** A node runs at most this many replays at once. Further listeners wait. */
 export const MAX_REPLAYS = 4;
 
-export interface ArchivedPart extends Part {
+export interface ArchivedPart extends FeedPart {
   readonly entry: number;
   readonly term: number;
   /** Its number within the entry. */

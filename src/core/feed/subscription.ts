@@ -1,6 +1,6 @@
 /** One listener. It has no queue: it is at a version, and takes the next step when its connection has room. */
 
-import { keyBytes, SqliteError } from '../engine/index.ts';
+import { keyBytes, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { parsePosition, type FeedPosition } from '../../protocol/feed-position.ts';
@@ -17,7 +17,7 @@ import type { LargeSteps } from './large-steps.ts';
 import { Replay } from './replay.ts';
 import { StepReader } from './step-reader.ts';
 import type { TableFilter } from './table-filter.ts';
-import type { Listener, WatchedDatabase } from './watched-database.ts';
+import type { FeedListener, WatchedDatabase } from './watched-database.ts';
 
 export interface SubscriptionOwner {
   readonly node: FeedNode;
@@ -40,7 +40,7 @@ const REPLAY_STALL_MS = 10_000;
 
 const lastIndexOf = ({ index, inside }: FeedPosition): number => inside?.to ?? index;
 
-export class FeedSubscription implements Listener {
+export class FeedSubscription implements FeedListener {
   readonly #owner: SubscriptionOwner;
   readonly #database: WatchedDatabase;
   readonly #request: FeedRequest;
@@ -108,14 +108,14 @@ export class FeedSubscription implements Listener {
       else if ((this.#version ?? this.#step) === undefined) this.#start();
       else this.#continue();
     } catch (error) {
-      if (error instanceof SqliteError && error.code === SQLITE_ERROR) return this.end(error);
+      if (error instanceof SqlError && error.code === SQLITE_ERROR) return this.end(error);
       const code = error instanceof MalformedPageError ? SQLITE_CORRUPT : SQLITE_IOERR;
-      this.end(new SqliteError(code, `the changes could not be read: ${messageOf(error)}`));
+      this.end(new SqlError(code, `the changes could not be read: ${messageOf(error)}`));
     }
   }
 
   #isPermitted(): boolean {
-    const refusal = this.#owner.node.engine.rights.refusal(this.#request.user, this.#request.key, 'read');
+    const refusal = this.#owner.node.engine.permissions.refusal(this.#request.user, this.#request.key, 'read');
     if (refusal !== undefined) this.end(refusal);
     return !this.#isClosed;
   }
@@ -274,7 +274,7 @@ export class FeedSubscription implements Listener {
   /** Releases the listener's versions. It then starts again at its position, as after a reconnect. */
   release(): void {
     if (this.#sending !== undefined && this.#sink.isFull && !this.#isClosed)
-      return this.end(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
+      return this.end(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
     this.#endSending();
     this.#version?.unuse();
     this.#step?.close();
@@ -285,7 +285,7 @@ export class FeedSubscription implements Listener {
   }
 
   /** Ends the subscription and reports the reason to the listener. */
-  end(error: SqliteError): void {
+  end(error: SqlError): void {
     if (this.#isClosed) return;
     this.close();
     this.#sink.end(error);

@@ -1,7 +1,7 @@
 /** The tables that a listener receives. */
 
 import { fold } from '../../base/sql/quote.ts';
-import type { Table } from '../row-diff/index.ts';
+import type { DiffTable } from '../row-diff/index.ts';
 
 export class TableFilter {
   /** Equal for equal filters. */
@@ -33,7 +33,7 @@ export class TableFilter {
     this.hash = hash >>> 0;
   }
 
-  readonly has = ({ name, kind }: Table): boolean =>
+  readonly has = ({ name, kind }: DiffTable): boolean =>
     (this.#isWide && kind === 'ordinary' && !name.startsWith('dqlite_')) ||
     (this.#names.size > 0 && this.#names.has(fold(name)));
 }

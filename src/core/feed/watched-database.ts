@@ -5,7 +5,7 @@ import { PageHints } from '../row-diff/index.ts';
 import { VersionHistory, type HistoryOwner } from './history.ts';
 import { TableFilter } from './table-filter.ts';
 
-export interface Listener {
+export interface FeedListener {
   /** A new version exists. */
   wake(): void;
 }
@@ -17,7 +17,7 @@ export class WatchedDatabase {
   wantedMs = 0;
   /** Whether the other members were asked to retain versions. */
   notice: 'none' | 'sent' | 'done' = 'none';
-  readonly #listeners = new Set<Listener>();
+  readonly #listeners = new Set<FeedListener>();
   readonly #filters = new Map<string, { readonly filter: TableFilter; users: number }>();
   #union: TableFilter | undefined = undefined;
 
@@ -41,7 +41,7 @@ export class WatchedDatabase {
   }
 
   /** Returns the listener's filter. Listeners of the same tables get the same object. */
-  add(listener: Listener, tables: readonly string[] | undefined): TableFilter {
+  add(listener: FeedListener, tables: readonly string[] | undefined): TableFilter {
     const filter = TableFilter.of(tables);
     const entry = this.#filters.get(filter.key) ?? { filter, users: 0 };
     this.#filters.set(filter.key, entry);
@@ -50,7 +50,7 @@ export class WatchedDatabase {
     return entry.filter;
   }
 
-  remove(listener: Listener, { key }: TableFilter): void {
+  remove(listener: FeedListener, { key }: TableFilter): void {
     this.#listeners.delete(listener);
     if (--this.#filters.get(key)!.users > 0) return;
     this.#filters.delete(key);

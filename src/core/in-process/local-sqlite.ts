@@ -16,10 +16,10 @@ import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../base/lib/sqlite-codes.ts';
 import { SharedPages, type HeldVersion, type TableNotice, type WrittenPages } from '../pages/index.ts';
 import {
-  Connection,
+  SqlConnection,
   InstanceBroken,
   Sqlite,
-  SqliteError,
+  SqlError,
   type ClientCounters,
   type SqliteLimits,
 } from '../sqlite/index.ts';
@@ -102,7 +102,7 @@ export class InProcessReplica {
   readonly #pages: SharedPages;
   readonly #maxMs: number;
   readonly #ownsConnection: boolean;
-  #connection: Connection | undefined = undefined;
+  #connection: SqlConnection | undefined = undefined;
 
   constructor(owner: LocalSqlite, send: (port: MessagePort) => void, options: LocalSqliteOptions) {
     this.#owner = owner;
@@ -148,21 +148,21 @@ export class InProcessReplica {
 
   /**
    * Runs `work` on the newest committed version, possibly twice. Returns undefined if the node must run it, because
-   * commits invalidated it, it took too long, or the replica is unavailable. Throws SqliteError. `work` must not throw
+   * commits invalidated it, it took too long, or the replica is unavailable. Throws SqlError. `work` must not throw
    * RangeError, which is treated as a stack overflow.
    */
-  read<T>(work: (connection: Connection) => T): T | undefined {
+  read<T>(work: (connection: SqlConnection) => T): T | undefined {
     const { sqlite, host } = this.#owner;
     if (sqlite === undefined) return undefined;
     const endMs = host.clock.monotonicMs() + this.#maxMs;
     for (let attempt = 1; attempt <= MAX_ATTEMPTS && this.#pages.start(); attempt++) {
       try {
         const result = this.#attempt(sqlite, work);
-        if (this.#pages.isIntact()) return sqlite.wasLate ? undefined : result;
+        if (this.#pages.isIntact()) return sqlite.timedOut ? undefined : result;
       } catch (error) {
         // The error of an invalidated read is discarded too.
         if (this.#pages.isIntact()) {
-          if (sqlite.wasLate || error instanceof InstanceBroken) return undefined;
+          if (sqlite.timedOut || error instanceof InstanceBroken) return undefined;
           throw error;
         }
       }
@@ -171,7 +171,7 @@ export class InProcessReplica {
     return undefined;
   }
 
-  #attempt<T>(sqlite: Sqlite, work: (connection: Connection) => T): T {
+  #attempt<T>(sqlite: Sqlite, work: (connection: SqlConnection) => T): T {
     const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
     const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
     return sqlite.run(() =>
@@ -186,19 +186,19 @@ export class InProcessReplica {
     );
   }
 
-  /** Throws SqliteError. */
-  #connectionOf(sqlite: Sqlite): Connection {
+  /** Throws SqlError. */
+  #connectionOf(sqlite: Sqlite): SqlConnection {
     let connection = this.#connection;
     if (connection?.sqlite !== sqlite) {
-      connection = new Connection(sqlite, this.#pages, this.#ownsConnection ? 'session' : 'shared');
+      connection = new SqlConnection(sqlite, this.#pages, this.#ownsConnection ? 'session' : 'shared');
       // The journal of a large transaction would fill SQLite's heap.
       if (this.#ownsConnection) connection.execute('PRAGMA journal_mode=TRUNCATE');
       this.#connection = connection;
-      this.#pages.isSchemaDoubtful = false;
+      this.#pages.isSchemaUncertain = false;
     }
-    if (this.#pages.isSchemaDoubtful) {
+    if (this.#pages.isSchemaUncertain) {
       connection.forgetSchema();
-      this.#pages.isSchemaDoubtful = false;
+      this.#pages.isSchemaUncertain = false;
     }
     return connection;
   }
@@ -209,17 +209,17 @@ export class InProcessReplica {
     if (sqlite === undefined || !this.#pages.hold(held)) return false;
     try {
       const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
-      connection.file.ticket = true;
+      connection.file.hasWritePermit = true;
       return true;
     } catch (error) {
-      this.#pages.letGo();
-      if (error instanceof SqliteError || error instanceof InstanceBroken) return false;
+      this.#pages.endAccess();
+      if (error instanceof SqlError || error instanceof InstanceBroken) return false;
       throw error;
     }
   }
 
-  /** Runs `work` in the transaction. Throws SqliteError. */
-  within<T>(work: (connection: Connection) => T): T {
+  /** Runs `work` in the transaction. Throws SqlError. */
+  within<T>(work: (connection: SqlConnection) => T): T {
     const connection = this.#connection!;
     const { sqlite } = connection;
     const { active } = sqlite;
@@ -227,7 +227,7 @@ export class InProcessReplica {
       return sqlite.run(() => sqlite.limited(NO_LIMIT, () => work(connection)));
     } catch (error) {
       const isLost = this.#pages.hasLostLock || error instanceof InstanceBroken;
-      if (isLost) throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
+      if (isLost) throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);
       throw error;
     } finally {
       sqlite.active = active;
@@ -250,11 +250,11 @@ export class InProcessReplica {
     let counters: ClientCounters | undefined;
     if (connection.sqlite.broken === undefined) {
       if (!connection.autocommit) connection.sqlite.run(() => connection.rollBack());
-      connection.file.ticket = false;
+      connection.file.hasWritePermit = false;
       const { lastInsertId, changes, totalChanges } = connection;
       counters = { lastInsertId, changes, totalChanges };
     }
-    return { written: this.#pages.letGo(), counters };
+    return { written: this.#pages.endAccess(), counters };
   }
 
   close(): void {

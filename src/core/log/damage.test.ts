@@ -9,7 +9,7 @@ import { before, test } from 'node:test';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
 import type { SnapshotSink } from '../disk-format/index.ts';
-import type { Entry } from '../raft/index.ts';
+import type { RaftEntry } from '../raft/index.ts';
 import { SimulatedFiles } from '../../base/simulation/index.ts';
 import { checkOnly } from './snapshot-store.ts';
 import {
@@ -37,7 +37,7 @@ import {
 interface Example {
   readonly files: SimulatedFiles;
   readonly first: number;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly RaftEntry[];
   /** The offsets of the batches in the open segment, and the end of the last one. */
   readonly openBatches: readonly number[];
   readonly openName: string;
@@ -89,7 +89,7 @@ type Outcome =
   | { readonly kind: 'refused'; readonly message: string }
   | {
       readonly kind: 'opened';
-      readonly entries: Entry[];
+      readonly entries: RaftEntry[];
       /** The index of the loaded snapshot, and the name of its database. */
       readonly snapshotIndex: number;
       readonly database: string;
@@ -444,8 +444,8 @@ test('a missing file is rejected unless the remaining files contain the full sta
   }
   // The snapshot covers all entries of the first one.
   const first = await openWith(closed[0]!, () => undefined);
-  const later = example.entries.slice(-(first as { entries: Entry[] }).entries.length);
-  assertEntries((first as { entries: Entry[] }).entries, later);
+  const later = example.entries.slice(-(first as { entries: RaftEntry[] }).entries.length);
+  assertEntries((first as { entries: RaftEntry[] }).entries, later);
   const [data, meta] = await fileNames(/^snapshot-1-8/);
   assert.equal((await openWith(meta!, () => undefined, withoutHistory)).kind, 'refused');
   const withoutMeta = await openWith(meta!, () => undefined);

@@ -4,7 +4,7 @@ import { FileError, type File } from '../../base/host/types.ts';
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { DamagedSlot, PAGE_SIZE, TABLE_PAGES, withStatedSize } from '../pages/index.ts';
 import type { StoredDatabase, StoredVersion } from '../pages/index.ts';
-import type { SnapshotName, SnapshotSink } from '../disk-format/index.ts';
+import type { SnapshotFileName, SnapshotSink } from '../disk-format/index.ts';
 import type { FrozenFiles } from './frozen-files.ts';
 import { openPageFile, openSnapshotData } from './snapshot-data.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
@@ -25,7 +25,7 @@ export function addDamagedPage(list: DamagedPages[], database: string, page: num
 }
 
 /** Returns the databases of a snapshot, or undefined unless it is a valid root file. Rejects with `FileError`. */
-export async function rootsOf(files: FrozenFiles, snapshot: SnapshotName): Promise<StoredDatabase[] | undefined> {
+export async function rootsOf(files: FrozenFiles, snapshot: SnapshotFileName): Promise<StoredDatabase[] | undefined> {
   try {
     const data = await openSnapshotData(files, files.join(files.directory, dataFileOf(snapshot)));
     if (Array.isArray(data)) return data;
@@ -42,7 +42,7 @@ export async function rootsOf(files: FrozenFiles, snapshot: SnapshotName): Promi
  */
 export async function readPastDamage(
   files: FrozenFiles,
-  snapshot: SnapshotName,
+  snapshot: SnapshotFileName,
   databases: readonly StoredDatabase[],
   sink: SnapshotSink,
 ): Promise<DamagedPages[]> {

@@ -8,7 +8,7 @@ import path from 'node:path';
 import { after, before, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { nodeHost } from '../../base/host/index.ts';
-import type { LoadedState, Server } from '../raft/index.ts';
+import type { LoadedState, RaftServer } from '../raft/index.ts';
 import type { Log } from './index.ts';
 import { assertEntries, entryOf, openLog, readAll, readSnapshotOf, RecordingLogger } from './log.test.helpers.ts';
 
@@ -47,7 +47,7 @@ function termRuns({ log }: LoadedState): [number, number][] {
   return runs;
 }
 
-function members(servers: readonly Server[] | undefined): string[] | undefined {
+function members(servers: readonly RaftServer[] | undefined): string[] | undefined {
   return servers?.map(({ id, address, role }) => `${id} ${address} ${role}`);
 }
 

@@ -6,7 +6,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { SnapshotName } from '../disk-format/index.ts';
+import type { SnapshotFileName } from '../disk-format/index.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../../base/host/types.ts';
 
@@ -56,7 +56,7 @@ export class FrozenFiles implements Files {
   }
 
   /** Must be called after a page had a wrong checksum. Rejects with DqliteError LOCKED if that is no damage. */
-  async checkSnapshot(snapshot: SnapshotName): Promise<void> {
+  async checkSnapshot(snapshot: SnapshotFileName): Promise<void> {
     const names = await this.#files.list(this.directory);
     if (names.includes(dataFileOf(snapshot))) return;
     const message = `${this.directory}: the running node replaced its snapshot before it could be read completely`;

@@ -5,7 +5,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { damaged } from './damage.ts';
 import { SegmentLoader } from './load-segments.ts';
 import { MetadataStore } from './metadata-store.ts';
-import { PAGES } from './own-files.ts';
+import { PAGES } from './file-names.ts';
 import type { PageStorageOptions } from './page-storage.ts';
 import type { DamagedSnapshot } from './snapshot-inventory.ts';
 import { checkOnly, SnapshotStore, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
@@ -31,7 +31,7 @@ export interface LoadOptions {
   readonly mustHaveData?: boolean | undefined;
 }
 
-/** Called once, when the directory has proved readable and is still unchanged. Rejects to refuse it. */
+/** Called once, when the directory has proved readable and is still unchanged. Rejecting aborts the start. */
 type Approve = (loaded: LoadedDirectory) => Promise<void>;
 
 /** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
@@ -90,16 +90,16 @@ async function loadContent(
   } catch (error) {
     // The log may lack entries because the damaged snapshot covers them. So report the snapshot.
     const [newest] = latest.damaged;
-    throw newest !== undefined && error instanceof DqliteError ? irreplaceable(newest) : error;
+    throw newest !== undefined && error instanceof DqliteError ? unrecoverableError(newest) : error;
   }
   // The log replaces a damaged snapshot only if it has the entry at which the snapshot ends, with the same term. Then
   // the snapshot was made from the same entries as the log has.
   const lost = latest.damaged.find(({ index, term }) => segments.termAt(index) !== term);
-  if (lost !== undefined) throw irreplaceable(lost);
+  if (lost !== undefined) throw unrecoverableError(lost);
   return { ...latest, names, metadata, snapshots, segments };
 }
 
-function irreplaceable({ error }: DamagedSnapshot): DqliteError {
+function unrecoverableError({ error }: DamagedSnapshot): DqliteError {
   const message = `${error.message}; it cannot be rebuilt from older snapshots and the log`;
   return new DqliteError('DAMAGED', message, { hint: error.hint, cause: error });
 }

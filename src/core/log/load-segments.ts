@@ -20,7 +20,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { Index, Term } from '../raft/index.ts';
 import { damaged } from './damage.ts';
 import { lowestFirstIndex } from './next-segment.ts';
-import { DAMAGED_PREFIX } from './own-files.ts';
+import { DAMAGED_PREFIX } from './file-names.ts';
 import { runScan } from './read.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { removeFromEnd } from './truncation.ts';
@@ -301,7 +301,7 @@ export class SegmentLoader {
       throw this.#damage(tornBefore.name, tornBefore.end, what, first);
     }
     segment.end = 'end' in verdict ? verdict.end : 0;
-    const resumeOffset = whereTornWritesEnd(verdict);
+    const resumeOffset = tornWriteEnd(verdict);
     const torn = resumeOffset !== undefined;
     if (torn) await this.#checkTorn(segment, resumeOffset);
     else if (verdict.kind === 'malformed' || verdict.kind === 'wrongFormat') {
@@ -351,7 +351,7 @@ export class SegmentLoader {
     } else {
       const file = await this.#files.open(path, { mode: 'write' });
       try {
-        // Write the last batch again: perhaps it was never synced, because the process ended before, or the sync
+        // Write the last batch again: it may never have been synced, because the process ended before, or the sync
         // failed.
         const { offset, end } = segment.batchOf(segment.lastIndex);
         for (let start = offset; start < end; start += COPY_SIZE) {
@@ -394,7 +394,7 @@ export class SegmentLoader {
 }
 
 /** Returns the earliest offset where a valid batch could follow a torn write; undefined if this is no torn write. */
-function whereTornWritesEnd(verdict: SegmentVerdict): number | undefined {
+function tornWriteEnd(verdict: SegmentVerdict): number | undefined {
   switch (verdict.kind) {
     case 'truncated':
     case 'invalid':

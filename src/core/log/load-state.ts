@@ -5,7 +5,7 @@ import {
   decodeConfiguration,
   RaftLog,
   type Configuration,
-  type Entry,
+  type RaftEntry,
   type Index,
   type LoadedState,
   type ServerId,
@@ -15,27 +15,27 @@ import { damaged } from './damage.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import type { Snapshot } from './snapshot-store.ts';
 
-export interface LogContent {
+export interface StoredLogState {
   readonly directory: string;
   readonly term: Term;
   readonly vote: ServerId | undefined;
   readonly snapshot: Snapshot | undefined;
   readonly firstIndex: Index;
   readonly segments: readonly SegmentIndex[];
-  readonly readEntry: (index: Index) => Promise<Entry>;
+  readonly readEntry: (index: Index) => Promise<RaftEntry>;
 }
 
-interface PlacedConfiguration {
+interface IndexedConfiguration {
   readonly index: Index;
   readonly configuration: Configuration;
 }
 
-export async function loadState(content: LogContent): Promise<LoadedState> {
+export async function loadState(content: StoredLogState): Promise<LoadedState> {
   const { firstIndex, segments, snapshot, term, vote } = content;
   // Without a snapshot right before the first entry, the term there is unknown. No entry has term 0.
   const termBefore = snapshot?.index === firstIndex - 1 ? snapshot.term : 0;
   const log = new RaftLog(firstIndex - 1, termBefore);
-  const configurations: PlacedConfiguration[] = [];
+  const configurations: IndexedConfiguration[] = [];
   for (const segment of segments) {
     for (let index = segment.firstIndex; index <= segment.lastIndex; index++) {
       const { term: entryTerm, type } = segment.locate(index);
@@ -65,16 +65,16 @@ export async function loadState(content: LogContent): Promise<LoadedState> {
   };
 }
 
-function configurationOf(snapshot: Snapshot | undefined): PlacedConfiguration | undefined {
+function configurationOf(snapshot: Snapshot | undefined): IndexedConfiguration | undefined {
   if (snapshot === undefined) return undefined;
   return { index: snapshot.configurationIndex, configuration: snapshot.configuration };
 }
 
 async function readConfiguration(
-  { directory, readEntry }: LogContent,
+  { directory, readEntry }: StoredLogState,
   segment: SegmentIndex,
   index: Index,
-): Promise<PlacedConfiguration> {
+): Promise<IndexedConfiguration> {
   const entry = await readEntry(index);
   try {
     return { index, configuration: decodeConfiguration(entry.data) };

@@ -1,6 +1,6 @@
 /**
- * The files of a data directory that this process has locked. If somebody deletes or replaces the directory of a
- * running node, the node must not acknowledge writes to deleted files, and must not touch the files of another node.
+ * The files of a data directory that this process has locked. If the directory of a running node is deleted or
+ * replaced, the node must not acknowledge writes to deleted files, and must not touch the files of another node.
  */
 
 import type { Clock, DirectoryLock, File, Files, OpenOptions } from '../../base/host/types.ts';

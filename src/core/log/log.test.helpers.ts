@@ -12,15 +12,15 @@ import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
-import type { Configuration, Entry, EntryType, Index, Term } from '../raft/index.ts';
+import type { Configuration, RaftEntry, RaftEntryType, Index, Term } from '../raft/index.ts';
 import { Scheduler, SimulatedClock, SimulatedFiles } from '../../base/simulation/index.ts';
-import { Log, type Restore, type Retention, type SnapshotContent } from './index.ts';
+import { Log, type Restore, type LogRetention, type SnapshotContent } from './index.ts';
 
 export const DIRECTORY = '/data';
 
 export const configuration: Configuration = { servers: [{ id: 1n, address: '127.0.0.1:9001', role: 'voter' }] };
 
-export const keepNothing: Retention = { entries: 0, bytes: 0 };
+export const keepNothing: LogRetention = { entries: 0, bytes: 0 };
 
 /** Keeps each message as "level: message". */
 export class RecordingLogger implements Logger {
@@ -83,22 +83,22 @@ export function backgroundDone(): Promise<void> {
 }
 
 /** Returns an entry; the same number gives the same bytes. */
-export function entryOf(number: number, size: number, term: Term = 1, type: EntryType = 'command'): Entry {
+export function entryOf(number: number, size: number, term: Term = 1, type: RaftEntryType = 'command'): RaftEntry {
   const data = Buffer.alloc(size);
   new SeededRandom(number).fill(data);
   return { term, type, data };
 }
 
-export function entriesOf(firstNumber: number, sizes: readonly number[]): Entry[] {
+export function entriesOf(firstNumber: number, sizes: readonly number[]): RaftEntry[] {
   return sizes.map((size, position) => entryOf(firstNumber + position, size));
 }
 
-export function readAll(log: Log): Promise<Entry[]> {
+export function readAll(log: Log): Promise<RaftEntry[]> {
   return log.readEntries(log.firstIndex, log.lastIndex, Infinity);
 }
 
 /** Compares bytes. A failure does not print megabytes. */
-export function assertEntries(actual: readonly Entry[], expected: readonly Entry[], what = 'entries'): void {
+export function assertEntries(actual: readonly RaftEntry[], expected: readonly RaftEntry[], what = 'entries'): void {
   assert.equal(actual.length, expected.length, `${what}: count`);
   for (const [position, entry] of expected.entries()) {
     const { term, type, data } = actual[position]!;

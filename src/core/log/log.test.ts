@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises';
 import fc from 'fast-check';
 import { encodeBatchHeader, encodeSegmentHeader, OPEN_SEGMENT_SIZE } from '../disk-format/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { encodeConfiguration, type Configuration, type Entry } from '../raft/index.ts';
+import { encodeConfiguration, type Configuration, type RaftEntry } from '../raft/index.ts';
 import { Scheduler, SimulatedClock, SimulatedFiles } from '../../base/simulation/index.ts';
 import {
   assertDamaged,
@@ -24,9 +24,9 @@ import {
 } from './log.test.helpers.ts';
 
 const MIB = 1024 * 1024;
-const firstEntry: Entry = { term: 1, type: 'change', data: encodeConfiguration(configuration) };
+const firstEntry: RaftEntry = { term: 1, type: 'change', data: encodeConfiguration(configuration) };
 
-function segmentBytes(batches: readonly (readonly Entry[])[]): Buffer {
+function segmentBytes(batches: readonly (readonly RaftEntry[])[]): Buffer {
   const pieces: Uint8Array[] = [encodeSegmentHeader()];
   for (const batch of batches) pieces.push(encodeBatchHeader(batch), ...batch.map(entry => entry.data));
   return Buffer.concat(pieces);
@@ -115,7 +115,7 @@ test('an append starts after its caller yields, and checks whether it may block 
   const log = await newLog(new SimulatedFiles());
   const { term, type, data } = entryOf(2, 8);
   const events: string[] = [];
-  const entry: Entry = {
+  const entry: RaftEntry = {
     term,
     type,
     get data() {
@@ -137,7 +137,7 @@ test('at least 16 zero bytes follow the last batch of an open segment', async ()
   const step = 256 * 1024;
   // The second batch ends 8 bytes before the end of the allocated part, the third begins beyond it.
   const sizes = [1000, step - 8 - (32 + 1000) - 32 - 8, 40];
-  const batches: Entry[][] = [];
+  const batches: RaftEntry[][] = [];
   for (const [position, size] of sizes.entries()) {
     batches.push([entryOf(position, size)]);
     await log.append(batches[position]!);
@@ -174,7 +174,7 @@ test('the next segment is fully preallocated while the current one fills up', as
 test('segments are filled up to 8 MiB and closed at their last batch', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
-  const entries: Entry[] = [firstEntry];
+  const entries: RaftEntry[] = [firstEntry];
   const append = async (size: number): Promise<void> => {
     entries.push(entryOf(entries.length, size));
     await log.append(entries.slice(-1));
@@ -236,7 +236,7 @@ async function reopened(log: { close(): Promise<void> }, files: SimulatedFiles):
 test('reads and appends can run concurrently', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 2048 });
-  const entries: Entry[] = [];
+  const entries: RaftEntry[] = [];
   const reads: Promise<void>[] = [];
   for (let number = 0; number < 40; number++) {
     entries.push(entryOf(number, 8 * (number % 60)));
@@ -347,7 +347,7 @@ test('opening the log returns the entry terms and the last two configurations', 
       [loaded.uncommittedConfiguration, loaded.uncommittedConfigurationIndex],
     ];
   };
-  const change = ({ servers }: Configuration): Entry => ({
+  const change = ({ servers }: Configuration): RaftEntry => ({
     term: 3,
     type: 'change',
     data: encodeConfiguration({ servers }),
@@ -423,7 +423,7 @@ test('the log preserves its entries across any sequence of batches, restarts and
       async (steps, segmentSize) => {
         const files = new SimulatedFiles();
         let log = await newLog(files, { segmentSize });
-        const expected: Entry[] = [firstEntry];
+        const expected: RaftEntry[] = [firstEntry];
         for (const step of [...steps, 'restart', 'read'] as const) {
           if (step === 'restart') {
             await log.close();

@@ -14,7 +14,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotName } from '../disk-format/index.ts';
+import { encodeBatchHeader, OPEN_SEGMENT_SIZE, parseFileName, type SnapshotFileName } from '../disk-format/index.ts';
 import {
   FileError,
   isOutOfResources,
@@ -27,7 +27,7 @@ import {
 import {
   encodeConfiguration,
   type Configuration,
-  type Entry,
+  type RaftEntry,
   type Index,
   type LoadedState,
   type ServerId,
@@ -41,9 +41,9 @@ import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
-import { isSetAside, METADATA, PAGES, PAGES_SUSPECT, UNEXPECTED_PREFIX } from './own-files.ts';
+import { isSetAside, METADATA, PAGES, PAGES_SUSPECT, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage, PageStorageOptions } from './page-storage.ts';
-import { firstKept, type Retention } from './retention.ts';
+import { firstKept, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
@@ -52,7 +52,7 @@ import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from '.
 import type { ReceiveOptions, SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
-import { UselessSegments } from './useless-segments.ts';
+import { ObsoleteSegments } from './useless-segments.ts';
 import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this part of the current one is full. */
@@ -72,11 +72,11 @@ export interface LogOptions {
   /** See `LoadOptions`. */
   readonly mustHaveData?: boolean | undefined;
   /** Called before any file is changed. If it rejects, so does `open`, and the directory stays as it was. */
-  readonly approve?: ((found: FoundLog) => Promise<void>) | undefined;
+  readonly approve?: ((found: ExistingLog) => Promise<void>) | undefined;
 }
 
 /** What a readable directory contains. */
-export interface FoundLog {
+export interface ExistingLog {
   /** See `Log.protect`. */
   readonly files: Files;
   readonly isNew: boolean;
@@ -110,7 +110,7 @@ export class Log {
   readonly #reader: SegmentReader;
   /** All segments that the log needs, in order. The active one is the last, and may be empty. */
   #segments: SegmentIndex[];
-  readonly #useless: UselessSegments;
+  readonly #obsolete: ObsoleteSegments;
   readonly #closer: SegmentCloser;
   #active: WrittenSegment | undefined = undefined;
   #firstIndex: Index;
@@ -148,7 +148,7 @@ export class Log {
     this.#snapshot = snapshot;
     this.#reader = new SegmentReader(files, options.directory);
     this.#segments = [...loaded.segments];
-    this.#useless = new UselessSegments(files, options.directory, loaded.superseded);
+    this.#obsolete = new ObsoleteSegments(files, options.directory, loaded.superseded);
     this.#closer = new SegmentCloser({ ...options, files }, ({ index }) => {
       this.#segments = this.#segments.filter(segment => segment !== index);
     });
@@ -197,11 +197,11 @@ export class Log {
       if (unfinishedIndex > (snapshot?.index ?? 0)) {
         logger.warn({ files: leftovers }, 'an unfinished snapshot was removed: the one before it is used');
       }
-      const useless = [...names.filter(name => parseFileName(name)?.kind === 'temporary'), ...leftovers];
-      for (const name of useless) await files.remove(files.join(directory, name));
+      const obsolete = [...names.filter(name => parseFileName(name)?.kind === 'temporary'), ...leftovers];
+      for (const name of obsolete) await files.remove(files.join(directory, name));
       // Make the removal durable before anything is appended. If an unfinished snapshot reappeared after a crash, the
       // next start could not number the entries of open segments, and would refuse.
-      if (useless.length > 0) await files.syncDirectory(directory);
+      if (obsolete.length > 0) await files.syncDirectory(directory);
       await segments.settle(names);
       if (unusable.length > 0) {
         const fields = { files: await snapshots.moveAside(unusable), error: unusable[0]!.error.message };
@@ -348,8 +348,8 @@ export class Log {
   }
 
   /**
-   * Makes `checkFiles` call `restore` when another program has removed or changed this file. The node must write it
-   * through `FoundLog.files`.
+   * Makes `checkFiles` call `restore` when another process has removed or changed this file. The node must write it
+   * through `ExistingLog.files`.
    */
   protect(name: string, restore: () => Promise<void>): void {
     this.#watched.watch(name);
@@ -357,12 +357,12 @@ export class Log {
   }
 
   /**
-   * Looks for files that another program has removed, replaced or added, and repairs what needs no new snapshot. Only one
-   * call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
+   * Looks for files that another process has removed, replaced or added, and repairs what needs no new snapshot. Only
+   * one call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
    */
   async checkFiles(): Promise<void> {
     const { directory, logger } = this.#options;
-    await this.pages?.checkPlace();
+    await this.pages?.isAtPath();
     await this.#watched.inspect(name => this.#isUnchanged(name).catch(() => false));
     await this.#checkOpenFiles();
     const { lost, unexpected } = this.#watched;
@@ -373,7 +373,7 @@ export class Log {
     this.#loggedFiles = files.join();
     for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
     if (unexpected.length > 0) await this.#files.syncDirectory(directory);
-    await this.#next.discardIfAmong(lost);
+    await this.#next.discardIfListed(lost);
     if (this.#snapshot !== undefined) await this.#snapshots.removeBroken(this.#snapshot, lost);
     if (lost.length === 0) return;
     // Closing a segment copies it back from its descriptor.
@@ -381,7 +381,7 @@ export class Log {
     else if (this.#state === 'idle') this.#retire();
     else this.#retireWanted = true;
     await this.#closer.idle;
-    await this.#useless.remove();
+    await this.#obsolete.remove();
     for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
   }
 
@@ -393,7 +393,7 @@ export class Log {
     return isReadableAs(segment, file).finally(() => file.close());
   }
 
-  /** The stamps of files that the node keeps writing cannot show that another program wrote to them too. */
+  /** The timestamps of files that the node keeps writing cannot show that another process wrote to them too. */
   async #checkOpenFiles(): Promise<void> {
     const { pages } = this;
     if (pages !== undefined && this.#watched.wasWritten(PAGES)) pages.isEndCheckDue = true;
@@ -438,8 +438,8 @@ export class Log {
     );
   }
 
-  async #isIntact(snapshot: SnapshotName): Promise<boolean> {
-    if (this.#snapshots.storedIn(snapshot) !== undefined && !(await this.pages!.checkPlace())) return false;
+  async #isIntact(snapshot: SnapshotFileName): Promise<boolean> {
+    if (this.#snapshots.storedIn(snapshot) !== undefined && !(await this.pages!.isAtPath())) return false;
     return this.#watched.areIntact([dataFileOf(snapshot), metaFileOf(snapshot)]);
   }
 
@@ -449,7 +449,7 @@ export class Log {
    * entries all the same. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or replaced.
    * `mayBlock` is called just before the write (see `blocking` of `File`).
    */
-  append(entries: readonly Entry[], mayBlock = (): boolean => false): Promise<void> {
+  append(entries: readonly RaftEntry[], mayBlock = (): boolean => false): Promise<void> {
     assert(this.#state === 'idle', this.#state === 'failed' ? 'an append has failed' : 'one append at a time');
     this.#state = 'appending';
     return (this.#appended = this.#append(entries, mayBlock));
@@ -490,7 +490,7 @@ export class Log {
 
   async #truncate(from: Index): Promise<void> {
     await this.#closeAll();
-    // The name of the prepared segment says that it follows the entries that are removed now (`next-segment.ts`).
+    // The name of the prepared segment indicates that it follows the entries that are removed now (`next-segment.ts`).
     await this.#next.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
@@ -529,7 +529,7 @@ export class Log {
    * Reads entries from the disk: at least one, then as many as fit in `maxBytes` of data. Rejects with DqliteError
    * DAMAGED if a file is missing or was changed, with `FileError` if it cannot be read.
    */
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
     const wanted: WantedEntry[] = [];
     let bytes = 0;
     for (let index = first; index <= last; index++) {
@@ -542,13 +542,13 @@ export class Log {
   }
 
   /**
-   * Writes a snapshot of the state at `index`, then removes the entries that `retention` does not keep. Appends can go
-   * on meanwhile. If it rejects, with `FileError` or DqliteError IO, the older snapshots are still there.
+   * Writes a snapshot of the state at `index`, then removes the entries that `retention` does not keep. Appends can
+   * continue meanwhile. If it rejects, with `FileError` or DqliteError IO, the older snapshots are still there.
    */
   async writeSnapshot(
     snapshot: Omit<Snapshot, 'timestampMs'>,
     content: SnapshotContent,
-    retention: Retention,
+    retention: LogRetention,
   ): Promise<void> {
     assert(snapshot.index <= this.#lastIndex, 'a snapshot covers only entries that are on disk');
     await this.#closeActive();
@@ -556,8 +556,8 @@ export class Log {
     await this.removeEntries(retention);
   }
 
-  /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can go on meanwhile. */
-  async removeEntries({ after = 0, ...retention }: Retention): Promise<void> {
+  /** Removes the entries before the newest snapshot that `retention` does not keep. Appends can continue meanwhile. */
+  async removeEntries({ after = 0, ...retention }: LogRetention): Promise<void> {
     if (this.#snapshot !== undefined && !(await this.#isIntact(this.#snapshot))) return;
     const sizeOf = (index: Index): number => this.#segmentOf(index).locate(index).size;
     // Entries go in whole segments.
@@ -598,7 +598,7 @@ export class Log {
     try {
       await this.#finishing(() => this.#snapshots.publish(received));
     } catch (error) {
-      // Perhaps the snapshot has its final name. `recover` removes it before anything else is written.
+      // The snapshot may already have its final name. `recover` removes it before anything else is written.
       this.#unfinished = () => this.#snapshots.unpublish(received);
       throw error;
     }
@@ -640,7 +640,7 @@ export class Log {
   }
 
   /** This is one function because each further promise adds to the latency of every commit. */
-  async #append(entries: readonly Entry[], mayBlock: () => boolean): Promise<void> {
+  async #append(entries: readonly RaftEntry[], mayBlock: () => boolean): Promise<void> {
     // Let the caller finish its turn first: it sends the entries to followers, which then write them at the same time.
     await Promise.resolve();
     try {
@@ -706,10 +706,10 @@ export class Log {
   /** Makes the prepared segment the active one. Creates it if there is none. */
   async #activate(): Promise<WrittenSegment> {
     // An open segment does not name its entries: the next start numbers them from the end of the last closed segment.
-    // If all closed segments end before the snapshot, that gives wrong numbers, so remove these segments first.
-    const { lastIndex } = this.#useless;
+    // If all closed segments end before the snapshot, the numbers would be wrong, so remove these segments first.
+    const { lastIndex } = this.#obsolete;
     const isAlone = this.#segments.length === 0 && lastIndex > 0;
-    if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#useless.remove();
+    if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#obsolete.remove();
     const writer = await this.#next.take();
     const index = new SegmentIndex(writer.name, this.#lastIndex + 1);
     this.#segments.push(index);
@@ -767,10 +767,10 @@ export class Log {
       this.#segments.shift();
       this.#firstIndex = this.#segments[0]?.firstIndex ?? this.#lastIndex + 1;
       await this.#reader.forget(segment);
-      this.#useless.add({ name: segment.name, first: segment.firstIndex, last: segment.lastIndex });
+      this.#obsolete.add({ name: segment.name, first: segment.firstIndex, last: segment.lastIndex });
     }
     try {
-      await this.#useless.remove();
+      await this.#obsolete.remove();
     } catch (error) {
       this.#options.logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     }
@@ -789,11 +789,11 @@ function isNew(
   return term <= 1 && vote === undefined && snapshot === undefined && segments.length === 0;
 }
 
-async function summaryOf(files: Files, directory: string, loaded: LoadedDirectory): Promise<FoundLog> {
+async function summaryOf(files: Files, directory: string, loaded: LoadedDirectory): Promise<ExistingLog> {
   const { metadata, snapshot } = loaded;
   const { firstIndex, segments } = loaded.segments;
   const reader = new SegmentReader(files, directory);
-  const readEntry = async (index: Index): Promise<Entry> =>
+  const readEntry = async (index: Index): Promise<RaftEntry> =>
     (await reader.read([{ segment: segments.find(({ lastIndex }) => lastIndex >= index)!, index }]))[0]!;
   try {
     const { term, vote } = metadata;

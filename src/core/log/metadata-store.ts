@@ -50,8 +50,8 @@ export class MetadataStore {
         case 'brandNew':
           return new MetadataStore(files, directory, { version: 0, term: 0, vote: 0n }, []);
         case 'current': {
-          const reason = contradiction(choice.metadata, contents);
-          if (reason !== undefined) throw inDoubt(directory, reason.file, reason.what);
+          const reason = inconsistencyOf(choice.metadata, contents);
+          if (reason !== undefined) throw metadataDamaged(directory, reason.file, reason.what);
           const present = NAMES.filter(name => contents.get(name) !== undefined);
           return new MetadataStore(files, directory, choice.metadata, present);
         }
@@ -60,7 +60,7 @@ export class MetadataStore {
           contents.set(choice.file, undefined);
           break;
         case 'damaged':
-          throw inDoubt(directory, choice.file, choice.reason);
+          throw metadataDamaged(directory, choice.file, choice.reason);
       }
     }
   }
@@ -87,15 +87,15 @@ export class MetadataStore {
 
   /** Stores term and vote; durable when it resolves. Calls run one after the other, alternating between the files. */
   store(term: Term, vote: ServerId | undefined): Promise<void> {
-    return this.#inTurn(() => this.#store(term, vote));
+    return this.#enqueue(() => this.#store(term, vote));
   }
 
-  /** Writes both files anew, after another program has removed or changed one. */
+  /** Rewrites both files, after another process has removed or changed one. */
   restore(): Promise<void> {
-    return this.#inTurn(() => this.#restore());
+    return this.#enqueue(() => this.#restore());
   }
 
-  #inTurn(work: () => Promise<void>): Promise<void> {
+  #enqueue(work: () => Promise<void>): Promise<void> {
     const stored = this.#storing.then(work);
     // A failed call must not make the next one fail.
     this.#storing = stored.catch(() => {});
@@ -165,7 +165,7 @@ export class MetadataStore {
   }
 }
 
-function inDoubt(directory: string, file: string, what: string): Error {
+function metadataDamaged(directory: string, file: string, what: string): Error {
   const lost = 'the current term and vote are unknown, and voting again could elect two leaders';
   return damaged({ directory, file, what, lost });
 }
@@ -174,7 +174,7 @@ function inDoubt(directory: string, file: string, what: string): Error {
  * Returns why one of the two files must be damaged; undefined if there is no sign of it. The files have no checksum,
  * but odd versions are always in `metadata1`, and a later version never has a lower term.
  */
-function contradiction(
+function inconsistencyOf(
   current: Metadata,
   contents: ReadonlyMap<MetadataFile, Uint8Array | undefined>,
 ): { file: MetadataFile; what: string } | undefined {

@@ -4,7 +4,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import type { Index } from '../raft/index.ts';
 import { formatFileName } from '../disk-format/index.ts';
 import type { Files, Logger } from '../../base/host/types.ts';
-import { removeIfThere } from './remove.ts';
+import { removeIfExists } from './remove.ts';
 import { SegmentWriter } from './segment-writer.ts';
 
 export interface NextSegmentOptions {
@@ -17,9 +17,9 @@ export interface NextSegmentOptions {
 }
 
 /**
- * An open segment does not name its entries. So its number says which entries were written before it was created: it is
- * the index of the next entry then, times 1000, plus a counter. If the segment before it is lost, a start notices. The
- * numbers of C dqlite count from 1, and say nothing.
+ * An open segment does not name its entries. So its number shows which entries were written before it was created: it
+ * is the index of the next entry then, times 1000, plus a counter. If the segment before it is lost, a start notices.
+ * The numbers of C dqlite count from 1, and carry no such information.
  */
 const COUNTER_RANGE = 1000;
 
@@ -66,7 +66,7 @@ export class NextSegment {
     } catch (error) {
       try {
         await file.close();
-        await removeIfThere(files, path);
+        await removeIfExists(files, path);
       } catch (second) {
         logger.warn({ file: name, error: messageOf(second) }, 'an unfinished log segment could not be removed');
       }
@@ -93,7 +93,7 @@ export class NextSegment {
   }
 
   /** Removes the prepared segment if it is one of these files. `take` checks for itself. */
-  async discardIfAmong(names: readonly string[]): Promise<void> {
+  async discardIfListed(names: readonly string[]): Promise<void> {
     if (!this.#isAwaited && names.some(name => name === this.#name)) await this.discard();
   }
 
@@ -107,7 +107,7 @@ export class NextSegment {
       const writer = await prepared;
       await writer.begin();
       await writer.abandon();
-      await removeIfThere(files, files.join(directory, writer.name));
+      await removeIfExists(files, files.join(directory, writer.name));
       await files.syncDirectory(directory);
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'a preallocated log segment could not be removed');

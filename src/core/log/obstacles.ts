@@ -9,14 +9,14 @@
 
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { decodeCommand, type FramesCommand } from '../disk-format/index.ts';
-import type { Entry, Index } from '../raft/index.ts';
+import type { RaftEntry, Index } from '../raft/index.ts';
 import type { LogContent } from './read-only-log.ts';
 
 /** The offset in page 1 of the number of pages, big-endian. */
 const SIZE_OFFSET = 28;
 const READ_BYTES = 4 * 1024 * 1024;
 
-export interface Obstacle {
+export interface ObstacleEntry {
   readonly kind: 'shrink' | 'part' | 'fork';
   readonly database: string;
 }
@@ -31,7 +31,7 @@ export class DatabaseSizes {
   }
 
   /** Applies the next log entry. Returns what makes it an obstacle, or undefined. */
-  apply({ type, data }: Pick<Entry, 'type' | 'data'>): Obstacle | undefined {
+  apply({ type, data }: Pick<RaftEntry, 'type' | 'data'>): ObstacleEntry | undefined {
     const command = type === 'command' ? framesOf(data) : undefined;
     if (command === undefined) return undefined;
     const database = decodeUtf8(command.name);

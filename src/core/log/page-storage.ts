@@ -3,7 +3,7 @@
 import { FileError, type File, type Files } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { DamagedSlot, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
-import { PAGES } from './own-files.ts';
+import { PAGES } from './file-names.ts';
 import { readSlots, readTable, readTablePages } from './stored-content.ts';
 
 export interface PageStorageOptions {
@@ -26,9 +26,9 @@ export class PageStorage {
   isDamaged = false;
   /** Whether free slots that only a sweep can find might make room for a snapshot. */
   isSweepWanted = false;
-  /** Whether the file has changed since `checkEnd`, perhaps because another program truncated or overwrote it. */
+  /** Whether the file has changed since `checkEnd`, possibly because another process truncated or overwrote it. */
   isEndCheckDue = false;
-  /** Whether the file was removed, moved or replaced at the last `checkPlace`. It stays usable until the node stops. */
+  /** Whether the file was removed, moved or replaced at the last `isAtPath`. It stays usable until the node stops. */
   isDetached = false;
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
   failure: DqliteError | undefined = undefined;
@@ -61,7 +61,10 @@ export class PageStorage {
     this.flushBytes = flushBytes;
   }
 
-  /** Removes what a refused start has converted from a whole snapshot. Before the first sweep, the file only grows. */
+  /**
+   * Removes the pages that a failed start has converted from a full snapshot. Before the first sweep, the file only
+   * grows.
+   */
   async revert(): Promise<void> {
     if ((await this.#file.size()) > this.#openedBytes) await this.#file.truncate(this.#openedBytes);
   }
@@ -82,7 +85,7 @@ export class PageStorage {
   }
 
   /** Returns whether the next start would find this file. Rejects with `FileError`. */
-  async checkPlace(): Promise<boolean> {
+  async isAtPath(): Promise<boolean> {
     this.isDetached = !(await this.#file.isInPlace());
     return !this.isDetached;
   }
@@ -166,7 +169,7 @@ export class PageStorage {
    * Adds a slot to `PageFile.lostTables` if it is a table of these versions, and has a wrong checksum in two more reads.
    * Returns whether it did. May run at any time.
    */
-  async giveUpTable(slot: number, versions: readonly StoredVersion[]): Promise<boolean> {
+  async markTableLost(slot: number, versions: readonly StoredVersion[]): Promise<boolean> {
     const checksum = tablesOf(versions).get(slot);
     if (checksum === undefined || this.file.lostTables.get(slot) === checksum) return false;
     const isWrong = (): Promise<boolean> =>

@@ -1,5 +1,5 @@
 /**
- * Reads a file in large pieces for a caller that reads it in order in small ones. Each read of a file goes to another
+ * Reads a file in large chunks for a caller that reads it in order in small ones. Each read of a file goes to another
  * thread and back, which takes longer than reading the data. Use it for one run of reads only: it does not see later
  * writes.
  */
@@ -8,7 +8,7 @@ import type { Readable } from '../../base/host/index.ts';
 
 const WINDOW_SIZE = 512 * 1024;
 
-export class ReadAhead implements Readable {
+export class BufferedReader implements Readable {
   readonly path: string;
   readonly #file: Readable;
   #window: Uint8Array = new Uint8Array(0);

@@ -5,10 +5,10 @@
 
 import type { SnapshotSink } from '../disk-format/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { decodeConfiguration, type Configuration, type Entry, type Index, type Term } from '../raft/index.ts';
+import { decodeConfiguration, type Configuration, type RaftEntry, type Index, type Term } from '../raft/index.ts';
 import { FrozenFiles } from './frozen-files.ts';
 import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-directory.ts';
-import { isDirectoryFile } from './own-files.ts';
+import { isDirectoryFile } from './file-names.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
 import { checkOnly, type Snapshot } from './snapshot-store.ts';
@@ -20,7 +20,7 @@ export interface LogContent {
   readonly lastIndex: Index;
   readSnapshot(sink: SnapshotSink): Promise<void>;
   /** Reads at least one entry, then as many as fit in `maxBytes` of data. */
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]>;
+  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]>;
   /** Returns the bytes of entry data after an index. */
   bytesAfter(index: Index): number;
 }
@@ -109,7 +109,7 @@ export class ReadOnlyLog implements LogContent {
     return this.#loaded.snapshots.read(this.snapshot!, sink);
   }
 
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
     const wanted: WantedEntry[] = [];
     let bytes = 0;
     let position = this.#segments.findIndex(({ lastIndex }) => lastIndex >= first);

@@ -2,8 +2,8 @@
 
 import { FileError, type Files } from '../../base/host/types.ts';
 
-/** Removes a file. If it does not exist that is fine: an earlier attempt may have failed after it had an effect. */
-export async function removeIfThere(files: Files, path: string): Promise<void> {
+/** Removes a file. A missing file is not an error, because an earlier attempt may have removed it before it failed. */
+export async function removeIfExists(files: Files, path: string): Promise<void> {
   try {
     await files.remove(path);
   } catch (error) {

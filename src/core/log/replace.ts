@@ -2,7 +2,7 @@
 
 import type { File, Files } from '../../base/host/types.ts';
 import { formatFileName } from '../disk-format/index.ts';
-import { removeIfThere } from './remove.ts';
+import { removeIfExists } from './remove.ts';
 
 /** Creates or replaces a file with what `write` writes. Durable when it resolves. A crash leaves the old or the new file. */
 export async function replaceFile(
@@ -12,7 +12,7 @@ export async function replaceFile(
   write: (file: File) => Promise<void>,
 ): Promise<void> {
   const temporary = files.join(directory, formatFileName({ kind: 'temporary', of: name }));
-  await removeIfThere(files, temporary); // an earlier attempt may have left it
+  await removeIfExists(files, temporary); // an earlier attempt may have left it
   const file = await files.open(temporary, { mode: 'create', durable: true });
   try {
     await write(file);

@@ -3,7 +3,7 @@
 import type { Index } from '../raft/index.ts';
 
 /** As many entries stay as fit both limits, in whole segments. */
-export interface Retention {
+export interface LogRetention {
   readonly entries: number;
   readonly bytes: number;
   /** Only entries after this one may stay, unless `from` keeps more. */
@@ -18,7 +18,7 @@ export interface Retention {
  */
 export function firstKept(
   snapshotIndex: Index,
-  { entries, bytes: maxBytes, after = 0, from }: Retention,
+  { entries, bytes: maxBytes, after = 0, from }: LogRetention,
   firstIndex: Index,
   sizeOf: (index: Index) => number,
 ): Index {

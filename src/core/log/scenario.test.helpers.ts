@@ -10,9 +10,9 @@
 
 import assert from 'node:assert/strict';
 import type { SeededRandom } from '../../base/lib/random.ts';
-import { encodeConfiguration, type Entry, type Index, type ServerId, type Term } from '../raft/index.ts';
+import { encodeConfiguration, type RaftEntry, type Index, type ServerId, type Term } from '../raft/index.ts';
 import { SimulatedFiles, type OperationKind } from '../../base/simulation/index.ts';
-import type { Log, Retention } from './index.ts';
+import type { Log, LogRetention } from './index.ts';
 import {
   assertEntries,
   configuration,
@@ -36,7 +36,7 @@ interface TermAndVote {
 /** A model of what the log must have. */
 export class Model {
   /** The entries given to `append`, from index 1 on. */
-  readonly given: Entry[] = [{ term: 1, type: 'change', data: encodeConfiguration(configuration) }];
+  readonly given: RaftEntry[] = [{ term: 1, type: 'change', data: encodeConfiguration(configuration) }];
   /** The number of them that were acknowledged. */
   acknowledged: Index = 0;
   stored: TermAndVote = { term: 0, vote: undefined };
@@ -124,7 +124,7 @@ export class Model {
     this.stored = this.storing;
   }
 
-  async takeSnapshot(log: Log, index: Index, retention: Retention): Promise<void> {
+  async takeSnapshot(log: Log, index: Index, retention: LogRetention): Promise<void> {
     this.writing = index;
     await log.writeSnapshot(metaOf(index), snapshotOf(index, 2), retention);
     this.snapshot = index;

@@ -8,7 +8,7 @@
 import { formatFileName } from '../disk-format/index.ts';
 import { FileError, isOutOfResources, type Files, type Logger } from '../../base/host/types.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { removeIfThere } from './remove.ts';
+import { removeIfExists } from './remove.ts';
 import { replaceFile } from './replace.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import type { SegmentWriter } from './segment-writer.ts';
@@ -95,7 +95,7 @@ export class SegmentCloser {
     const { writer, index } = segment;
     if (index.isEmpty) {
       await writer.abandon();
-      await removeIfThere(files, files.join(directory, writer.name));
+      await removeIfExists(files, files.join(directory, writer.name));
       this.#removed(segment);
     } else {
       await writer.finish();

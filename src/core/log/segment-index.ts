@@ -4,17 +4,17 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import type { EntryType, Index, Term } from '../raft/index.ts';
+import type { RaftEntryType, Index, Term } from '../raft/index.ts';
 
-export interface EntryPlace {
+export interface EntryLocation {
   readonly term: Term;
-  readonly type: EntryType;
+  readonly type: RaftEntryType;
   readonly offset: number;
   readonly size: number;
 }
 
 /** The position of a batch. Checksums cover whole batches. */
-export interface BatchPlace {
+export interface BatchLocation {
   readonly offset: number;
   readonly end: number;
 }
@@ -28,7 +28,7 @@ export class SegmentIndex {
   readonly #offsets: number[] = [];
   readonly #sizes: number[] = [];
   readonly #terms: Term[] = [];
-  readonly #types: EntryType[] = [];
+  readonly #types: RaftEntryType[] = [];
   /** For each batch: its offset in the file, and the position of its first entry in the arrays above. */
   readonly #batchOffsets: number[] = [];
   readonly #batchPositions: number[] = [];
@@ -59,14 +59,14 @@ export class SegmentIndex {
     this.#batchPositions.push(this.#offsets.length);
   }
 
-  add(term: Term, type: EntryType, offset: number, size: number): void {
+  add(term: Term, type: RaftEntryType, offset: number, size: number): void {
     this.#terms.push(term);
     this.#types.push(type);
     this.#offsets.push(offset);
     this.#sizes.push(size);
   }
 
-  locate(index: Index): EntryPlace {
+  locate(index: Index): EntryLocation {
     const position = this.#positionOf(index);
     return {
       term: this.#terms[position]!,
@@ -77,7 +77,7 @@ export class SegmentIndex {
   }
 
   /** Returns the position of the batch that has an entry. */
-  batchOf(index: Index): BatchPlace {
+  batchOf(index: Index): BatchLocation {
     const position = this.#positionOf(index);
     let low = 0;
     let high = this.#batchPositions.length - 1;

@@ -6,9 +6,9 @@
 
 import { findLaterBatch } from '../disk-format/index.ts';
 import { FileError, readExactly, type File, type Files } from '../../base/host/index.ts';
-import type { Entry, Index } from '../raft/index.ts';
+import type { RaftEntry, Index } from '../raft/index.ts';
 import { damaged } from './damage.ts';
-import { ReadAhead } from './read-ahead.ts';
+import { BufferedReader } from './read-ahead.ts';
 import { runScan } from './read.ts';
 import type { SegmentIndex } from './segment-index.ts';
 
@@ -39,14 +39,14 @@ export class SegmentReader {
   /**
    * Reads entries. Rejects with DqliteError DAMAGED if a file is missing or was changed, otherwise with `FileError`.
    */
-  read(wanted: readonly WantedEntry[]): Promise<Entry[]> {
+  read(wanted: readonly WantedEntry[]): Promise<RaftEntry[]> {
     return this.#inTurn(async () => {
-      const entries: Entry[] = [];
-      let ahead: ReadAhead | undefined;
+      const entries: RaftEntry[] = [];
+      let ahead: BufferedReader | undefined;
       let current: SegmentIndex | undefined;
       for (const { segment, index } of wanted) {
         const open = await this.#openFor(segment);
-        if (ahead === undefined || segment !== current) ahead = new ReadAhead(open.file);
+        if (ahead === undefined || segment !== current) ahead = new BufferedReader(open.file);
         current = segment;
         await this.#check(open, ahead, index);
         const { term, type, offset, size } = segment.locate(index);
@@ -94,7 +94,7 @@ export class SegmentReader {
     }
   }
 
-  async #check(open: OpenSegment, file: ReadAhead, index: Index): Promise<void> {
+  async #check(open: OpenSegment, file: BufferedReader, index: Index): Promise<void> {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;

@@ -2,7 +2,7 @@
  * Writes one segment. A batch is one vectored write to a file that was opened as durable: header, data, and zeros up to
  * the next preallocation step if the batch reaches beyond the allocated part. While writing is busy, the next segment
  * is filled with zeros before it is needed. So most writes do not change the file size, which makes their sync cheaper.
- * The bytes after the last batch are always zeros, because C dqlite refuses a segment that ends inside a batch.
+ * The bytes after the last batch are always zeros, because C dqlite rejects a segment that ends inside a batch.
  */
 
 import { encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
@@ -136,8 +136,9 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns false if another program has truncated the file, or overwritten it with an older copy. It reads the header of
-   * the last batch, and of the one that was the last at the previous call, because appends continue after such a gap.
+   * Returns false if another process has truncated the file, or overwritten it with an older copy. It reads the header
+   * of the last batch, and of the one that was the last at the previous call, because appends continue after such a
+   * gap.
    */
   hasBatches(): Promise<boolean> {
     const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);
@@ -155,7 +156,7 @@ export class SegmentWriter {
     return result;
   }
 
-  /** Copies all batches. The file stays readable after another program has removed or replaced it. */
+  /** Copies all batches. The file stays readable after another process has removed or replaced it. */
   async copyTo(target: File): Promise<void> {
     for (let offset = 0; offset < this.used; offset += FILL_STEP) {
       await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.used - offset))], offset);

@@ -8,7 +8,7 @@ import { FileError, readExactly, type File, type Files } from '../../base/host/i
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
-import { PAGES } from './own-files.ts';
+import { PAGES } from './file-names.ts';
 import { sharedContent } from './shared-content.ts';
 import { contentChunks, contentSize } from './stored-content.ts';
 
@@ -26,7 +26,7 @@ export interface SnapshotStream {
   close(): Promise<void>;
 }
 
-/** Returns the databases of a root file, or the content of a whole snapshot, which must be closed. */
+/** Returns the databases of a root file, or the content of a full snapshot, which must be closed. */
 export async function openSnapshotData(files: Files, path: string): Promise<StoredDatabase[] | SnapshotStream> {
   const file = await files.open(path, { mode: 'read' });
   let stream: SnapshotStream | undefined;
@@ -43,7 +43,7 @@ export async function openSnapshotData(files: Files, path: string): Promise<Stor
   }
 }
 
-/** Returns whether a data file begins like a whole snapshot. A damaged root file does not. */
+/** Returns whether a data file begins like a full snapshot. A damaged root file does not. */
 export async function isWholeSnapshot(files: Files, path: string): Promise<boolean> {
   const file = await files.open(path, { mode: 'read' });
   try {

@@ -1,5 +1,5 @@
 /**
- * Writes the content of a snapshot to a file as an LZ4 frame, and buffers it, so that many small pieces need few
+ * Writes the content of a snapshot to a file as an LZ4 frame, and buffers it, so that many small chunks need only a few
  * writes.
  */
 
@@ -8,7 +8,7 @@ import type { File } from '../../base/host/types.ts';
 
 /** Size of a write. Each one is synced, so that a snapshot does not delay the writes of the log. */
 const WRITE_SIZE = 256 * 1024;
-/** The content is framed in pieces of this size. The buffer has room for one more framed piece than a write needs. */
+/** The content is framed in chunks of this size. The buffer has room for one more framed chunk than a write needs. */
 const PIECE_SIZE = 16 * 1024;
 const BUFFER_SIZE = WRITE_SIZE + 2 * PIECE_SIZE;
 

@@ -1,7 +1,7 @@
 /** Sorts the snapshot files of a data directory by their names. */
 
 import type { DqliteError } from '../../base/lib/errors.ts';
-import { formatFileName, parseFileName, type SnapshotName } from '../disk-format/index.ts';
+import { formatFileName, parseFileName, type SnapshotFileName } from '../disk-format/index.ts';
 import type { Index } from '../raft/index.ts';
 import { damaged } from './damage.ts';
 
@@ -15,7 +15,7 @@ export interface Leftovers {
 }
 
 /** A snapshot that cannot be read. */
-export interface DamagedSnapshot extends SnapshotName {
+export interface DamagedSnapshot extends SnapshotFileName {
   /** Its files: the `.meta` file, unless it is missing, and then the data file. */
   readonly files: readonly string[];
   readonly error: DqliteError;
@@ -23,16 +23,16 @@ export interface DamagedSnapshot extends SnapshotName {
 
 interface Inventory extends Leftovers {
   /** The snapshots with both files, oldest first. */
-  readonly complete: SnapshotName[];
+  readonly complete: SnapshotFileName[];
   /** Data files without a `.meta` file that are newer than all complete snapshots. */
   readonly damaged: DamagedSnapshot[];
 }
 
-export function dataFileOf({ term, index, timestampMs }: SnapshotName): string {
+export function dataFileOf({ term, index, timestampMs }: SnapshotFileName): string {
   return formatFileName({ kind: 'snapshot', term, index, timestampMs });
 }
 
-export const metaFileOf = (snapshot: SnapshotName): string => dataFileOf(snapshot) + META_SUFFIX;
+export const metaFileOf = (snapshot: SnapshotFileName): string => dataFileOf(snapshot) + META_SUFFIX;
 
 /**
  * Sorts the files into complete snapshots, leftovers and damaged ones. A `.meta` file alone is left from a snapshot
@@ -41,8 +41,8 @@ export const metaFileOf = (snapshot: SnapshotName): string => dataFileOf(snapsho
  */
 export function inventoryOf(directory: string, names: readonly string[]): Inventory {
   const all = new Set(names);
-  const complete: SnapshotName[] = [];
-  const dataOnly: { name: string; snapshot: SnapshotName }[] = [];
+  const complete: SnapshotFileName[] = [];
+  const dataOnly: { name: string; snapshot: SnapshotFileName }[] = [];
   const leftovers: string[] = [];
   let unfinishedIndex = 0;
   for (const name of names) {
@@ -63,7 +63,7 @@ export function inventoryOf(directory: string, names: readonly string[]): Invent
   for (const { name, snapshot } of dataOnly) {
     if (newest === undefined || compareAge(snapshot, newest) > 0) {
       const what = `its ${META_SUFFIX} file is missing`;
-      const error = damaged({ directory, file: name, what, lost: lostOf(snapshot) });
+      const error = damaged({ directory, file: name, what, lost: describeLoss(snapshot) });
       damagedOnes.push({ ...snapshot, files: [name], error });
     } else leftovers.push(name);
   }
@@ -71,10 +71,10 @@ export function inventoryOf(directory: string, names: readonly string[]): Invent
   return { complete, damaged: damagedOnes, leftovers, unfinishedIndex };
 }
 
-export function compareAge(a: SnapshotName, b: SnapshotName): number {
+export function compareAge(a: SnapshotFileName, b: SnapshotFileName): number {
   return a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs;
 }
 
-export function lostOf({ term, index }: SnapshotName): string {
+export function describeLoss({ term, index }: SnapshotFileName): string {
   return `it holds the state up to entry ${index} of term ${term}`;
 }

@@ -11,7 +11,7 @@ import {
   parseFileName,
   SnapshotContentReader,
   type SnapshotMeta,
-  type SnapshotName,
+  type SnapshotFileName,
   type SnapshotSink,
 } from '../disk-format/index.ts';
 import { FileError, readSmallFile } from '../../base/host/index.ts';
@@ -21,13 +21,13 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { DamagedSlot, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
 import { damaged } from './damage.ts';
 import { FrozenFiles } from './frozen-files.ts';
-import { DAMAGED_PREFIX, PAGES, PAGES_SUSPECT } from './own-files.ts';
+import { DAMAGED_PREFIX, PAGES, PAGES_SUSPECT } from './file-names.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { ReceivedPages } from './received-pages.ts';
-import { removeIfThere } from './remove.ts';
+import { removeIfExists } from './remove.ts';
 import { isWholeSnapshot, missingPages, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
-import { compareAge, dataFileOf, inventoryOf, lostOf, metaFileOf } from './snapshot-inventory.ts';
+import { compareAge, dataFileOf, inventoryOf, describeLoss, metaFileOf } from './snapshot-inventory.ts';
 import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
 import { SnapshotRoots } from './snapshot-roots.ts';
 
@@ -35,10 +35,10 @@ import { SnapshotRoots } from './snapshot-roots.ts';
 export const KEPT_SNAPSHOTS = 2;
 /** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
 const SYNC_BYTES = 8 * 1024 * 1024;
-/** The page file needs this much more space than a whole snapshot, for its tables and for the log after the start. */
+/** The page file needs this much more space than a full snapshot, for its tables and for the log after the start. */
 const CONVERSION_RATIO = 1.05;
 
-export interface Snapshot extends SnapshotName, SnapshotMeta {}
+export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
 
 /** Content of a new snapshot. A piece has at most one page, and is valid until the next one is requested. */
 export interface SnapshotContent {
@@ -98,7 +98,7 @@ export class SnapshotStore {
   #roots: SnapshotRoots | undefined = undefined;
 
   /** Returns whether a start would find the files of a snapshot. Older ones are removed only then. */
-  isIntact: (snapshot: SnapshotName) => Promise<boolean> = () => Promise.resolve(true);
+  isIntact: (snapshot: SnapshotFileName) => Promise<boolean> = () => Promise.resolve(true);
 
   constructor(files: Files, directory: string, clock: Clock, logger: Logger) {
     this.#files = files;
@@ -112,7 +112,7 @@ export class SnapshotStore {
   }
 
   /** Returns the databases of a snapshot if it is a root file, and the page file is open. */
-  storedIn(snapshot: SnapshotName): readonly StoredDatabase[] | undefined {
+  storedIn(snapshot: SnapshotFileName): readonly StoredDatabase[] | undefined {
     return this.#roots?.get(dataFileOf(snapshot));
   }
 
@@ -149,10 +149,10 @@ export class SnapshotStore {
   /** Closes the page file. Unless it `isUsed`, removes it, which leaves a directory in C dqlite's format. */
   async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
     if (this.#roots === undefined) return;
-    const isOurs = await this.#roots.pages.checkPlace().catch(() => false);
+    const isOurs = await this.#roots.pages.isAtPath().catch(() => false);
     await this.#roots.pages.close();
     if (isUsed || !isOurs) return;
-    await removeIfThere(this.#files, this.#path(PAGES))
+    await removeIfExists(this.#files, this.#path(PAGES))
       .then(() => this.#files.syncDirectory(this.#directory))
       .catch(() => {});
   }
@@ -184,7 +184,7 @@ export class SnapshotStore {
     return { snapshot: undefined, damaged: found, leftovers, unfinishedIndex };
   }
 
-  async #readMeta(snapshot: SnapshotName): Promise<SnapshotMeta> {
+  async #readMeta(snapshot: SnapshotFileName): Promise<SnapshotMeta> {
     const file = metaFileOf(snapshot);
     const bytes = await readSmallFile(this.#files, this.#path(file));
     try {
@@ -192,7 +192,7 @@ export class SnapshotStore {
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       const { offset, message: what } = error;
-      throw damaged({ directory: this.#directory, file, offset, what, lost: lostOf(snapshot) }, error);
+      throw damaged({ directory: this.#directory, file, offset, what, lost: describeLoss(snapshot) }, error);
     }
   }
 
@@ -211,7 +211,7 @@ export class SnapshotStore {
   }
 
   /** Passes the content of a snapshot to a sink. Other work can run in between. */
-  async read(snapshot: SnapshotName, sink: StoredSink): Promise<void> {
+  async read(snapshot: SnapshotFileName, sink: StoredSink): Promise<void> {
     const pages = sink.adopt && this.pages;
     const stored = pages && this.storedIn(snapshot);
     if (stored !== undefined) {
@@ -219,7 +219,7 @@ export class SnapshotStore {
         await pages!.checkEnd(stored);
         for (const database of stored) sink.adopt!(database);
       } catch (error) {
-        throw this.#explained(snapshot, error);
+        throw this.#toDamageError(snapshot, error);
       }
       return;
     }
@@ -230,16 +230,16 @@ export class SnapshotStore {
       for await (const chunk of stream.chunks()) reader.push(chunk);
       reader.finish();
     } catch (error) {
-      const explained = this.#explained(snapshot, error);
-      const isSlot = explained instanceof DqliteError && explained.cause instanceof DamagedSlot;
+      const toDamageError = this.#toDamageError(snapshot, error);
+      const isSlot = toDamageError instanceof DqliteError && toDamageError.cause instanceof DamagedSlot;
       if (isSlot && this.#files instanceof FrozenFiles) await this.#files.checkSnapshot(snapshot);
-      throw explained;
+      throw toDamageError;
     } finally {
       await stream.close();
     }
   }
 
-  /** Throws DqliteError IO if the page file has no room for the content of a whole snapshot. */
+  /** Throws DqliteError IO if the page file has no room for the content of a full snapshot. */
   #checkConversion({ file }: PageStorage, size: number): void {
     const [needed, free] = [Math.ceil(size * CONVERSION_RATIO), file.file.freeBytes()];
     if (free >= needed) return;
@@ -253,9 +253,9 @@ export class SnapshotStore {
    * Opens a snapshot. Its content stays readable even if this store removes the snapshot meanwhile. Reading it rejects
    * with DqliteError DAMAGED.
    */
-  async open(snapshot: SnapshotName, mayShare = false): Promise<SnapshotStream> {
+  async open(snapshot: SnapshotFileName, mayShare = false): Promise<SnapshotStream> {
     const stored = this.storedIn(snapshot);
-    const explain = (error: unknown): unknown => this.#explained(snapshot, error);
+    const explain = (error: unknown): unknown => this.#toDamageError(snapshot, error);
     const release = (): void => this.pages?.release(stored ?? []);
     this.pages?.retain(stored ?? []);
     try {
@@ -281,11 +281,11 @@ export class SnapshotStore {
   }
 
   /** Converts an error about the content of a snapshot to DqliteError DAMAGED. */
-  #explained(snapshot: SnapshotName, error: unknown): unknown {
+  #toDamageError(snapshot: SnapshotFileName, error: unknown): unknown {
     if (!(error instanceof DecodeError || error instanceof DamagedSlot)) return error;
     if (error instanceof DamagedSlot) this.pages?.file.suspect(error.slot);
     const file = dataFileOf(snapshot);
-    return damaged({ directory: this.#directory, file, what: error.message, lost: lostOf(snapshot) }, error);
+    return damaged({ directory: this.#directory, file, what: error.message, lost: describeLoss(snapshot) }, error);
   }
 
   /**
@@ -294,9 +294,9 @@ export class SnapshotStore {
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
     const snapshot = this.#named(meta);
     try {
-      // A whole snapshot would need the damaged pages.
+      // A full snapshot would need the damaged pages.
       const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
-      const stored = wantsRoots && (await this.pages!.checkPlace()) ? await content.store?.() : undefined;
+      const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.store?.() : undefined;
       if (stored !== undefined) await this.#writeRoots(snapshot, stored);
       else await this.#writeWhole(snapshot, content.size, content.pieces());
       await this.#publish(snapshot);
@@ -326,7 +326,7 @@ export class SnapshotStore {
   /** Writes a root file under its temporary name. The caller must protect the slots until this resolves. */
   async #writeRoots(snapshot: Snapshot, databases: readonly StoredDatabase[]): Promise<void> {
     await this.pages!.sync();
-    if (!(await this.pages!.checkPlace())) throw new DqliteError('IO', `${this.#path(PAGES)} was removed or replaced`);
+    if (!(await this.pages!.isAtPath())) throw new DqliteError('IO', `${this.#path(PAGES)} was removed or replaced`);
     await this.#writeTemporary(dataFileOf(snapshot), encodeRootFile(databases));
     this.#roots!.add(dataFileOf(snapshot), databases);
     this.#roots!.unpublished.add(dataFileOf(snapshot));
@@ -350,9 +350,9 @@ export class SnapshotStore {
   ): Promise<ReceivedSnapshot> {
     const snapshot = this.#named(meta);
     const { pages } = this;
-    const isPaged = (isShared || this.#isLarge(size)) && (await pages?.checkPlace()) === true;
+    const isPaged = (isShared || this.#isLarge(size)) && (await pages?.isAtPath()) === true;
     if (isShared && !isPaged) throw new Error(`the file "${PAGES}" was removed or replaced: restart this node`);
-    // A whole snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
+    // A full snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
     if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasFull)) {
       checkSpace(pages, size, isPaged);
     }
@@ -414,8 +414,8 @@ export class SnapshotStore {
   }
 
   /** Returns the complete snapshots that need the page file, or whose format is unknown. */
-  async rootFiles(): Promise<SnapshotName[]> {
-    const roots: SnapshotName[] = [];
+  async rootFiles(): Promise<SnapshotFileName[]> {
+    const roots: SnapshotFileName[] = [];
     for (const snapshot of inventoryOf(this.#directory, await this.#files.list(this.#directory)).complete) {
       if (!(await isWholeSnapshot(this.#files, this.#path(dataFileOf(snapshot))))) roots.push(snapshot);
     }
@@ -427,7 +427,7 @@ export class SnapshotStore {
     const roots = await this.rootFiles();
     // A start ignores and removes a data file without a `.meta` file, if there is a newer snapshot.
     for (const name of [...roots.map(metaFileOf), ...roots.map(dataFileOf), PAGES, PAGES_SUSPECT]) {
-      await removeIfThere(this.#files, this.#path(name));
+      await removeIfExists(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
     }
   }
@@ -441,7 +441,7 @@ export class SnapshotStore {
   async unpublish({ snapshot }: ReceivedSnapshot): Promise<void> {
     // Remove the data file first: without its `.meta` file it would count as damage.
     for (const name of [dataFileOf(snapshot), metaFileOf(snapshot)]) {
-      await removeIfThere(this.#files, this.#path(name));
+      await removeIfExists(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
     }
     this.#roots?.delete(dataFileOf(snapshot));
@@ -497,14 +497,14 @@ export class SnapshotStore {
   }
 
   /** Removes the snapshots before `newest` that have lost one of these files, or their page file. */
-  async removeBroken(newest: SnapshotName, lost: readonly string[]): Promise<void> {
+  async removeBroken(newest: SnapshotFileName, lost: readonly string[]): Promise<void> {
     const names = [...lost, ...(this.pages?.isDetached === true ? this.#roots!.names : [])];
     const broken = names.map(parseFileName).filter(name => name?.kind === 'snapshot' || name?.kind === 'snapshotMeta');
     const older = broken.filter(snapshot => compareAge(snapshot, newest) < 0);
     if (older.length > 0 && (await this.isIntact(newest))) await this.#remove(older);
   }
 
-  async #remove(snapshots: readonly SnapshotName[]): Promise<void> {
+  async #remove(snapshots: readonly SnapshotFileName[]): Promise<void> {
     for (const snapshot of snapshots) {
       // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
       const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
@@ -528,7 +528,7 @@ export class SnapshotStore {
     let isRemoved = true;
     for (const path of paths) {
       try {
-        await removeIfThere(this.#files, path);
+        await removeIfExists(this.#files, path);
       } catch (error) {
         this.#logger.warn({ file: path, error: messageOf(error) }, 'an obsolete file could not be removed');
         isRemoved = false;

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { decodeSnapshotMeta } from '../disk-format/index.ts';
 import { Scheduler, SimulatedClock, SimulatedFiles } from '../../base/simulation/index.ts';
-import type { Entry } from '../raft/index.ts';
+import type { RaftEntry } from '../raft/index.ts';
 import type { Log } from './index.ts';
 import {
   assertDamaged,
@@ -114,7 +114,7 @@ test('compaction keeps trailing entries up to a count and size limit, in whole s
     assertEntries(await readAll(again), await expectedFrom(kept, 19));
     return [kept, again.firstIndex];
   };
-  const expectedFrom = async (first: number, last: number): Promise<Entry[]> => {
+  const expectedFrom = async (first: number, last: number): Promise<RaftEntry[]> => {
     const [start] = await readAll(await newLog());
     return Array.from({ length: last - first + 1 }, (_, i) => (first + i === 1 ? start! : entryOf(first + i, 1000)));
   };
@@ -272,7 +272,7 @@ test('the log keeps its entries and snapshot across any sequence of appends, sna
     fc.asyncProperty(fc.array(step, { maxLength: 40 }), fc.integer({ min: 200, max: 2000 }), async (steps, size) => {
       let files = new SimulatedFiles();
       let log = await newLog(files, { segmentSize: size });
-      const appended: (Entry | undefined)[] = [undefined, ...(await readAll(log))];
+      const appended: (RaftEntry | undefined)[] = [undefined, ...(await readAll(log))];
       let snapshotIndex = 0;
       for (const step of [...steps, 'kill', 'restart'] as const) {
         if (typeof step === 'number') {
@@ -291,7 +291,7 @@ test('the log keeps its entries and snapshot across any sequence of appends, sna
         }
         assert.equal(log.lastIndex, appended.length - 1);
         assert.ok(log.firstIndex <= snapshotIndex + 1);
-        assertEntries(await readAll(log), appended.slice(log.firstIndex) as Entry[]);
+        assertEntries(await readAll(log), appended.slice(log.firstIndex) as RaftEntry[]);
         if (snapshotIndex > 0) assert.equal((await readSnapshotOf(log)).name, `db-${snapshotIndex}`);
       }
     }),

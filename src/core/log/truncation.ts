@@ -12,8 +12,8 @@
 
 import { encodeBatchHeader, encodeSegmentHeader, formatFileName, crc32 } from '../disk-format/index.ts';
 import type { Files } from '../../base/host/types.ts';
-import type { Entry, Index } from '../raft/index.ts';
-import { removeIfThere } from './remove.ts';
+import type { RaftEntry, Index } from '../raft/index.ts';
+import { removeIfExists } from './remove.ts';
 import { replaceFile } from './replace.ts';
 import { SegmentIndex } from './segment-index.ts';
 
@@ -22,7 +22,7 @@ export async function writeClosedSegment(
   files: Files,
   directory: string,
   firstIndex: Index,
-  entries: readonly Entry[],
+  entries: readonly RaftEntry[],
 ): Promise<SegmentIndex> {
   const name = formatFileName({ kind: 'closed', first: firstIndex, last: firstIndex + entries.length - 1 });
   const index = new SegmentIndex(name, firstIndex);
@@ -46,7 +46,7 @@ export async function writeClosedSegment(
 /** Removes segments, the last one first. Each removal is durable before the next one begins. */
 export async function removeFromEnd(files: Files, directory: string, names: readonly string[]): Promise<void> {
   for (const name of names.toReversed()) {
-    await removeIfThere(files, files.join(directory, name));
+    await removeIfExists(files, files.join(directory, name));
     await files.syncDirectory(directory);
   }
 }

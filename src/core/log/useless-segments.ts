@@ -3,9 +3,9 @@
 import type { Files } from '../../base/host/types.ts';
 import type { Index } from '../raft/index.ts';
 import type { ClosedName } from './load-segments.ts';
-import { removeIfThere } from './remove.ts';
+import { removeIfExists } from './remove.ts';
 
-export class UselessSegments {
+export class ObsoleteSegments {
   readonly #files: Files;
   readonly #directory: string;
   /** The segments that are still to be removed, oldest first. */
@@ -41,7 +41,7 @@ export class UselessSegments {
       // segment from the end of the last closed one.
       const isNewest = this.#names.length === 1;
       if (isNewest) await this.#files.syncDirectory(this.#directory);
-      await removeIfThere(this.#files, this.#files.join(this.#directory, oldest.name));
+      await removeIfExists(this.#files, this.#files.join(this.#directory, oldest.name));
       if (isNewest) await this.#files.syncDirectory(this.#directory);
       this.#names.shift();
     }

@@ -1,11 +1,11 @@
 /**
- * Records which files the node has left in its data directory, to notice when another program removes, replaces or
- * adds one (design rules, "Lost files"). All changes that the node makes must go through this class.
+ * Records which files the node has left in its data directory, to notice when another process removes, replaces or adds
+ * one (design rules, "Lost files"). All changes that the node makes must go through this class.
  */
 
 import { FileError, type DirectoryLock, type File, type Files, type FileStamp } from '../../base/host/types.ts';
 import type { OpenOptions } from '../../base/host/types.ts';
-import { isLogFile, isNodeFile, METADATA } from './own-files.ts';
+import { isLogFile, isNodeFile, METADATA } from './file-names.ts';
 
 interface Expected {
   /** Undefined if no file can match. */
@@ -24,7 +24,7 @@ export class WatchedFiles implements Files {
   readonly #others = new Set<string>();
   /** The names of the operations in progress. */
   readonly #busy = new Set<readonly string[]>();
-  /** The names that the node has changed since the running inspection began. Their stamps prove nothing. */
+  /** The names that the node has changed since the running inspection began. Their timestamps prove nothing. */
   #changed: Set<string> | undefined = undefined;
   /** Files that a start would read, but that the node has not written, as of the last `inspect`. */
   unexpected: readonly string[] = [];
@@ -61,7 +61,7 @@ export class WatchedFiles implements Files {
     return [...this.#found.keys()];
   }
 
-  /** Whether anybody wrote to a file between the last two inspections. */
+  /** Whether a file was written to between the last two inspections. */
   wasWritten(name: string): boolean {
     return this.#found.get(name)?.version !== this.#foundBefore.get(name)?.version;
   }
@@ -177,7 +177,7 @@ export class WatchedFiles implements Files {
     });
   }
 
-  /** Lists the files of the log as the node has left them, so that no cleanup acts on another program's changes. */
+  /** Lists the files of the log as the node has left them, so that no cleanup acts on another process's changes. */
   async list(path: string): Promise<string[]> {
     const names = await this.#files.list(path);
     if (this.#files.stamps === undefined) return names;

@@ -1,7 +1,7 @@
 /** Writes a version of a database to the page file, in steps. Methods throw like those of `PageFile`. */
 
 import type { PageFile } from './page-file.ts';
-import { COLD, type PagePool, type VersionPages } from './page-pool.ts';
+import { COLD, type PagePool, type PageMapping } from './page-pool.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import { TABLE_PAGES, type StoredVersion } from './stored-version.ts';
 import { VersionWriter } from './version-writer.ts';
@@ -11,13 +11,13 @@ const scratch = new Uint8Array(PAGE_SIZE);
 
 export class Flush {
   readonly #pool: PagePool;
-  readonly #version: VersionPages;
+  readonly #version: PageMapping;
   readonly #writer: VersionWriter;
   /** The pages that are not written yet. */
   #pages: Int32Array;
 
   /** The images must stay valid until `close`. `moved` are cold pages that should get new slots. */
-  constructor(pool: PagePool, version: VersionPages, moved: readonly number[] = []) {
+  constructor(pool: PagePool, version: PageMapping, moved: readonly number[] = []) {
     this.#pool = pool;
     this.#version = version;
     this.#pages = sortedPages(new Set([...version.images.keys(), ...moved.filter(page => page <= version.size)]));

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import {
-  headerDefect,
+  headerError,
   present,
   readUint32,
-  restate,
+  setValidSize,
   sameHeader,
   schemaCookie,
   sizeField,
@@ -36,7 +36,7 @@ test('header integers are big-endian and unsigned', () => {
 
 test('the template is a valid page 1 with its size marked invalid, at any buffer offset', () => {
   const page = template();
-  assert.equal(headerDefect(page), undefined);
+  assert.equal(headerError(page), undefined);
   assert.equal(statedSize(page), 1);
   assert.equal(sizeField(page), 1);
   assert.equal(schemaCookie(page), 0);
@@ -44,7 +44,7 @@ test('the template is a valid page 1 with its size marked invalid, at any buffer
   writeTemplate(bytes, PAGE_SIZE);
   assert.deepEqual(bytes.subarray(PAGE_SIZE, 2 * PAGE_SIZE), page);
   assert.ok(bytes[PAGE_SIZE - 1] === 1 && bytes[2 * PAGE_SIZE] === 1);
-  assert.equal(headerDefect(bytes, PAGE_SIZE), undefined);
+  assert.equal(headerError(bytes, PAGE_SIZE), undefined);
 });
 
 test('the database size in the header is valid if it is nonzero and the two counters match', () => {
@@ -54,9 +54,9 @@ test('the database size in the header is valid if it is nonzero and the two coun
   writeUint32(page, 24, 5);
   assert.equal(statedSize(page), undefined, 'somebody has changed the counter only');
   assert.equal(sizeField(page), 77);
-  restate(page, 78);
+  setValidSize(page, 78);
   assert.equal(statedSize(page), 78);
-  restate(page, 0);
+  setValidSize(page, 0);
   assert.equal(statedSize(page), undefined);
 });
 
@@ -70,7 +70,7 @@ test('header validation reports why bytes are not a valid page 1', () => {
   ] as const) {
     const page = template();
     page.set(bytes, offset);
-    assert.match(headerDefect(page)!, defect);
+    assert.match(headerError(page)!, defect);
   }
 });
 

@@ -58,7 +58,7 @@ export function sizeField(bytes: Uint8Array, offset = 0): number {
 }
 
 /** Writes a size into the header and marks it as valid. */
-export function restate(bytes: Uint8Array, pages: number): void {
+export function setValidSize(bytes: Uint8Array, pages: number): void {
   writeUint32(bytes, SIZE_OFFSET, pages);
   writeUint32(bytes, VALID_FOR_OFFSET, readUint32(bytes, CHANGE_COUNTER_OFFSET));
 }
@@ -70,7 +70,7 @@ export function restate(bytes: Uint8Array, pages: number): void {
 export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
   const plain = page.slice();
   plain.fill(PRESENTED_FORMAT, FORMAT_VERSIONS_OFFSET, FORMAT_VERSIONS_OFFSET + 2);
-  restate(plain, pages);
+  setValidSize(plain, pages);
   return plain;
 }
 
@@ -78,7 +78,7 @@ export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
 export function withStatedSize(page: Uint8Array, pages: number): Uint8Array {
   if (statedSize(page) === pages) return page;
   const copy = page.slice();
-  restate(copy, pages);
+  setValidSize(copy, pages);
   return copy;
 }
 
@@ -120,7 +120,7 @@ export function isUtf16(bytes: Uint8Array, offset = 0): boolean {
 }
 
 /** Returns why these bytes cannot be page 1 of a replicated database; undefined if they can. */
-export function headerDefect(bytes: Uint8Array, offset = 0): string | undefined {
+export function headerError(bytes: Uint8Array, offset = 0): string | undefined {
   for (let i = 0; i < MAGIC.length; i++) {
     if (bytes[offset + i] !== MAGIC.charCodeAt(i)) return 'page 1 does not start with the SQLite magic string';
   }

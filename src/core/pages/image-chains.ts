@@ -1,18 +1,18 @@
 /**
- * The page images of one database that are in memory, by page and version, and the marks that keep old ones alive.
+ * The page images of one database that are in memory, by page and version, and the pins that keep old ones alive.
  *
- * When an image is replaced but marked versions still need it, it goes to the list of the *newest* mark that needs it.
- * When that mark is released, each image in its list goes to the next older mark that needs it, or is freed. So an image
- * costs constant work per mark, and there is never a search.
+ * When an image is replaced but pinned versions still need it, it goes to the list of the *newest* pin that needs it.
+ * When that pin is released, each image in its list goes to the next older pin that needs it, or is freed. So an image
+ * costs constant work per pin, and there is never a search.
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { Mark } from './mark.ts';
-import { Nodes, NONE } from './nodes.ts';
+import { VersionPin } from './version-pin.ts';
+import { ImageNodes, NONE } from './nodes.ts';
 import { COLD } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 
-/** Images that are examined at once when a mark is released. `recycle` examines the rest. */
+/** Images that are examined at once when a pin is released. `recycle` examines the rest. */
 const EXAMINE_AT_ONCE = 512;
 
 /** Returns a number between a version and the previous one. No reader has it. */
@@ -20,16 +20,16 @@ const justBefore = (version: number): number => version - 0.5;
 
 export class ImageChains {
   readonly #slabs: PageSlabs;
-  readonly #nodes = new Nodes();
+  readonly #nodes = new ImageNodes();
   /** The newest node of each page that has one. */
   readonly #heads = new Map<number, number>();
-  /** The marked versions in ascending order. */
-  readonly #marks: Mark[] = [];
-  /** All marks by their numbers, and the unused ones among them. */
-  readonly #allMarks: Mark[] = [];
-  readonly #freeMarks: Mark[] = [];
-  /** Released marks that still have images to examine. */
-  readonly #pending: Mark[] = [];
+  /** The pinned versions in ascending order. */
+  readonly #pins: VersionPin[] = [];
+  /** All pins by their numbers, and the unused ones among them. */
+  readonly #allPins: VersionPin[] = [];
+  readonly #freePins: VersionPin[] = [];
+  /** Released pins that still have images to examine. */
+  readonly #pending: VersionPin[] = [];
   /** The number of images that only older versions need. */
   retainedCount = 0;
 
@@ -37,12 +37,12 @@ export class ImageChains {
     this.#slabs = slabs;
   }
 
-  /** Returns the image of a page at a marked version, or COLD. */
+  /** Returns the image of a page at a pinned version, or COLD. */
   at(page: number, version: number): number {
     return this.#imageAt(this.#heads.get(page) ?? NONE, version);
   }
 
-  /** Returns the version that wrote the image of a page at a marked version, or undefined if the page is cold. */
+  /** Returns the version that wrote the image of a page at a pinned version, or undefined if the page is cold. */
   writerOf(page: number, version: number): number | undefined {
     const node = this.#nodeAt(this.#heads.get(page) ?? NONE, version);
     return node === NONE ? undefined : this.#nodes.version[node];
@@ -60,7 +60,7 @@ export class ImageChains {
     return node === NONE || nodes.end[node]! <= version ? NONE : node;
   }
 
-  /** Returns all images of a marked version, by page. */
+  /** Returns all images of a pinned version, by page. */
   allAt(version: number): Map<number, number> {
     const images = new Map<number, number>();
     for (const [page, head] of this.#heads) {
@@ -100,7 +100,7 @@ export class ImageChains {
     const pages: number[] = [];
     for (const [page, head] of this.#heads) {
       if (page === 1 || nodes.version[head]! > version || nodes.end[head] !== Infinity) continue;
-      // This lets the result of `markBefore` retain the image.
+      // This lets the result of `pinBefore` retain the image.
       nodes.version[head] = Math.min(nodes.version[head]!, justBefore(version));
       this.#end(head, version);
       pages.push(page);
@@ -108,10 +108,10 @@ export class ImageChains {
     return pages;
   }
 
-  /** Removes the images of all versions after `version`, which must be the newest marked one. */
+  /** Removes the images of all versions after `version`, which must be the newest pinned one. */
   undo(version: number): void {
     const nodes = this.#nodes;
-    const newest = this.#marks.at(-1)!.version;
+    const newest = this.#pins.at(-1)!.version;
     assert(newest === version, `version ${newest} is pinned and cannot be undone`);
     for (const [page, first] of this.#heads) {
       let head = first;
@@ -120,7 +120,7 @@ export class ImageChains {
         this.#remove(head);
         head = this.#heads.get(page) ?? NONE;
       }
-      // The mark has kept the image of that version, which is the current one again.
+      // The pin has kept the image of that version, which is the current one again.
       if (head !== NONE && nodes.end[head]! > version && nodes.end[head] !== Infinity) {
         this.#unretain(head);
         nodes.end[head] = Infinity;
@@ -143,13 +143,13 @@ export class ImageChains {
     this.#retainOrFree(node);
   }
 
-  /** Gives a replaced image to the newest mark that needs it, or frees it if none does. */
+  /** Assigns a replaced image to the newest pin that needs it, or frees it if none does. */
   #retainOrFree(node: number): void {
     const nodes = this.#nodes;
-    const position = this.#marksBefore(nodes.end[node]!) - 1;
-    const mark = position >= 0 ? this.#marks[position]! : undefined;
-    if (mark !== undefined && mark.version >= nodes.version[node]!) {
-      mark.retain(node);
+    const position = this.#pinsBefore(nodes.end[node]!) - 1;
+    const pin = position >= 0 ? this.#pins[position]! : undefined;
+    if (pin !== undefined && pin.version >= nodes.version[node]!) {
+      pin.retain(node);
       this.retainedCount++;
     } else {
       this.#remove(node);
@@ -157,7 +157,7 @@ export class ImageChains {
   }
 
   #unretain(node: number): void {
-    this.#allMarks[this.#nodes.owner[node]!]!.remove(node);
+    this.#allPins[this.#nodes.owner[node]!]!.remove(node);
     this.retainedCount--;
   }
 
@@ -174,61 +174,61 @@ export class ImageChains {
     nodes.free(node);
   }
 
-  // --- Marks ------------------------------------------------------------------------------------------------------
+  // --- Pins -------------------------------------------------------------------------------------------------------
 
-  get oldestMark(): number {
-    return this.#marks[0]!.version;
+  get oldestPin(): number {
+    return this.#pins[0]!.version;
   }
 
-  /** Returns whether a version from `from` to before `end` is marked. */
-  hasMarkIn(from: number, end: number): boolean {
-    return this.#marksBefore(end) > this.#marksBefore(from);
+  /** Returns whether a version from `from` to before `end` is pinned. */
+  hasPinIn(from: number, end: number): boolean {
+    return this.#pinsBefore(end) > this.#pinsBefore(from);
   }
 
-  /** Returns the number of marks with a lower version. */
-  #marksBefore(version: number): number {
+  /** Returns the number of pins with a lower version. */
+  #pinsBefore(version: number): number {
     let low = 0;
-    let high = this.#marks.length;
+    let high = this.#pins.length;
     while (low < high) {
       const middle = (low + high) >> 1;
-      if (this.#marks[middle]!.version < version) low = middle + 1;
+      if (this.#pins[middle]!.version < version) low = middle + 1;
       else high = middle;
     }
     return low;
   }
 
-  mark(version: number): Mark {
-    const position = this.#marksBefore(version);
-    const present = this.#marks[position];
+  pin(version: number): VersionPin {
+    const position = this.#pinsBefore(version);
+    const present = this.#pins[position];
     if (present?.version === version) {
       present.references++;
       return present;
     }
-    let mark = this.#freeMarks.pop();
-    if (mark === undefined) {
-      mark = new Mark(this.#nodes, this.#allMarks.length);
-      this.#allMarks.push(mark);
+    let pin = this.#freePins.pop();
+    if (pin === undefined) {
+      pin = new VersionPin(this.#nodes, this.#allPins.length);
+      this.#allPins.push(pin);
     }
-    mark.version = version;
-    mark.references = 1;
-    if (position === this.#marks.length) this.#marks.push(mark);
-    else this.#marks.splice(position, 0, mark);
-    return mark;
+    pin.version = version;
+    pin.references = 1;
+    if (position === this.#pins.length) this.#pins.push(pin);
+    else this.#pins.splice(position, 0, pin);
+    return pin;
   }
 
-  /** Returns a mark that keeps the images that `evict(version)` ends. */
-  markBefore(version: number): Mark {
-    return this.mark(justBefore(version));
+  /** Returns a pin that keeps the images that `evict(version)` ends. */
+  pinBefore(version: number): VersionPin {
+    return this.pin(justBefore(version));
   }
 
-  /** Returns whether this was the last reference to the mark. */
-  release(mark: Mark): boolean {
-    assert(mark.references > 0, `version ${mark.version} released more often than pinned`);
-    if (--mark.references > 0) return false;
-    const position = this.#marksBefore(mark.version);
-    if (position === this.#marks.length - 1) this.#marks.pop();
-    else this.#marks.splice(position, 1);
-    this.#examine(mark, EXAMINE_AT_ONCE);
+  /** Returns whether this was the last reference to the pin. */
+  release(pin: VersionPin): boolean {
+    assert(pin.references > 0, `version ${pin.version} released more often than pinned`);
+    if (--pin.references > 0) return false;
+    const position = this.#pinsBefore(pin.version);
+    if (position === this.#pins.length - 1) this.#pins.pop();
+    else this.#pins.splice(position, 1);
+    this.#examine(pin, EXAMINE_AT_ONCE);
     return true;
   }
 
@@ -236,28 +236,28 @@ export class ImageChains {
     return this.#pending.length > 0;
   }
 
-  /** Examines up to `limit` images of released marks. Returns whether there are more. */
+  /** Examines up to `limit` images of released pins. Returns whether there are more. */
   recycle(limit: number): boolean {
     let examined = 0;
-    for (let mark = this.#pending.pop(); mark !== undefined; mark = this.#pending.pop()) {
-      examined += this.#examine(mark, limit - examined);
+    for (let pin = this.#pending.pop(); pin !== undefined; pin = this.#pending.pop()) {
+      examined += this.#examine(pin, limit - examined);
       if (examined >= limit) break;
     }
     return this.#pending.length > 0;
   }
 
-  /** Examines up to `limit` images of a released mark, and returns their number. `recycle` examines the rest. */
-  #examine(mark: Mark, limit: number): number {
+  /** Examines up to `limit` images of a released pin, and returns their number. `recycle` examines the rest. */
+  #examine(pin: VersionPin, limit: number): number {
     for (let examined = 0; examined < limit; examined++) {
-      const node = mark.take();
+      const node = pin.take();
       if (node === NONE) {
-        this.#freeMarks.push(mark);
+        this.#freePins.push(pin);
         return examined;
       }
       this.retainedCount--;
       this.#retainOrFree(node);
     }
-    this.#pending.push(mark);
+    this.#pending.push(pin);
     return limit;
   }
 }

@@ -1,15 +1,15 @@
 export * from './header.ts';
 export { Flush, pagesBeyond } from './flush.ts';
 export { PageFile } from './page-file.ts';
-export { PagePool, type PageLimits, type VersionPages } from './page-pool.ts';
+export { PagePool, type PageLimits, type PageMapping } from './page-pool.ts';
 export { PageSet } from './page-set.ts';
-export { PageStore, type Batch, type Hold } from './page-store.ts';
+export { PageStore, type PageBatch, type VersionHold } from './page-store.ts';
 export { PinnedPages } from './pinned-pages.ts';
 export { SharedPages } from './shared-pages.ts';
 export { SharedTable, type HeldVersion, type TableNotice } from './shared-table.ts';
 export { attachPool, shareVersion, type SharedVersion } from './shared-version.ts';
 export { PAGE_SIZE } from './slabs.ts';
-export type { Claim } from './slots.ts';
+export type { SlotClaim } from './slots.ts';
 export { SparseTable } from './sparse-table.ts';
 export type { Pin, SqlitePages } from './sqlite-pages.ts';
 export { checksumOf, DamagedSlot, TABLE_PAGES, type StoredDatabase, type StoredVersion } from './stored-version.ts';

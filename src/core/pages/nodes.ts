@@ -21,7 +21,7 @@ function grown<T extends Float64Array | Int32Array>(array: T, capacity: number):
   return bigger;
 }
 
-export class Nodes {
+export class ImageNodes {
   version: Float64Array = new Float64Array(INITIAL_CAPACITY);
   end: Float64Array = new Float64Array(INITIAL_CAPACITY);
   page: Int32Array = new Int32Array(INITIAL_CAPACITY);
@@ -31,7 +31,7 @@ export class Nodes {
   /** The neighbours in the retained list. */
   retainedNext: Int32Array = new Int32Array(INITIAL_CAPACITY);
   retainedPrevious: Int32Array = new Int32Array(INITIAL_CAPACITY);
-  /** The number of the mark whose retained list has the node. */
+  /** The number of the pin whose retained list has the node. */
   owner: Int32Array = new Int32Array(INITIAL_CAPACITY);
   /** The first free node. The others follow through `older`. */
   #free = NONE;

@@ -7,7 +7,7 @@ import type { BlockingFile, FileHandle, OpenBlocking } from '../../base/lib/bloc
 import { allocateCache, PageCache, type CacheMemory } from './page-cache.ts';
 import { ReadAhead } from './read-ahead.ts';
 import { PAGE_SIZE } from './slabs.ts';
-import { Slots, type Claim } from './slots.ts';
+import { Slots, type SlotClaim } from './slots.ts';
 import { checksumOf, DamagedSlot, entryOf, tableOf, type StoredVersion } from './stored-version.ts';
 
 /** What another thread needs to use the file. */
@@ -56,7 +56,7 @@ export class PageFile {
   }
 
   /** Opens the file on another thread, which can write only if it has a claim. */
-  static attach(open: OpenBlocking, shared: SharedPageFile, claim?: Claim): PageFile {
+  static attach(open: OpenBlocking, shared: SharedPageFile, claim?: SlotClaim): PageFile {
     const attached = new PageFile(open(shared.handle), new Slots(claim ?? 0), shared.counters);
     attached.#cache = shared.cache && new PageCache(shared.cache);
     return attached;

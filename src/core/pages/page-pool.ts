@@ -9,7 +9,7 @@ import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
 export const COLD = -1;
 
 /** Where the pages of one version are. */
-export interface VersionPages {
+export interface PageMapping {
   /** In pages. */
   readonly size: number;
   /** The images of the pages that are in memory. Page 1 always is. */
@@ -18,7 +18,7 @@ export interface VersionPages {
   readonly stored: StoredVersion;
 }
 
-export const NO_PAGES: VersionPages = { size: 0, images: new Map(), stored: NOTHING_STORED };
+export const NO_PAGES: PageMapping = { size: 0, images: new Map(), stored: NOTHING_STORED };
 
 /** All limits are in pages. */
 export interface PageLimits {

@@ -136,7 +136,7 @@ class Model {
     for (const pin of this.pins) assert.deepEqual(this.read(pin.mark.version), pin.content, 'pin');
   }
 
-  /** Checks that the store keeps no image that no marked version needs. */
+  /** Checks that the store keeps no image that no pinned version needs. */
   checkMemory(): void {
     const { store } = this;
     while (store.recycle(100));

@@ -13,8 +13,8 @@
  * 1. Version numbers only grow and are never reused, not even after an undo. SQLite sees them as the change counter,
  *    and its page caches depend on that.
  * 2. committed <= end of each batch in flight, in order <= newest.
- * 3. Each page can be read at each *marked* version: those that are pinned, committed, the newest, or the end of a
- *    batch in flight. Images and bases that no marked version needs are released.
+ * 3. Each page can be read at each *pinned* version. Besides the pins of readers, the store pins the committed version,
+ *    the newest one, and the end of each batch in flight. Images and bases that no pinned version needs are released.
  * 4. A database has at least one page and no holes. Page 1 always has an image.
  * 5. A version does not show pages beyond its size.
  */
@@ -24,11 +24,11 @@ import { Queue } from '../../base/lib/queue.ts';
 import { Flush } from './flush.ts';
 import { LOCK_BYTE_PAGE, sizeField, writeTemplate } from './header.ts';
 import { ImageChains } from './image-chains.ts';
-import type { Mark } from './mark.ts';
-import { COLD, type PageLimits, type PagePool, type VersionPages } from './page-pool.ts';
+import type { VersionPin } from './version-pin.ts';
+import { COLD, type PageLimits, type PagePool, type PageMapping } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
 import { shareVersion, type SharedVersion } from './shared-version.ts';
-import { Sizes } from './sizes.ts';
+import { SizeHistory } from './sizes.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { StoredBases } from './stored-bases.ts';
 import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
@@ -36,7 +36,7 @@ import { WriteSet, type StoredChange } from './write-set.ts';
 import { packPages, type WrittenPages } from './written-pages.ts';
 
 /** The changes from one version to a later one, sealed to become one FRAMES entry. */
-export interface Batch {
+export interface PageBatch {
   /** The version that the batch results in. */
   readonly version: number;
   /** The size of the database at that version, in pages. */
@@ -53,7 +53,7 @@ export interface Batch {
 }
 
 /** A pin that also keeps the version's images and slots in place, for readers that the store cannot notify. */
-export interface Hold {
+export interface VersionHold {
   readonly version: number;
   /**
    * Returns the version for another thread, which may read it until `release`. With `changes`, a write set that began
@@ -72,18 +72,18 @@ export class PageStore implements SqlitePages {
   readonly pool: PagePool;
   readonly #images: ImageChains;
   readonly #bases: StoredBases;
-  readonly #sizes: Sizes;
+  readonly #sizes: SizeHistory;
   /** The first version and the number of each schema generation that can still be read, in ascending order. */
   readonly #generations = [{ from: 0, number: 0 }];
   #newest: number;
   #lastIssued: number;
-  #committed: Mark;
-  readonly #inFlight = new Queue<{ readonly batch: Batch; readonly mark: Mark }>();
+  #committed: VersionPin;
+  readonly #inFlight = new Queue<{ readonly batch: PageBatch; readonly pin: VersionPin }>();
   /** The pages that the open batch has changed in memory, and in the page file. */
   #touched = new Set<number>();
   #spilled: PageSet | undefined = undefined;
-  /** The marks of each open hold. The first one is its version. */
-  readonly #holds = new Set<Mark[]>();
+  /** The pins of each open hold. The first one is its version. */
+  readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
 
   /**
@@ -97,14 +97,14 @@ export class PageStore implements SqlitePages {
     this.#bases = new StoredBases(pool, stored);
     this.#newest = version;
     this.#lastIssued = version;
-    this.#sizes = new Sizes(version, size);
+    this.#sizes = new SizeHistory(version, size);
     pool.databasePages += size;
     if (shared === undefined) {
       this.#images.replace(1, pool.slabs.allocate(), version);
       writeTemplate(this.firstPage(version), 0);
     }
     shared?.pages.forEach((page, i) => this.#images.replace(page, shared.images[i]!, version));
-    this.#committed = this.#images.mark(version);
+    this.#committed = this.#images.pin(version);
   }
 
   /** The version of the last transaction, committed or not. */
@@ -155,7 +155,7 @@ export class PageStore implements SqlitePages {
     return this.#touched.size + (this.#spilled?.size ?? 0);
   }
 
-  // --- Reading marked versions ------------------------------------------------------------------------------------
+  // --- Reading pinned versions ------------------------------------------------------------------------------------
 
   sizeAt(version: number): number {
     return this.#sizes.at(version);
@@ -196,7 +196,7 @@ export class PageStore implements SqlitePages {
   /** Must be called if the next version can have the schema cookie of an earlier, different schema. */
   beginSchemaGeneration(): void {
     const generations = this.#generations;
-    while (generations.length > 1 && generations[1]!.from <= this.#images.oldestMark) generations.shift();
+    while (generations.length > 1 && generations[1]!.from <= this.#images.oldestPin) generations.shift();
     generations.push({ from: this.#lastIssued + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
   }
 
@@ -216,27 +216,27 @@ export class PageStore implements SqlitePages {
     return from === version ? stored : undefined;
   }
 
-  pagesAt(version: number): VersionPages {
+  pagesAt(version: number): PageMapping {
     return { size: this.sizeAt(version), images: this.#images.allAt(version), stored: this.baseAt(version) };
   }
 
   /** Keeps a version readable until `unpin`. It must be the newest, the committed or an already pinned one. */
   pin(version: number): Pin {
-    return this.#images.mark(version);
+    return this.#images.pin(version);
   }
 
   unpin(pin: Pin): void {
     const images = this.#images;
-    if (!images.release(pin as Mark) || this.#bases.count === 1) return;
-    this.#bases.keep((from, end) => end === Infinity || images.hasMarkIn(from, end));
+    if (!images.release(pin as VersionPin) || this.#bases.count === 1) return;
+    this.#bases.keep((from, end) => end === Infinity || images.hasPinIn(from, end));
   }
 
   /** Like `pin`, for a committed version. */
-  hold(version: number): Hold {
-    const marks = [this.#images.mark(version)];
+  hold(version: number): VersionHold {
+    const pins = [this.#images.pin(version)];
     const bases = new Set<StoredVersion>();
     const slots = this.pool.file?.slots;
-    this.#holds.add(marks);
+    this.#holds.add(pins);
     const retainBase = (): StoredVersion => {
       const base = this.baseAt(version);
       if (!bases.has(base)) slots?.retain(base);
@@ -248,8 +248,8 @@ export class PageStore implements SqlitePages {
       return shareVersion(this.pool, version, changes?.preview() ?? this.pagesAt(version));
     };
     const release = (): void => {
-      this.#holds.delete(marks);
-      for (const mark of marks) this.unpin(mark);
+      this.#holds.delete(pins);
+      for (const pin of pins) this.unpin(pin);
       for (const base of bases) slots?.release(base);
     };
     return { version, share, retainBase, release };
@@ -321,7 +321,7 @@ export class PageStore implements SqlitePages {
   }
 
   /** Seals the open batch: returns the pages that have changed since the last seal. */
-  seal(): Batch {
+  seal(): PageBatch {
     assert(this.hasOpenBatch, 'nothing to seal');
     const version = this.#newest;
     const { size } = this;
@@ -335,7 +335,7 @@ export class PageStore implements SqlitePages {
     // A size field of 0 deletes the database.
     const isDeletion = pages.length === 1 && pages[0] === 1 && sizeField(this.firstPage(version)) === 0;
     const batch = { version, size, shrinks: size < sizeBefore || isDeletion, pages, hasSpilled: spilled !== undefined };
-    this.#inFlight.push({ batch, mark: this.#images.mark(version) });
+    this.#inFlight.push({ batch, pin: this.#images.pin(version) });
     this.#clearOpenBatch();
     return batch;
   }
@@ -355,13 +355,13 @@ export class PageStore implements SqlitePages {
   }
 
   /** A quorum has stored the oldest batch in flight: its version becomes the committed one. Returns the batch. */
-  commit(): Batch {
+  commit(): PageBatch {
     const oldest = this.#inFlight.shift();
     assert(oldest !== undefined, 'no batch is in flight');
     const previous = this.#committed;
-    this.#committed = oldest.mark;
+    this.#committed = oldest.pin;
     this.unpin(previous);
-    this.#sizes.forget(this.#images.oldestMark);
+    this.#sizes.forget(this.#images.oldestPin);
     return oldest.batch;
   }
 
@@ -369,7 +369,7 @@ export class PageStore implements SqlitePages {
    * Publishes and commits changes from the log or from a leader. There must be no uncommitted versions. Returns the
    * changes as a batch.
    */
-  apply(change: WriteSet | StoredChange): Batch {
+  apply(change: WriteSet | StoredChange): PageBatch {
     assert(this.#newest === this.committed, 'changes of another node cannot follow uncommitted ones');
     try {
       this.publish(change);
@@ -387,7 +387,7 @@ export class PageStore implements SqlitePages {
    * Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets
    * its own images.
    */
-  applyCopy({ size, images, stored }: VersionPages, firstPage: Uint8Array): Batch {
+  applyCopy({ size, images, stored }: PageMapping, firstPage: Uint8Array): PageBatch {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
     const shrinks = size < this.size;
@@ -402,14 +402,14 @@ export class PageStore implements SqlitePages {
     const pages = new Int32Array(size < LOCK_BYTE_PAGE ? size : size - 1);
     for (let i = 0; i < pages.length; i++) pages[i] = i + 1 < LOCK_BYTE_PAGE ? i + 1 : i + 2;
     const batch = { version, size, shrinks, pages, hasSpilled: true };
-    this.#inFlight.push({ batch, mark: this.#images.mark(version) });
+    this.#inFlight.push({ batch, pin: this.#images.pin(version) });
     return this.commit();
   }
 
   /** Removes all versions after the committed one. None of them may be pinned. */
   undo(): void {
     const { committed } = this;
-    for (const { mark } of this.#inFlight.drain()) this.#images.release(mark);
+    for (const { pin } of this.#inFlight.drain()) this.#images.release(pin);
     this.pool.databasePages -= this.size;
     this.#sizes.undo(committed);
     this.pool.databasePages += this.size;
@@ -426,8 +426,8 @@ export class PageStore implements SqlitePages {
    * transaction had replaced them, so that only older readers keep them. Returns the pages that have become cold.
    */
   evict(version: number, stored: StoredVersion): number[] {
-    // A hold of this or a later version may be using these images. A mark just before the version keeps them.
-    for (const marks of this.#holds) if (marks[0]!.version >= version) marks.push(this.#images.markBefore(version));
+    // A hold of this or a later version may be using these images. A pin just before the version keeps them.
+    for (const pins of this.#holds) if (pins[0]!.version >= version) pins.push(this.#images.pinBefore(version));
     this.#bases.add(version, stored);
     return this.#images.evict(version);
   }
@@ -437,7 +437,7 @@ export class PageStore implements SqlitePages {
     return this.#images.hasPending;
   }
 
-  /** Examines up to `limit` images of released marks. Returns whether there are more. */
+  /** Examines up to `limit` images of released pins. Returns whether there are more. */
   recycle(limit: number): boolean {
     return this.#images.recycle(limit);
   }

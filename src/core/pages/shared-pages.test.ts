@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
-import { PAGE_SIZE, PagePool, PageStore, SharedPages, SharedTable, type Batch, type TableNotice } from './index.ts';
+import { PAGE_SIZE, PagePool, PageStore, SharedPages, SharedTable, type PageBatch, type TableNotice } from './index.ts';
 
 const VERSIONS = 3;
 /** Two pages with an account each. The sum is always the same. */
@@ -82,7 +82,7 @@ class Recording {
     this.steps.push({ kind, do: () => void (array[place] = value), undo: () => void (array[place] = before) });
   }
 
-  #write(committed: (batch: Batch) => void): void {
+  #write(committed: (batch: PageBatch) => void): void {
     const store = this.#store;
     const set = store.begin();
     if (store.size === 1) set.write(1, pageWith(0));
@@ -114,7 +114,7 @@ function play(
 ): { readonly right: number; readonly repeated: number; readonly wrong: number } {
   const outcomes = { right: 0, repeated: 0, wrong: 0 };
   const pages = new SharedPages(() => undefined, noFile);
-  /** At which looks the writer goes on, and up to which step. */
+  /** At which looks the writer continues, and up to which step. */
   const plan: { readonly look: number; readonly step: number }[] = [];
   let looks = 0;
   let done = 0;
@@ -200,7 +200,7 @@ test('a reader finds every page as the database grows, shrinks and advances its 
   const random = new SeededRandom(25);
   const store = new PageStore(new PagePool());
   const notices: TableNotice[] = [];
-  // After 20 versions the stamps are too large for the table.
+  // After 20 versions the page versions are too large for the table.
   const table = new SharedTable(store, notice => notices.push(notice), 20);
   notices.push(table.notice);
   const pages = new SharedPages(() => notices.shift(), noFile);
@@ -225,7 +225,7 @@ test('a reader finds every page as the database grows, shrinks and advances its 
 
 test('a query that outlives its transaction never reads a page that has changed', () => {
   const store = new PageStore(new PagePool());
-  const write = (word: number, ...numbers: number[]): Batch => {
+  const write = (word: number, ...numbers: number[]): PageBatch => {
     const set = store.begin();
     for (const page of numbers) set.write(page, pageWith(word));
     return store.apply(set);
@@ -240,7 +240,7 @@ test('a query that outlives its transaction never reads a page that has changed'
     const set = pages.begin();
     for (const page of numbers) set.write(page, pageWith(2));
     pages.publish(set);
-    pages.letGo();
+    pages.endAccess();
   };
 
   // The replica has not applied the transaction yet.

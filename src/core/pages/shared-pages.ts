@@ -3,7 +3,7 @@
  * pages, and its result counts only if `isIntact` returns true afterwards.
  *
  * A transaction of this thread reads a version that the node holds for it. It has the write lock, so that is the newest
- * version until its end. The pages that it writes stay here, and `letGo` returns them.
+ * version until its end. The pages that it writes stay here, and `endAccess` returns them.
  */
 
 import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
@@ -11,8 +11,8 @@ import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
 import { PageCache } from './page-cache.ts';
 import { PageFile } from './page-file.ts';
 import { COLD, PagePool, type PageLimits } from './page-pool.ts';
-import { NOTICES, placeOf, settle, SIZE, VERSION } from './shared-table.ts';
-import type { HeldVersion, Places, RemotePages, TableNotice } from './shared-table.ts';
+import { NOTICES, cellOf, settle, SIZE, VERSION } from './shared-table.ts';
+import type { HeldVersion, PageLocations, RemotePages, TableNotice } from './shared-table.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
 import { keyOf } from './sparse-table.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
@@ -20,13 +20,13 @@ import { NOTHING_STORED } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
 import { packPages, type WrittenPages } from './written-pages.ts';
 
-/** How often to look whether the node has entered a version completely. That takes it some microseconds. */
-const MAX_LOOKS = 10_000;
+/** How often to check whether the node has finished storing a version, which takes a few microseconds. */
+const MAX_SPINS = 10_000;
 
-const OVERTAKEN = new Error('concurrent commits invalidated this read');
+const INVALIDATED = new Error('concurrent commits invalidated this read');
 
-/** Of a table that has no database. */
-const noCells = (): Int32Array => new Int32Array(placeOf(SIZE) + 2);
+/** The cells of a table that has no database. */
+const noCells = (): Int32Array => new Int32Array(cellOf(SIZE) + 2);
 
 /**
  * Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a
@@ -57,11 +57,11 @@ export class SharedPages implements SqlitePages {
    */
   #label = 1;
   /** A version that the table has begun to show. */
-  #coming = 0;
-  /** The positions of the stamps that this read relies on, and their values. */
-  #stamps = new Int32Array(64);
-  #stampCount = 0;
-  #isOvertaken = false;
+  #nextVersion = 0;
+  /** The positions of the page versions that this read relies on, and their values. */
+  #pageVersions = new Int32Array(64);
+  #versionCount = 0;
+  #isInvalidated = false;
   #isOpen = false;
   /** Which one of the tables of the database this is. */
   #table = 0;
@@ -73,20 +73,20 @@ export class SharedPages implements SqlitePages {
   #written: WriteSet | undefined = undefined;
   /**
    * The pages that the last transaction changed, until the next read or transaction starts. A query whose user function
-   * has ended the transaction is still running then, and nobody will call `isIntact` for it.
+   * has ended the transaction is still running then, and `isIntact` will not be called for it.
    */
   #outdated: ReadonlySet<number> | undefined = undefined;
   readonly #mark = { version: 0 };
   readonly #own = new Int32Array(new SharedArrayBuffer(4));
   /**
-   * Whether SQLite may have parsed a schema that never was, or that another one has replaced under the same cookie. To be
-   * reset by the caller, when SQLite has forgotten it.
+   * Whether SQLite may have parsed a schema that never existed, or that another one has replaced under the same cookie.
+   * To be reset by the caller, when SQLite has forgotten it.
    */
-  isSchemaDoubtful = false;
+  isSchemaUncertain = false;
 
   /**
-   * `take` returns the next notice that has come; undefined if there is none. `spare`: memory for the pages of
-   * transactions, which all databases of this thread share.
+   * `take` returns the next notice, or undefined if there is none. `spare`: memory for the pages of transactions, which
+   * all databases of this thread share.
    */
   constructor(
     take: () => TableNotice | undefined,
@@ -101,19 +101,19 @@ export class SharedPages implements SqlitePages {
     this.limits = this.#pool.limits;
   }
 
-  /** Handles a notice. To be called between reads. */
+  /** Handles a notice. Must be called between reads. */
   received(notice: TableNotice): void {
     switch (notice.kind) {
       case 'table':
-        // Others have committed, and the stamps of the new table would not show it to an open transaction.
-        if (this.#isHeld) this.#isOvertaken = true;
+        // Others have committed, and the page versions of the new table would not show it to an open transaction.
+        if (this.#isHeld) this.#isInvalidated = true;
         this.#cells = notice.cells;
         this.#table = notice.number;
         this.#attach(notice.places);
         this.#noticesTaken = -1;
-        this.#coming = 0;
+        this.#nextVersion = 0;
         this.#isOpen = true;
-        this.#doubt();
+        this.#suspectSchema();
         return;
       case 'places':
         this.#attach(notice.places);
@@ -123,7 +123,7 @@ export class SharedPages implements SqlitePages {
     }
   }
 
-  #attach({ memories, base, file, remote }: Places): void {
+  #attach({ memories, base, file, remote }: PageLocations): void {
     this.#remote = remote && { ...remote, lines: new PageCache(remote.cache) };
     this.#pool.slabs.attach(memories);
     this.#pool.file = file && PageFile.attach(this.#openFile, file);
@@ -141,7 +141,7 @@ export class SharedPages implements SqlitePages {
     this.#attach({ memories: [], base: NOTHING_STORED, file: undefined });
   }
 
-  /** As `close`, but notices of another table will come. */
+  /** Like `close`, but notices of another table will follow. */
   restart(): void {
     this.close();
     this.#cells = noCells();
@@ -152,7 +152,7 @@ export class SharedPages implements SqlitePages {
     let cells: Int32Array;
     do {
       cells = this.#cells;
-      // Count first: a notice that comes meanwhile is taken at the next look.
+      // Count first: a notice that arrives meanwhile is handled by the next check.
       const count = Atomics.load(cells, NOTICES);
       for (let notice = this.#take(); notice !== undefined; notice = this.#take()) this.received(notice);
       this.#noticesTaken = count;
@@ -163,21 +163,22 @@ export class SharedPages implements SqlitePages {
   start(): boolean {
     if (Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) this.#takeNotices();
     const cells = this.#cells;
-    this.#stampCount = 0;
+    this.#versionCount = 0;
     this.#outdated = undefined;
-    this.#isOvertaken = false;
+    this.#isInvalidated = false;
     let version = Atomics.load(cells, VERSION);
-    for (let looks = 0; version < this.#coming && looks < MAX_LOOKS; looks++) version = Atomics.load(cells, VERSION);
+    for (let looks = 0; version < this.#nextVersion && looks < MAX_SPINS; looks++)
+      version = Atomics.load(cells, VERSION);
     if (version !== this.#version) this.#label++;
     this.#version = version;
-    this.#size = Atomics.load(cells, placeOf(SIZE));
-    this.#isOvertaken = !this.#isOld(Atomics.load(cells, placeOf(SIZE) + 1));
+    this.#size = Atomics.load(cells, cellOf(SIZE));
+    this.#isInvalidated = !this.#isOld(Atomics.load(cells, cellOf(SIZE) + 1));
     return this.#isOpen;
   }
 
-  #isOld(stamp: number): boolean {
-    if (stamp <= this.#version) return true;
-    this.#coming = stamp;
+  #isOld(pageVersion: number): boolean {
+    if (pageVersion <= this.#version) return true;
+    this.#nextVersion = pageVersion;
     return false;
   }
 
@@ -186,15 +187,15 @@ export class SharedPages implements SqlitePages {
    * means nothing, and neither does its error.
    */
   isIntact(): boolean {
-    // The copies must be complete before the stamps are looked at.
+    // The copies must be complete before the page versions are checked.
     Atomics.store(this.#own, 0, 0);
     settle(this.#own);
     const cells = this.#cells;
-    let isIntact = !this.#isOvertaken && Atomics.load(cells, NOTICES) === this.#noticesTaken;
-    for (let i = 0; isIntact && i < this.#stampCount; i += 2) {
-      isIntact = Atomics.load(cells, this.#stamps[i]!) === this.#stamps[i + 1];
+    let isIntact = !this.#isInvalidated && Atomics.load(cells, NOTICES) === this.#noticesTaken;
+    for (let i = 0; isIntact && i < this.#versionCount; i += 2) {
+      isIntact = Atomics.load(cells, this.#pageVersions[i]!) === this.#pageVersions[i + 1];
     }
-    if (!isIntact) this.#doubt();
+    if (!isIntact) this.#suspectSchema();
     return isIntact;
   }
 
@@ -202,41 +203,42 @@ export class SharedPages implements SqlitePages {
 
   /** Begins a transaction. Returns false if the version is not the newest one here. */
   hold({ table, version }: HeldVersion): boolean {
-    if (!this.start() || this.#isOvertaken || this.#table !== table || this.#version !== version) return false;
+    if (!this.start() || this.#isInvalidated || this.#table !== table || this.#version !== version) return false;
     this.#isHeld = true;
-    // For some statements, such as ALTER TABLE, SQLite does not look whether the schema that it has parsed is the newest.
+    // For some statements, such as ALTER TABLE, SQLite does not check whether the schema that it has parsed is the
+    // newest.
     let cookie: number;
     try {
       cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
     } catch (error) {
       this.#isHeld = false;
-      if (error === OVERTAKEN) return false;
+      if (error === INVALIDATED) return false;
       throw error;
     }
-    if (cookie !== this.#cookie) this.isSchemaDoubtful = true;
+    if (cookie !== this.#cookie) this.isSchemaUncertain = true;
     this.#cookie = cookie;
     return true;
   }
 
   /** Whether others have committed something since the transaction began: it has lost the lock. */
   get hasLostLock(): boolean {
-    return !this.#isOpen || this.#isOvertaken;
+    return !this.#isOpen || this.#isInvalidated;
   }
 
-  /** Whether SQLite has committed pages that `letGo` has not returned yet. */
+  /** Whether SQLite has committed pages that `endAccess` has not returned yet. */
   get hasCommitted(): boolean {
     return this.#written !== undefined;
   }
 
   /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
-  letGo(): WrittenPages | undefined {
+  endAccess(): WrittenPages | undefined {
     const written = this.#written && this.#pack(this.#written);
     this.#outdated = new Set(this.#written?.images.keys());
     this.#size = this.sizeAt(this.#label);
     this.#written = undefined;
     this.#isHeld = false;
     this.#pool.slabs.clear();
-    // Nobody knows yet whether the next version will have what SQLite has in its cache.
+    // It is not known yet whether the next version will have what SQLite has in its cache.
     if (written !== undefined) this.#label++;
     return written;
   }
@@ -250,20 +252,20 @@ export class SharedPages implements SqlitePages {
   #heldImageOf(page: number): number {
     while (!this.hasLostLock) {
       const cells = this.#cells;
-      const image = Atomics.load(cells, placeOf(page)) - 1;
-      if (!this.#isOld(Atomics.load(cells, placeOf(page) + 1))) break;
+      const image = Atomics.load(cells, cellOf(page)) - 1;
+      if (!this.#isOld(Atomics.load(cells, cellOf(page) + 1))) break;
       if (Atomics.load(cells, NOTICES) === this.#noticesTaken) return image;
       // More slabs or a new base do not invalidate the version.
       this.#takeNotices();
       if (cells !== this.#cells) break;
     }
-    this.#isOvertaken = true;
-    throw OVERTAKEN;
+    this.#isInvalidated = true;
+    throw INVALIDATED;
   }
 
-  #doubt(): void {
+  #suspectSchema(): void {
     this.#label++;
-    this.isSchemaDoubtful = true;
+    this.isSchemaUncertain = true;
   }
 
   // --- As SQLite sees it ----------------------------------------------------------------------------------------
@@ -283,12 +285,12 @@ export class SharedPages implements SqlitePages {
   /** Also throws if a newer version has replaced the page. */
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
     if (this.#outdated === undefined) return this.#copy(page, target, at, from, size);
-    this.#stampCount = 0;
-    this.#isOvertaken ||= this.#outdated.has(page);
+    this.#versionCount = 0;
+    this.#isInvalidated ||= this.#outdated.has(page);
     const hasWaited = this.#copy(page, target, at, from, size);
     if (this.isIntact()) return hasWaited;
-    this.#isOvertaken = true;
-    throw OVERTAKEN;
+    this.#isInvalidated = true;
+    throw INVALIDATED;
   }
 
   #copy(page: number, target: Uint8Array, at: number, from: number, size: number): boolean {
@@ -316,13 +318,13 @@ export class SharedPages implements SqlitePages {
   #readCached(page: number, target: Uint8Array, at: number): boolean {
     const { lines, firstVersion, answers } = this.#remote!;
     const seen = Atomics.load(answers, 0);
-    const stamp = Atomics.load(this.#cells, placeOf(page) + 1);
+    const pageVersion = Atomics.load(this.#cells, cellOf(page) + 1);
     // The caller's next attempt deals with a change of the page or the table.
-    if (!this.#isOld(stamp) || Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) return false;
-    if (lines.read(page, keyOf(firstVersion, stamp), target, at)) return true;
+    if (!this.#isOld(pageVersion) || Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) return false;
+    if (lines.read(page, keyOf(firstVersion, pageVersion), target, at)) return true;
     if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
-    this.#isOvertaken = true;
-    throw OVERTAKEN;
+    this.#isInvalidated = true;
+    throw INVALIDATED;
   }
 
   /** In a partial mirror, the view is valid only until the next read. */
@@ -335,20 +337,20 @@ export class SharedPages implements SqlitePages {
   #imageOf(page: number): number {
     if (this.#isHeld) return this.#written?.images.get(page) ?? this.#heldImageOf(page);
     const cells = this.#cells;
-    const place = placeOf(page);
+    const place = cellOf(page);
     const image = Atomics.load(cells, place) - 1;
-    const stamp = Atomics.load(cells, place + 1);
-    if (this.#isOvertaken || !this.#isOld(stamp) || Atomics.load(cells, NOTICES) !== this.#noticesTaken) {
-      this.#isOvertaken = true;
-      throw OVERTAKEN;
+    const pageVersion = Atomics.load(cells, place + 1);
+    if (this.#isInvalidated || !this.#isOld(pageVersion) || Atomics.load(cells, NOTICES) !== this.#noticesTaken) {
+      this.#isInvalidated = true;
+      throw INVALIDATED;
     }
-    if (this.#stampCount === this.#stamps.length) {
-      const more = new Int32Array(2 * this.#stampCount);
-      more.set(this.#stamps);
-      this.#stamps = more;
+    if (this.#versionCount === this.#pageVersions.length) {
+      const more = new Int32Array(2 * this.#versionCount);
+      more.set(this.#pageVersions);
+      this.#pageVersions = more;
     }
-    this.#stamps[this.#stampCount++] = place + 1;
-    this.#stamps[this.#stampCount++] = stamp;
+    this.#pageVersions[this.#versionCount++] = place + 1;
+    this.#pageVersions[this.#versionCount++] = pageVersion;
     return image;
   }
 
@@ -371,11 +373,11 @@ export class SharedPages implements SqlitePages {
     return new WriteSet(this.#pool, this.sizeAt(version));
   }
 
-  /** Keeps the pages for `letGo`. */
+  /** Keeps the pages for `endAccess`. */
   publish(set: WriteSet): Pin {
     const { firstPage } = set;
     if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#label)) {
-      this.isSchemaDoubtful = true;
+      this.isSchemaUncertain = true;
     }
     (this.#written ??= this.begin()).absorb(set);
     return this.pin(++this.#label);

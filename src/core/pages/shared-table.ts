@@ -1,21 +1,22 @@
 /**
  * Where the newest committed image of each page of a database is, in memory that threads share. The node's thread
- * writes this table; a thread that reads the database by itself has it as `SharedPages`. Readers take no lock and tell
- * the node nothing, so the node may replace and overwrite what they are reading. They notice that at the end.
+ * writes this table; a thread that reads the database by itself has it as `SharedPages`. Readers take no lock and do
+ * not notify the node, so the node may replace and overwrite what they are reading. They notice that at the end.
  *
- * The table has two words for each page: its image plus one, and its *stamp*, the version that has written the image.
+ * The table has two words for each page: its image plus one, and its *page version*, the version that wrote the image.
  * The first word of a cold page is 0, so that a table needs memory only where pages have changed. Page 0 stands for the
- * size of the database. What does not fit into words comes as a *notice*, a message of the port that each reader has: a
- * new table, more slabs, or a new base for the cold pages. The table counts the notices.
+ * size of the database. Anything that does not fit into words is sent to each reader's port as a *notice*: a new table,
+ * more slabs, or a new base for the cold pages. The table counts the notices.
  *
  * Orders that readers rely on. Atomic operations of one thread take effect in their order:
- * 1. The stamp of a page is stored before its image, and read after it. So a reader that sees a new image sees its stamp.
- * 2. The version is stored after all stamps and images of that version. So a page whose stamp is not above the version
- *    has the image that belongs to the version.
+ * 1. The page version is stored before its image, and read after it. So a reader that sees a new image sees its page
+ *    version.
+ * 2. The version is stored after all page versions and images of that version. So if a page version is not above the
+ *    table's version, the page's image belongs to the table's version.
  * 3. A notice is posted, then counted, and then the table is changed that needs it. So a reader that sees an image in an
  *    unknown slab also sees that there are notices to take.
- * 4. Stamps are stored before the images that they replace are free (`core/engine/database/changes.ts`). So if a reader has
- *    copied bytes of a later use of an image, its last look at the stamps finds another one.
+ * 4. Page versions are stored before the images that they replace are free (`core/engine/database/changes.ts`). So if a
+ *    reader has copied bytes of a later use of an image, its final check finds another page version.
  *
  * In 4, ordinary writes of bytes follow atomic ones. x86 keeps them in order. ARM may let them overtake an atomic store,
  * but not an atomic load behind that store: hence `settle`, here and at the end of a read.
@@ -23,23 +24,23 @@
 
 import type { CacheMemory } from './page-cache.ts';
 import type { SharedPageFile } from './page-file.ts';
-import type { Batch, PageStore } from './page-store.ts';
+import type { PageBatch, PageStore } from './page-store.ts';
 import type { StoredVersion } from './stored-version.ts';
 
 /** The positions of the newest version and of the number of notices. */
 export const VERSION = 0;
 export const NOTICES = 1;
-/** The position of the image of a page. Its stamp follows. */
-export const placeOf = (page: number): number => 2 * page + 2;
+/** The position of the image of a page. Its page version follows. */
+export const cellOf = (page: number): number => 2 * page + 2;
 /** The "page" whose image is the size of the database. */
 export const SIZE = 0;
 
-/** Stamps count from the version at which the table was made, because versions do not fit into words. */
-const MAX_STAMP = 2 ** 31 - 1;
+/** Page versions count from the version at which the table was made, because versions do not fit into words. */
+const MAX_PAGE_VERSION = 2 ** 31 - 1;
 const MIN_PAGES = 512;
 
 /** Where the pages of a table are. */
-export interface Places {
+export interface PageLocations {
   readonly memories: readonly SharedArrayBuffer[];
   readonly base: StoredVersion;
   readonly file: SharedPageFile | undefined;
@@ -49,7 +50,7 @@ export interface Places {
 
 export interface RemotePages {
   readonly cache: CacheMemory;
-  /** The version from which the table's stamps count. */
+  /** The version from which the table's page versions count. */
   readonly firstVersion: number;
   /** Counts the responses to requests for pages. */
   readonly answers: Int32Array;
@@ -57,8 +58,8 @@ export interface RemotePages {
 
 export type TableNotice =
   /** `number` counts the tables of the database. */
-  | { readonly kind: 'table'; readonly number: number; readonly cells: Int32Array; readonly places: Places }
-  | { readonly kind: 'places'; readonly places: Places }
+  | { readonly kind: 'table'; readonly number: number; readonly cells: Int32Array; readonly places: PageLocations }
+  | { readonly kind: 'places'; readonly places: PageLocations }
   /** The node has closed the database. */
   | { readonly kind: 'closed' };
 
@@ -77,20 +78,20 @@ export function settle(cells: Int32Array): void {
 export class SharedTable {
   readonly #store: PageStore;
   readonly #post: (notice: TableNotice) => void;
-  readonly #maxStamp: number;
+  readonly #maxPageVersion: number;
   #cells: Int32Array = new Int32Array(0);
   #number = 0;
-  /** The version from which stamps count. */
+  /** The version from which page versions count. */
   #firstVersion = 0;
   /** The number of slabs that all readers know. */
   #slabCount = 0;
   #isOutdated = false;
 
   /** `post` sends a notice to all readers. */
-  constructor(store: PageStore, post: (notice: TableNotice) => void, maxStamp: number = MAX_STAMP) {
+  constructor(store: PageStore, post: (notice: TableNotice) => void, maxPageVersion: number = MAX_PAGE_VERSION) {
     this.#store = store;
     this.#post = post;
-    this.#maxStamp = maxStamp;
+    this.#maxPageVersion = maxPageVersion;
     this.#renew();
   }
 
@@ -104,29 +105,29 @@ export class SharedTable {
     return { table: this.#number, version: this.#cells[VERSION]! };
   }
 
-  /** The next version has a new schema, perhaps with the cookie of the old one. Readers then forget what they know. */
+  /** The next version has a new schema, possibly with the cookie of the old one. Readers then forget what they know. */
   forgetSchema(): void {
     this.#isOutdated = true;
   }
 
   /** Enters the newest committed version. The images that it replaces must not be free yet. */
-  committed({ version, size, pages, hasSpilled }: Batch): void {
+  committed({ version, size, pages, hasSpilled }: PageBatch): void {
     const cells = this.#cells;
-    const stamp = version - this.#firstVersion;
-    const fits = stamp <= this.#maxStamp && placeOf(size) + 1 < cells.length;
+    const pageVersion = version - this.#firstVersion;
+    const fits = pageVersion <= this.#maxPageVersion && cellOf(size) + 1 < cells.length;
     if (this.#isOutdated || hasSpilled || !fits) return this.#renew();
     if (this.#slabCount !== this.#store.pool.slabs.slabCount) this.#notify();
-    for (const page of pages) this.#enter(page, this.#store.imageAt(page, version) + 1, stamp);
-    const sizeBefore = cells[placeOf(SIZE)]!;
-    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, placeOf(page) + 1, stamp);
-    if (size !== sizeBefore) this.#enter(SIZE, size, stamp);
-    Atomics.store(cells, VERSION, stamp);
+    for (const page of pages) this.#enter(page, this.#store.imageAt(page, version) + 1, pageVersion);
+    const sizeBefore = cells[cellOf(SIZE)]!;
+    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellOf(page) + 1, pageVersion);
+    if (size !== sizeBefore) this.#enter(SIZE, size, pageVersion);
+    Atomics.store(cells, VERSION, pageVersion);
     settle(cells);
   }
 
-  #enter(page: number, image: number, stamp: number): void {
-    const place = placeOf(page);
-    Atomics.store(this.#cells, place + 1, stamp);
+  #enter(page: number, image: number, pageVersion: number): void {
+    const place = cellOf(page);
+    Atomics.store(this.#cells, place + 1, pageVersion);
     Atomics.store(this.#cells, place, image);
   }
 
@@ -134,7 +135,7 @@ export class SharedTable {
   evicted(pages: readonly number[]): void {
     const cells = this.#cells;
     this.#notify();
-    for (const page of pages) Atomics.store(cells, placeOf(page), 0);
+    for (const page of pages) Atomics.store(cells, cellOf(page), 0);
     // A reader may have taken the notice, and then an image that was still in the table.
     Atomics.add(cells, NOTICES, 1);
     settle(cells);
@@ -151,7 +152,7 @@ export class SharedTable {
     Atomics.add(this.#cells, NOTICES, 1);
   }
 
-  get #places(): Places {
+  get #places(): PageLocations {
     const { pool, committed } = this.#store;
     return { memories: pool.slabs.memories, base: this.#store.baseAt(committed), file: pool.file?.share() };
   }
@@ -167,9 +168,9 @@ export class SharedTable {
     const { committed, pool } = this.#store;
     const size = this.#store.sizeAt(committed);
     const old = this.#cells;
-    const cells = new Int32Array(new SharedArrayBuffer(4 * placeOf(Math.max(MIN_PAGES, 2 * size))));
-    cells[placeOf(SIZE)] = size;
-    for (const [page, image] of this.#store.pagesAt(committed).images) cells[placeOf(page)] = image + 1;
+    const cells = new Int32Array(new SharedArrayBuffer(4 * cellOf(Math.max(MIN_PAGES, 2 * size))));
+    cells[cellOf(SIZE)] = size;
+    for (const [page, image] of this.#store.pagesAt(committed).images) cells[cellOf(page)] = image + 1;
     this.#slabCount = pool.slabs.slabCount;
     this.#cells = cells;
     this.#number++;

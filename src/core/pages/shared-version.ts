@@ -2,9 +2,9 @@
 
 import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
 import { PageFile, type SharedPageFile } from './page-file.ts';
-import { PagePool, type VersionPages } from './page-pool.ts';
+import { PagePool, type PageMapping } from './page-pool.ts';
 import { PageSlabs } from './slabs.ts';
-import type { Claim } from './slots.ts';
+import type { SlotClaim } from './slots.ts';
 import type { StoredVersion } from './stored-version.ts';
 import { sortedPages } from './write-set.ts';
 
@@ -22,7 +22,7 @@ export interface SharedVersion {
 }
 
 /** The images and the stored version must stay valid for as long as the other thread reads them. */
-export function shareVersion(pool: PagePool, version: number, { size, images, stored }: VersionPages): SharedVersion {
+export function shareVersion(pool: PagePool, version: number, { size, images, stored }: PageMapping): SharedVersion {
   const pages = sortedPages(images.keys());
   const places = { pages, images: pages.map(page => images.get(page)!), stored };
   return { version, size, ...places, memories: pool.slabs.memories, file: pool.file?.share() };
@@ -33,7 +33,7 @@ export function attachPool(
   { memories, file }: SharedVersion,
   open: OpenBlocking,
   spare: Uint8Array[],
-  claim?: Claim,
+  claim?: SlotClaim,
 ): PagePool {
   const pool = new PagePool(new PageSlabs(spare));
   pool.slabs.attach(memories);

@@ -1,6 +1,6 @@
 /** The size of a database in pages, by version. */
 
-export class Sizes {
+export class SizeHistory {
   /** Each version that changed the size, with the new size, in ascending order. */
   readonly #changes: { readonly version: number; readonly pages: number }[];
   /** The size at the newest version. */
@@ -11,7 +11,7 @@ export class Sizes {
     this.newest = pages;
   }
 
-  /** Returns the size at a marked version. */
+  /** Returns the size at a pinned version. */
   at(version: number): number {
     const changes = this.#changes;
     if (version >= changes[changes.length - 1]!.version) return this.newest;

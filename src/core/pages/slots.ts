@@ -20,7 +20,7 @@ export interface FreeList {
 }
 
 /** What a thread needs to take slots. */
-export interface Claim {
+export interface SlotClaim {
   readonly free: FreeList;
   /** `end[0]` is the number of slots in the file. */
   readonly end: Int32Array;
@@ -48,7 +48,7 @@ export class Slots {
   readonly #end: Int32Array;
   /** Set on a thread that has a claim. `next` and `end` are the unused rest of the last batch. */
   readonly #batch: { readonly all: Int32Array; next: number; end: number } | undefined;
-  readonly #claims = new Set<Claim>();
+  readonly #claims = new Set<SlotClaim>();
   readonly #reservations = new Set<Reservation>();
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
@@ -60,7 +60,7 @@ export class Slots {
   hasGarbage = true;
 
   /** `source` is the number of slots in the file, or the claim that the node's thread has opened for this thread. */
-  constructor(source: number | Claim) {
+  constructor(source: number | SlotClaim) {
     const isNew = typeof source === 'number';
     this.#free = isNew ? { slots: sharedWords(0), next: sharedWords(1) } : source.free;
     this.#end = isNew ? sharedWords(1).fill(Math.max(1, source)) : source.end;
@@ -147,7 +147,7 @@ export class Slots {
     if (reservation.size > 0) this.hasGarbage = true;
   }
 
-  openClaim(): Claim {
+  openClaim(): SlotClaim {
     const free = this.#free;
     const batches = sharedWords(2 * MAX_BATCHES);
     const claim = { free, end: this.#end, firstFree: Atomics.load(free.next, 0), firstNew: this.count, batches };
@@ -156,7 +156,7 @@ export class Slots {
   }
 
   /** No thread may use the claim afterwards. Its slots become garbage, unless a retained version refers to them. */
-  closeClaim(claim: Claim): void {
+  closeClaim(claim: SlotClaim): void {
     this.#claims.delete(claim);
     if (Atomics.load(claim.free.next, 0) > claim.firstFree || this.count > claim.firstNew) this.hasGarbage = true;
   }
@@ -207,7 +207,7 @@ export class Slots {
     this.#unreadable = unreadable;
   }
 
-  #finishSweep(used: PageSet, claims: readonly Claim[], countAtStart: number): void {
+  #finishSweep(used: PageSet, claims: readonly SlotClaim[], countAtStart: number): void {
     const { count } = this;
     const listsInUse = new Set([...this.#claims].map(({ free }) => free));
     let firstNew = countAtStart;
@@ -240,7 +240,7 @@ export class Slots {
 }
 
 /** Adds the batches of a claim to `used`. Returns false if its thread is taking one right now. */
-function addBatches({ batches }: Claim, used: PageSet): boolean {
+function addBatches({ batches }: SlotClaim, used: PageSet): boolean {
   for (let at = 0; ; at += 2) {
     const first = Atomics.load(batches, at);
     if (first <= 0) return first !== TAKING;

@@ -1,18 +1,20 @@
 /**
  * The page table of a partial mirror, which caches only some pages of a database (design rules, "Partial mirrors"). It
- * has the layout of `shared-table.ts`, but all pages are cold, so it holds only stamps. The cache is keyed by page
- * number and stamp, so a changed page cannot be found under its old content.
+ * has the layout of `shared-table.ts`, but all pages are cold, so it holds only page versions. The cache is keyed by
+ * page number and page version, so a changed page cannot be found under its old content.
  */
 
 import { allocateCache, PageCache } from './page-cache.ts';
-import { NOTICES, placeOf, settle, SIZE, VERSION } from './shared-table.ts';
+import { NOTICES, cellOf, settle, SIZE, VERSION } from './shared-table.ts';
 import type { HeldVersion, TableNotice } from './shared-table.ts';
 import { NOTHING_STORED } from './stored-version.ts';
 
 const MAX_STAMP = 2 ** 31 - 1;
 
-/** Returns the cache key of a page's content. `firstVersion` is the version from which the table's stamps count. */
-export const keyOf = (firstVersion: number, stamp: number): number => (firstVersion + stamp) | 0;
+/**
+ * Returns the cache key of a page's content. `firstVersion` is the version from which the table's page versions count.
+ */
+export const keyOf = (firstVersion: number, pageVersion: number): number => (firstVersion + pageVersion) | 0;
 
 export class SparseTable {
   readonly #post: (notice: TableNotice) => void;
@@ -44,23 +46,23 @@ export class SparseTable {
   /** Enters the next version, if anything has changed. The first call must pass 'all'. */
   changed(pages: readonly number[] | 'all', size: number): void {
     const cells = this.#cells;
-    const sizeBefore = cells[placeOf(SIZE)]!;
+    const sizeBefore = cells[cellOf(SIZE)]!;
     if (pages !== 'all' && pages.length === 0 && size === sizeBefore) return;
-    const stamp = ++this.#version - this.#firstVersion;
-    if (pages === 'all' || stamp > MAX_STAMP || placeOf(size) + 1 >= cells.length) return this.#renew(size);
-    for (const page of pages) Atomics.store(cells, placeOf(page) + 1, stamp);
-    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, placeOf(page) + 1, stamp);
+    const pageVersion = ++this.#version - this.#firstVersion;
+    if (pages === 'all' || pageVersion > MAX_STAMP || cellOf(size) + 1 >= cells.length) return this.#renew(size);
+    for (const page of pages) Atomics.store(cells, cellOf(page) + 1, pageVersion);
+    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellOf(page) + 1, pageVersion);
     if (size !== sizeBefore) {
-      Atomics.store(cells, placeOf(SIZE) + 1, stamp);
-      Atomics.store(cells, placeOf(SIZE), size);
+      Atomics.store(cells, cellOf(SIZE) + 1, pageVersion);
+      Atomics.store(cells, cellOf(SIZE), size);
     }
-    Atomics.store(cells, VERSION, stamp);
+    Atomics.store(cells, VERSION, pageVersion);
     settle(cells);
   }
 
   /** Caches a page of the newest version. */
   fill(page: number, content: Uint8Array): void {
-    this.#cache.fill(page, keyOf(this.#firstVersion, this.#cells[placeOf(page) + 1]!), content);
+    this.#cache.fill(page, keyOf(this.#firstVersion, this.#cells[cellOf(page) + 1]!), content);
   }
 
   /** Wakes the reader that is waiting for a page. */
@@ -76,11 +78,11 @@ export class SparseTable {
     this.answered();
   }
 
-  /** Starts a table whose stamps are all new, which invalidates the whole cache. */
+  /** Starts a table whose page versions are all new, which invalidates the whole cache. */
   #renew(size: number): void {
     const old = this.#cells;
-    this.#cells = new Int32Array(new SharedArrayBuffer(4 * placeOf(2 * size + 1)));
-    this.#cells[placeOf(SIZE)] = size;
+    this.#cells = new Int32Array(new SharedArrayBuffer(4 * cellOf(2 * size + 1)));
+    this.#cells[cellOf(SIZE)] = size;
     this.#number++;
     this.#firstVersion = this.#version;
     this.#post(this.notice);

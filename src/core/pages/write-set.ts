@@ -8,7 +8,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { NO_PAGES, type PagePool, type VersionPages } from './page-pool.ts';
+import { NO_PAGES, type PagePool, type PageMapping } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import type { StoredVersion } from './stored-version.ts';
@@ -30,7 +30,7 @@ const scratch = new Uint8Array(PAGE_SIZE);
 export class WriteSet {
   readonly #pool: PagePool;
   /** Returns the version that the set began on. */
-  readonly #base: () => VersionPages;
+  readonly #base: () => PageMapping;
   /** The images of the written pages that are in memory. Only the `pages` module may use them. */
   readonly images: Map<number, number> = new Map();
   /** The size of the database in this transaction so far, in pages. */
@@ -47,7 +47,7 @@ export class WriteSet {
   spillFailure: Error | undefined = undefined;
 
   /** Without a base, the set replaces the whole database, and can be published on any version. */
-  constructor(pool: PagePool, baseSize = 0, base: () => VersionPages = () => NO_PAGES) {
+  constructor(pool: PagePool, baseSize = 0, base: () => PageMapping = () => NO_PAGES) {
     this.#pool = pool;
     this.#base = base;
     this.#spillsAt = pool.limits.spillPages;
@@ -164,7 +164,7 @@ export class WriteSet {
   }
 
   /** Returns where the pages of the new version are, without publishing it. Throws like `finish`. */
-  preview(): VersionPages {
+  preview(): PageMapping {
     const { size } = this;
     const stored = this.finish()?.stored;
     if (stored !== undefined) return { size, stored, images: this.images };

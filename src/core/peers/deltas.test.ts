@@ -6,7 +6,7 @@ import { silentLogger, type Connection, type ConnectionHandlers, type Net } from
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { framesSize, writeFrames } from '../disk-format/index.ts';
 import { encodeMessage } from './protocol/index.ts';
-import type { AppendEntries, AppendEntriesResult, Message, Peer } from '../raft/index.ts';
+import type { AppendEntries, AppendEntriesResult, RaftMessage, RaftPeer } from '../raft/index.ts';
 import { Scheduler, SimulatedClock } from '../../base/simulation/index.ts';
 import type { PeerInbound } from './peer-inbound.ts';
 import { Peers } from './peers.ts';
@@ -41,13 +41,13 @@ class Pair {
   pendingBytes = 0;
   /** Whether the network loses bytes without closing the connection, which TCP never does. */
   losesBytes = false;
-  #received: Message | undefined;
+  #received: RaftMessage | undefined;
   #type = 0;
   #inbound: PeerInbound | undefined;
   readonly #page = new Uint8Array(4096).fill(255);
   #writes = 0;
 
-  #peers(self: Peer, other: () => Peers): Peers {
+  #peers(self: RaftPeer, other: () => Peers): Peers {
     const attach = (handlers: ConnectionHandlers): Connection => {
       const inbound = other().accept({ ...IDLE, destroy: () => handlers.ended() }, self, undefined);
       if (self === LEADER) this.#inbound = inbound;

@@ -6,7 +6,7 @@
 
 import type { Connection } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
-import type { InstallSnapshot, Message, Peer, Sender } from '../raft/index.ts';
+import type { InstallSnapshot, RaftMessage, RaftPeer, PeerSender } from '../raft/index.ts';
 import { PeerParser, type PeerEvent } from './protocol/index.ts';
 
 /** Receives the data of one snapshot. */
@@ -20,9 +20,9 @@ export interface SnapshotReceiver {
 }
 
 export interface PeerHandler {
-  message(from: Sender, message: Exclude<Message, InstallSnapshot>): void;
+  message(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void;
   /** `size` bytes of data follow. Returns the receiver for them; undefined if the snapshot is not wanted. */
-  snapshot(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
+  snapshot(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
   /** Bytes have arrived from the peer. */
   heard(): void;
   /** Page deltas have made a message smaller by this many bytes. */
@@ -35,7 +35,7 @@ export interface PeerHandler {
 
 export class PeerInbound {
   /** The peer's id and address as it claims them. They are not checked here (raft and disk spec section 1.1). */
-  from: Sender;
+  from: PeerSender;
   /** The identity of the peer's cluster; undefined if the peer has sent none. */
   readonly cluster: string | undefined;
   readonly #connection: Connection;
@@ -52,7 +52,7 @@ export class PeerInbound {
 
   constructor(
     connection: Connection,
-    from: Peer,
+    from: RaftPeer,
     cluster: string | undefined,
     allocate: (size: number) => Uint8Array,
     handler: PeerHandler,

@@ -12,17 +12,17 @@
 import type { Clock, Connection, Net } from '../../base/host/types.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { Writer } from '../../base/lib/bytes.ts';
-import type { InstallSnapshot, Message, Peer } from '../raft/index.ts';
+import type { InstallSnapshot, RaftMessage, RaftPeer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../../protocol/wire/index.ts';
 import { Bases, encodeDeltas, encodeMessage, suitsDeltas } from './protocol/index.ts';
-import { DeltaTrial } from './delta-trial.ts';
+import { DeltaSampler } from './delta-sampler.ts';
 
-type LinkMessage = Exclude<Message, InstallSnapshot>;
+type LinkMessage = Exclude<RaftMessage, InstallSnapshot>;
 
 export interface PeerLinkOptions {
   readonly net: Net;
   readonly clock: Clock;
-  readonly self: Peer;
+  readonly self: RaftPeer;
   /** Returns this node's cluster id, if it has one. */
   readonly cluster: () => string | undefined;
   readonly connectTimeoutMs: number;
@@ -41,7 +41,7 @@ const SLOWEST_BYTES_PER_MS = 1000;
 const MAX_SILENCE_FACTOR = 16;
 
 /** Encodes the CONNECT message, which starts a peer connection (raft and disk spec section 1.1). */
-export function encodeConnect({ id, address }: Peer, cluster: string | undefined): Uint8Array {
+export function encodeConnect({ id, address }: RaftPeer, cluster: string | undefined): Uint8Array {
   const writer = new Writer();
   writer.uint64(protocolVersion.current);
   encodeRequest(writer, { kind: 'connect', id, address, cluster });
@@ -49,22 +49,22 @@ export function encodeConnect({ id, address }: Peer, cluster: string | undefined
 }
 
 export class PeerLink {
-  readonly peer: Peer;
+  readonly peer: RaftPeer;
   readonly #options: PeerLinkOptions;
   /** Called when the connection was lost or could not be opened. Messages that were sent may not have arrived. */
   readonly #unreachable: () => void;
   #connection: Connection | undefined = undefined;
   /** The bases of the page deltas that were sent on this connection. */
   #bases = new Bases();
-  readonly #trial = new DeltaTrial();
+  readonly #sampler = new DeltaSampler();
   /** Whether the peer's last result since this connection was opened has allowed page deltas. */
   acceptsDeltas: boolean = false;
   #connectedMs = 0;
   #connecting = false;
   #dialledMs = 0;
   /** When the first message was sent since the peer was last heard from, and the size of all messages since then. */
-  #unansweredMs: number | undefined = undefined;
-  #unansweredBytes = 0;
+  #unackedMs: number | undefined = undefined;
+  #unackedBytes = 0;
   #silenceFactor = 1;
   #queue: LinkMessage[] = [];
   /** When the newest message was queued. */
@@ -73,7 +73,7 @@ export class PeerLink {
   #notBeforeMs = 0;
   #closed = false;
 
-  constructor(peer: Peer, options: PeerLinkOptions, unreachable: () => void) {
+  constructor(peer: RaftPeer, options: PeerLinkOptions, unreachable: () => void) {
     this.peer = peer;
     this.#options = options;
     this.#unreachable = unreachable;
@@ -94,12 +94,12 @@ export class PeerLink {
     const connection = this.#connection;
     if (connection !== undefined) {
       if (connection.pendingBytes > MAX_PENDING_BYTES) return;
-      this.#unansweredMs ??= this.#options.clock.monotonicMs();
+      this.#unackedMs ??= this.#options.clock.monotonicMs();
       // Encode only what is certain to be sent, because deltas change the bases.
       const pieces = this.#encode(message);
       for (const piece of pieces) {
         connection.send(piece, pieces.length === 1);
-        this.#unansweredBytes += piece.length;
+        this.#unackedBytes += piece.length;
       }
       return;
     }
@@ -112,8 +112,8 @@ export class PeerLink {
 
   /** The peer has sent bytes on its own connection. */
   heard(): void {
-    this.#unansweredMs = undefined;
-    this.#unansweredBytes = 0;
+    this.#unackedMs = undefined;
+    this.#unackedBytes = 0;
     this.#silenceFactor = 1;
   }
 
@@ -140,17 +140,17 @@ export class PeerLink {
       return encodeMessage(message);
     }
     const fullBytes = message.entries.reduce((sum, { data }) => sum + data.length, 0);
-    if (!this.#trial.admits(fullBytes)) return encodeMessage(message);
+    if (!this.#sampler.admits(fullBytes)) return encodeMessage(message);
     const bytes = encodeDeltas(message, this.#bases);
-    this.#trial.sent(fullBytes, bytes.length);
+    this.#sampler.sent(fullBytes, bytes.length);
     return [bytes];
   }
 
   get #isSilent(): boolean {
-    if (this.#connection === undefined || this.#unansweredMs === undefined) return false;
+    if (this.#connection === undefined || this.#unackedMs === undefined) return false;
     const { clock, silenceMs } = this.#options;
-    const limitMs = silenceMs * this.#silenceFactor + this.#unansweredBytes / SLOWEST_BYTES_PER_MS;
-    return clock.monotonicMs() - this.#unansweredMs >= limitMs;
+    const limitMs = silenceMs * this.#silenceFactor + this.#unackedBytes / SLOWEST_BYTES_PER_MS;
+    return clock.monotonicMs() - this.#unackedMs >= limitMs;
   }
 
   /** Closes the connection. The next message opens a new one. */
@@ -179,8 +179,8 @@ export class PeerLink {
         // The peer may have restarted with another version.
         this.acceptsDeltas = false;
         this.#connectedMs = clock.monotonicMs();
-        this.#unansweredMs = undefined;
-        this.#unansweredBytes = 0;
+        this.#unackedMs = undefined;
+        this.#unackedBytes = 0;
         this.#failures = 0;
         connection.send(encodeConnect(self, cluster()));
         const queue = this.#queue;

@@ -7,8 +7,8 @@ import {
   withDeltas,
   type AppendEntriesResult,
   type InstallSnapshot,
-  type Message,
-  type Peer,
+  type RaftMessage,
+  type RaftPeer,
   type ReadProbeResult,
   type ServerId,
 } from '../raft/index.ts';
@@ -22,7 +22,7 @@ export interface PeerEvents extends Pick<PeerHandler, 'message' | 'snapshot'> {
   /** Messages recently sent to this peer may not have arrived. */
   unreachable(peer: ServerId): void;
   /** Returns whether a peer must not connect, because it belongs to another cluster or has the id of this node. */
-  isRefused(peer: Peer, cluster: string | undefined): boolean;
+  isRefused(peer: RaftPeer, cluster: string | undefined): boolean;
   /** Returns whether this node's configuration has a member with this id. */
   isMember(peer: ServerId): boolean;
 }
@@ -61,14 +61,14 @@ export class Peers {
     this.#events = events;
   }
 
-  send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
+  send(to: RaftPeer, message: Exclude<RaftMessage, InstallSnapshot>): void {
     // Raft may still send messages when a disk write completes during shutdown.
     if (this.#isClosed) return;
     this.#link(to).send(this.#announcing(message));
   }
 
   /** Allows the receiver of a result to send page deltas (design rules, "Page deltas"). */
-  #announcing(message: Exclude<Message, InstallSnapshot>): Exclude<Message, InstallSnapshot> {
+  #announcing(message: Exclude<RaftMessage, InstallSnapshot>): Exclude<RaftMessage, InstallSnapshot> {
     if (!isResult(message) || message.features === undefined) return message;
     if (this.#options.clock.monotonicMs() < this.#deltasFromMs) return message;
     return { ...message, features: withDeltas(message.features) };
@@ -80,13 +80,13 @@ export class Peers {
   }
 
   /** Sends a snapshot. Rejects if the network does not accept all of it. */
-  sendSnapshot(to: Peer, message: InstallSnapshot, size: number, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+  sendSnapshot(to: RaftPeer, message: InstallSnapshot, size: number, chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const { net, self, cluster } = this.#options;
     return sendSnapshot(net, encodeConnect(self, cluster()), to, encodeInstallSnapshot(message, size), chunks);
   }
 
   /** Takes over a connection whose first request was CONNECT. Returns the receiver of the bytes that follow. */
-  accept(connection: Connection, from: Peer, cluster: string | undefined): PeerInbound {
+  accept(connection: Connection, from: RaftPeer, cluster: string | undefined): PeerInbound {
     let isNew = true;
     const inbound = new PeerInbound(connection, from, cluster, this.#options.allocate, {
       message: (peer, message) => {
@@ -104,7 +104,7 @@ export class Peers {
       gone: (gone, error) => this.#gone(gone, error),
     });
     this.#inbound.add(inbound);
-    this.#judge(inbound);
+    this.#checkPeer(inbound);
     if (this.#inbound.size > MAX_INBOUND) {
       const all = [...this.#inbound];
       (all.find(({ from: { id } }) => !this.#events.isMember(id)) ?? all[0]!).abort();
@@ -114,23 +114,23 @@ export class Peers {
 
   /** Must be called when this node learns its cluster id. Reconnects, so that the other members learn it too. */
   clusterChanged(): void {
-    for (const inbound of this.#inbound) this.#judge(inbound);
+    for (const inbound of this.#inbound) this.#checkPeer(inbound);
     for (const link of this.#links.values()) link.renew();
   }
 
-  #judge(inbound: PeerInbound): void {
+  #checkPeer(inbound: PeerInbound): void {
     const { from, cluster } = inbound;
     if (this.#events.isRefused(from, cluster)) inbound.abort();
     else if (cluster !== undefined) inbound.from = { ...from, isSameCluster: cluster === this.#options.cluster() };
   }
 
   /** Returns the newest connection that a peer has opened to this node. */
-  inboundOf({ id, address }: Peer): PeerInbound | undefined {
+  inboundOf({ id, address }: RaftPeer): PeerInbound | undefined {
     return [...this.#inbound].findLast(({ from }) => from.id === id && from.address === address);
   }
 
   /** Closes the links to all peers that are not in `peers`. */
-  keepOnly(peers: readonly Peer[]): void {
+  keepOnly(peers: readonly RaftPeer[]): void {
     for (const [address, link] of this.#links) {
       if (peers.some(peer => peer.address === address && peer.id === link.peer.id)) continue;
       link.close();
@@ -150,7 +150,7 @@ export class Peers {
     for (const inbound of this.#inbound) inbound.abort();
   }
 
-  #link(peer: Peer): PeerLink {
+  #link(peer: RaftPeer): PeerLink {
     const link = this.#links.get(peer.address);
     if (link?.peer.id === peer.id) return link;
     // The address belongs to another server now.
@@ -184,6 +184,6 @@ export class Peers {
   }
 }
 
-function isResult(message: Message): message is AppendEntriesResult | ReadProbeResult {
+function isResult(message: RaftMessage): message is AppendEntriesResult | ReadProbeResult {
   return message.kind === 'appendEntriesResult' || message.kind === 'readProbeResult';
 }

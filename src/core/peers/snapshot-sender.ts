@@ -1,10 +1,10 @@
 /**
- * Sends a snapshot on a connection of its own, so that heartbeats never wait behind a gigabyte (design rules,
+ * Sends a snapshot on a separate connection, so that heartbeats never wait behind a gigabyte (design rules,
  * "Snapshots"). C nodes accept several connections from one peer.
  */
 
 import type { Connection, Net } from '../../base/host/types.ts';
-import type { Peer } from '../raft/index.ts';
+import type { RaftPeer } from '../raft/index.ts';
 
 const CONNECT_MS = 5000;
 /** Limit of bytes that the network has not accepted yet. */
@@ -17,7 +17,7 @@ const MAX_PENDING_BYTES = 1024 * 1024;
 export async function sendSnapshot(
   net: Net,
   connect: Uint8Array,
-  to: Peer,
+  to: RaftPeer,
   header: Uint8Array,
   chunks: AsyncIterable<Uint8Array>,
 ): Promise<void> {

@@ -1,6 +1,6 @@
 /** What a leader may put into the log, given the versions of the members that receive it. */
 
-import type { Progress } from './progress.ts';
+import type { PeerProgress } from './progress.ts';
 
 export interface Capabilities {
   /**
@@ -27,7 +27,7 @@ export const NO_CAPABILITIES: Capabilities = {
   hasPagedMembers: false,
 };
 
-export function capabilitiesOf(members: readonly Progress[]): Capabilities {
+export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
   return {
     hasOldMembers: members.some(({ isOld }) => isOld !== false),
     acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),

@@ -12,12 +12,12 @@ import {
   withRole,
   withServer,
   type Configuration,
-  type Server,
+  type RaftServer,
 } from './configuration.ts';
 
-const one: Server = { id: 0x2dc171858c3155ben, address: '127.0.0.1:29001', role: 'voter' };
-const two: Server = { id: 0x2d9fe0161a9bea59n, address: '127.0.0.1:29002', role: 'spare' };
-const three: Server = { id: 0xb6fec7048fc248c5n, address: '127.0.0.1:29003', role: 'standby' };
+const one: RaftServer = { id: 0x2dc171858c3155ben, address: '127.0.0.1:29001', role: 'voter' };
+const two: RaftServer = { id: 0x2d9fe0161a9bea59n, address: '127.0.0.1:29002', role: 'spare' };
+const three: RaftServer = { id: 0xb6fec7048fc248c5n, address: '127.0.0.1:29003', role: 'standby' };
 
 function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex');

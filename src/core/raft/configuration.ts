@@ -7,14 +7,14 @@ import { assert } from '../../base/lib/assert.ts';
 import { DecodeError, encodeUtf8, Reader, textLength, Writer } from '../../base/lib/bytes.ts';
 
 /** Voters vote and can lead. Standbys receive the log but do not vote. Spares do not receive it. */
-export type Role = 'voter' | 'standby' | 'spare';
+export type ServerRole = 'voter' | 'standby' | 'spare';
 
-export interface Server {
+export interface RaftServer {
   /** Never 0. */
   readonly id: bigint;
   /** The address that peers connect to. Compared byte by byte; has no NUL. */
   readonly address: string;
-  readonly role: Role;
+  readonly role: ServerRole;
 }
 
 /**
@@ -22,12 +22,12 @@ export interface Server {
  * 2. Servers are in the order in which they were added.
  */
 export interface Configuration {
-  readonly servers: readonly Server[];
+  readonly servers: readonly RaftServer[];
 }
 
 const FORMAT = 1;
 /** Role codes in messages and files. The client protocol and `info.yaml` use other numbers. */
-const ROLES: readonly Role[] = ['standby', 'voter', 'spare'];
+const ROLES: readonly ServerRole[] = ['standby', 'voter', 'spare'];
 /** An id, an empty address with its NUL, and a role. */
 const SERVER_SIZE_MIN = 10;
 /** Configurations are padded to a multiple of 8 bytes. */
@@ -65,7 +65,7 @@ export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration
       countOffset,
     );
   }
-  const servers: Server[] = [];
+  const servers: RaftServer[] = [];
   const ids = new Set<bigint>();
   const addresses = new Set<string>();
   while (servers.length < count) {
@@ -85,7 +85,7 @@ export function decodeConfiguration(bytes: Uint8Array, start = 0): Configuration
   return { servers };
 }
 
-function decodeServer(reader: Reader): Server {
+function decodeServer(reader: Reader): RaftServer {
   const id = reader.uint64('server id');
   const addressOffset = reader.offset;
   const length = textLength(reader.bytes, addressOffset, reader.end);
@@ -108,16 +108,16 @@ function decodeAddress(bytes: Uint8Array, offset: number): string {
   }
 }
 
-export function findServer(configuration: Configuration, id: bigint): Server | undefined {
+export function findServer(configuration: Configuration, id: bigint): RaftServer | undefined {
   return configuration.servers.find(server => server.id === id);
 }
 
-export function voters(configuration: Configuration): readonly Server[] {
+export function voters(configuration: Configuration): readonly RaftServer[] {
   return configuration.servers.filter(server => server.role === 'voter');
 }
 
 /** Returns the configuration with `server` added at the end. Its id and address must be new. */
-export function withServer(configuration: Configuration, server: Server): Configuration {
+export function withServer(configuration: Configuration, server: RaftServer): Configuration {
   const { servers } = configuration;
   assert(!servers.some(other => other.id === server.id), `server ${server.id} is already a member`);
   assert(!servers.some(other => other.address === server.address), `"${server.address}" is already a member`);
@@ -131,7 +131,7 @@ export function withoutServer(configuration: Configuration, id: bigint): Configu
 }
 
 /** Returns the configuration with another role for member `id`, which must exist. */
-export function withRole(configuration: Configuration, id: bigint, role: Role): Configuration {
+export function withRole(configuration: Configuration, id: bigint, role: ServerRole): Configuration {
   assert(findServer(configuration, id) !== undefined, `server ${id} is not a member`);
   return { servers: configuration.servers.map(server => (server.id === id ? { ...server, role } : server)) };
 }

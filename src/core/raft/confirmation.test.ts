@@ -4,14 +4,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { READ_PATIENCE_MS } from './confirmation.ts';
 import { sent, Single } from './raft.test.helpers.ts';
-import type { Output } from './types.ts';
+import type { RaftOutput } from './types.ts';
 
 interface Probe {
   readonly to: number;
   readonly number: number;
 }
 
-function probes(outputs: readonly Output[]): Probe[] {
+function probes(outputs: readonly RaftOutput[]): Probe[] {
   return sent(outputs).flatMap(({ to, message }) =>
     message.kind === 'readProbe' && message.number > 0 ? [{ to, number: message.number }] : [],
   );
@@ -36,7 +36,7 @@ class Leader {
     return probes(this.single.step({ kind: 'read', request: ++this.#last }));
   }
 
-  /** Returns the reads that the answer confirms. */
+  /** Returns the reads that the response confirms. */
   answer({ to, number }: Probe, afterMs: number): number[] {
     this.single.nowMs += afterMs;
     const { term } = this.single.raft;

@@ -7,15 +7,15 @@
  * `READ_PATIENCE_MS`.
  */
 
-import type { Server } from './configuration.ts';
+import type { RaftServer } from './configuration.ts';
 import type { Core } from './core.ts';
-import { Progress } from './progress.ts';
+import { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
 import { Reads } from './reads.ts';
 import type { Index, RequestId, ServerId } from './types.ts';
 
 /**
- * After this time without an answer, the leader asks all voters. The host looks at the clock as often, so that a silent
+ * After this time without a response, the leader asks all voters. The host checks the clock as often, so that a silent
  * voter delays reads by at most twice this time, once.
  */
 export const READ_PATIENCE_MS = 10;
@@ -26,16 +26,16 @@ export const READ_PATIENCE_MS = 10;
  */
 const SWITCH_FACTOR = 2;
 
-function isStillQuickest(chosen: readonly Progress[], voters: readonly Progress[], needed: number): boolean {
+function isStillFastest(chosen: readonly PeerProgress[], voters: readonly PeerProgress[], needed: number): boolean {
   let count = 0;
   let slowestChosenMs = 0;
   let quickestOtherMs = Infinity;
   for (const voter of voters) {
     if (chosen.includes(voter)) {
       count++;
-      slowestChosenMs = Math.max(slowestChosenMs, voter.answerMs);
+      slowestChosenMs = Math.max(slowestChosenMs, voter.responseMs);
     } else {
-      quickestOtherMs = Math.min(quickestOtherMs, voter.answerMs);
+      quickestOtherMs = Math.min(quickestOtherMs, voter.responseMs);
     }
   }
   return count === needed && chosen.length === needed && slowestChosenMs < SWITCH_FACTOR * quickestOtherMs;
@@ -43,7 +43,7 @@ function isStillQuickest(chosen: readonly Progress[], voters: readonly Progress[
 
 export class Confirmation {
   readonly #core: Core;
-  readonly #progress: ReadonlyMap<ServerId, Progress>;
+  readonly #progress: ReadonlyMap<ServerId, PeerProgress>;
   readonly #leader: { readonly firstIndex: Index };
   readonly #reads: Reads;
   /** The number of the newest round that has asked all voters. */
@@ -51,9 +51,9 @@ export class Confirmation {
   /** The next round asks all voters. */
   #mustAskAll = true;
   /** The voters that the other rounds ask. */
-  #quickest: readonly Progress[] = [];
+  #fastest: readonly PeerProgress[] = [];
 
-  constructor(core: Core, progress: ReadonlyMap<ServerId, Progress>, leader: { readonly firstIndex: Index }) {
+  constructor(core: Core, progress: ReadonlyMap<ServerId, PeerProgress>, leader: { readonly firstIndex: Index }) {
     this.#core = core;
     this.#progress = progress;
     this.#leader = leader;
@@ -88,7 +88,7 @@ export class Confirmation {
    */
   get #canUseLeases(): boolean {
     const { current, committed, isChanging } = this.#core.configurations;
-    const isOurs = ({ id, role }: Server): boolean =>
+    const isOurs = ({ id, role }: RaftServer): boolean =>
       role !== 'voter' || id === this.#core.id || this.#progress.get(id)?.electionTimeoutMs !== undefined;
     return current.servers.every(isOurs) && (!isChanging || committed.servers.every(isOurs));
   }
@@ -106,17 +106,17 @@ export class Confirmation {
     const { nowMs } = this.#core;
     const { oldest } = this.#reads;
     if (oldest === undefined || oldest.number <= this.#askedAll || nowMs - oldest.sentMs < READ_PATIENCE_MS) return;
-    // Whoever answers first is asked from then on.
-    for (const progress of this.#progress.values()) progress.answerMs = Infinity;
+    // The first voter to respond is used from then on.
+    for (const progress of this.#progress.values()) progress.responseMs = Infinity;
     this.#probe(this.#reads.startRound(nowMs));
   }
 
-  /** Takes the answer to the probe with this number. */
-  answered(progress: Progress, number: number): void {
+  /** Takes the response to the probe with this number. */
+  answered(progress: PeerProgress, number: number): void {
     const sentMs = this.#reads.sentAt(number);
     if (sentMs === undefined) return;
-    progress.answerMs = this.#core.nowMs - sentMs;
-    progress.answeredProbe = Math.max(progress.answeredProbe, number);
+    progress.responseMs = this.#core.nowMs - sentMs;
+    progress.ackedProbe = Math.max(progress.ackedProbe, number);
     // A voter with a different election timeout, or a C node, does not count towards the lease.
     if (progress.electionTimeoutMs === Math.round(this.#core.settings.electionTimeoutMs)) {
       progress.leaseFromMs = Math.max(progress.leaseFromMs, sentMs);
@@ -156,30 +156,30 @@ export class Confirmation {
   }
 
   /** Returns the voters that the round with this number asks. */
-  #asked(number: number): readonly Progress[] {
+  #asked(number: number): readonly PeerProgress[] {
     const others = this.#otherVoters();
     const own = this.#core.configurations.isVoter ? 1 : 0;
     const needed = majorityOf(others.length + own) - own;
     if (!this.#mustAskAll) {
-      if (!isStillQuickest(this.#quickest, others, needed)) {
-        const answering = others.filter(({ answerMs }) => answerMs < Infinity);
-        this.#quickest = answering.sort((a, b) => a.answerMs - b.answerMs).slice(0, needed);
+      if (!isStillFastest(this.#fastest, others, needed)) {
+        const answering = others.filter(({ responseMs }) => responseMs < Infinity);
+        this.#fastest = answering.sort((a, b) => a.responseMs - b.responseMs).slice(0, needed);
       }
-      if (this.#quickest.length === needed) return this.#quickest;
+      if (this.#fastest.length === needed) return this.#fastest;
     }
     this.#mustAskAll = false;
     this.#askedAll = number;
     return others;
   }
 
-  /** Returns the voters except this node. One whose answers do not count appears as if it had never answered. */
-  #otherVoters(): Progress[] {
+  /** Returns the voters except this node. One whose responses do not count appears as if it had never answered. */
+  #otherVoters(): PeerProgress[] {
     const core = this.#core;
-    const others: Progress[] = [];
+    const others: PeerProgress[] = [];
     for (const { id, address } of core.configurations.voters) {
       if (id === core.id) continue;
       const progress = this.#progress.get(id);
-      others.push(progress?.isTrusted === true ? progress : new Progress({ id, address }, 1));
+      others.push(progress?.isTrusted === true ? progress : new PeerProgress({ id, address }, 1));
     }
     return others;
   }

@@ -7,7 +7,7 @@
  *    responding").
  * 2. commitIndex <= storedIndex <= log.lastIndex: this node counts an entry as committed only if its own disk has it.
  * 3. storedIndex counts only entries that are still in the log. If entries were truncated while they were being
- *    written, the answer to that write counts only up to the truncation.
+ *    written, the response to that write counts only up to the truncation.
  */
 
 import { assert } from '../../base/lib/assert.ts';
@@ -15,19 +15,19 @@ import { Queue } from '../../base/lib/queue.ts';
 import type { Configuration } from './configuration.ts';
 import { encodeFeatures } from './features.ts';
 import { Configurations } from './membership.ts';
-import type { InstallSnapshot, Message } from './messages.ts';
-import { settingsOf, type LoadedState, type RaftOptions, type Settings } from './options.ts';
+import type { InstallSnapshot, RaftMessage } from './messages.ts';
+import { settingsOf, type LoadedState, type RaftOptions, type RaftSettings } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Demotion } from './restoration.ts';
 import type {
-  Entry,
+  RaftEntry,
   Index,
-  Output,
-  Peer,
+  RaftOutput,
+  RaftPeer,
   RaftErrorCode,
   RaftRole,
   RequestId,
-  Sender,
+  PeerSender,
   ServerId,
   SnapshotInfo,
   Term,
@@ -38,7 +38,7 @@ import { Witness } from './witness.ts';
 const MAX_HELD = 10_000;
 
 export class Core {
-  readonly settings: Settings;
+  readonly settings: RaftSettings;
   readonly log: RaftLog;
   readonly configurations: Configurations;
   readonly witness: Witness;
@@ -48,7 +48,7 @@ export class Core {
   #isDamaged = false;
   nowMs = 0;
   role: RaftRole = 'follower';
-  leader: Peer | undefined = undefined;
+  leader: RaftPeer | undefined = undefined;
   commitIndex: Index;
   storedIndex: Index;
   snapshot: SnapshotInfo | undefined;
@@ -71,8 +71,8 @@ export class Core {
   #isTermDirty = false;
   #termWrites = 0;
   readonly #truncations = new Queue<Index>();
-  #outputs: Output[] = [];
-  readonly #held = new Queue<Output>();
+  #outputs: RaftOutput[] = [];
+  readonly #held = new Queue<RaftOutput>();
 
   constructor(options: RaftOptions, state: LoadedState) {
     this.settings = settingsOf(options);
@@ -100,13 +100,13 @@ export class Core {
           };
   }
 
-  /** Asks the leader to announce commits at once, or no longer, from the next answer on. */
+  /** Asks the leader to announce commits at once, or no longer, from the next response on. */
   wantCommits(isWanted: boolean): void {
     this.#wantsCommits = isWanted;
     this.features = this.#encodeFeatures();
   }
 
-  /** Whether this node's databases are damaged. Its answers then ask the leader for a snapshot. */
+  /** Whether this node's databases are damaged. Its responses then ask the leader for a snapshot. */
   get isDamaged(): boolean {
     return this.#isDamaged;
   }
@@ -125,7 +125,7 @@ export class Core {
     return this.settings.id;
   }
 
-  get self(): Peer {
+  get self(): RaftPeer {
     return { id: this.settings.id, address: this.settings.address };
   }
 
@@ -137,7 +137,7 @@ export class Core {
     return this.#votedFor;
   }
 
-  /** Whether all of the log is durable: no write or truncation is under way, and writing works. */
+  /** Whether all of the log is durable: no write or truncation is in progress, and writing works. */
   get isSettled(): boolean {
     return this.storedIndex === this.log.lastIndex && this.#truncations.length === 0 && !this.storeFailed;
   }
@@ -147,14 +147,14 @@ export class Core {
    * peer: while it receives the log from the beginning, its configurations may name only members that were removed long
    * ago.
    */
-  mayBeMember({ id, address, isSameCluster }: Sender): boolean {
+  mayBeMember({ id, address, isSameCluster }: PeerSender): boolean {
     const { configurations } = this;
     if (isSameCluster === true || !configurations.names(this.id) || configurations.names(id, address)) return true;
     return this.#proven.get(id) === address;
   }
 
-  /** Notes that a peer is a member of this cluster, although this node's log does not name it yet. */
-  addProven({ id, address }: Peer): void {
+  /** Records that a peer is a member of this cluster, although this node's log does not name it yet. */
+  addProven({ id, address }: RaftPeer): void {
     this.#proven.set(id, address);
   }
 
@@ -164,7 +164,7 @@ export class Core {
   }
 
   /** Returns the outputs of this step. */
-  end(): Output[] {
+  end(): RaftOutput[] {
     if (this.#isTermDirty) {
       this.#isTermDirty = false;
       this.#termWrites++;
@@ -173,12 +173,12 @@ export class Core {
     return this.#outputs;
   }
 
-  emit(output: Output): void {
+  emit(output: RaftOutput): void {
     this.#outputs.push(output);
   }
 
-  /** Emits an output that must not leave before the term is durable. */
-  #emitInTerm(output: Output): void {
+  /** Emits an output that must not be sent before the term is durable. */
+  #emitInTerm(output: RaftOutput): void {
     if (!this.#isTermDirty && this.#termWrites === 0) {
       this.#outputs.push(output);
     } else if (output.kind !== 'send' || this.#held.length < MAX_HELD) {
@@ -186,7 +186,7 @@ export class Core {
     }
   }
 
-  send(to: Peer, message: Exclude<Message, InstallSnapshot>): void {
+  send(to: RaftPeer, message: Exclude<RaftMessage, InstallSnapshot>): void {
     this.#emitInTerm({ kind: 'send', to, message });
   }
 
@@ -226,7 +226,7 @@ export class Core {
     this.emit({ kind: 'roleChanged', role, term: this.#term });
   }
 
-  setLeader(leader: Peer | undefined): void {
+  setLeader(leader: RaftPeer | undefined): void {
     if (leader?.id === this.leader?.id && leader?.address === this.leader?.address) return;
     this.leader = leader === undefined ? undefined : { id: leader.id, address: leader.address };
     this.emit({ kind: 'leaderChanged', leader: this.leader });
@@ -252,7 +252,7 @@ export class Core {
     this.#transfer = undefined;
   }
 
-  append(entries: readonly Entry[]): void {
+  append(entries: readonly RaftEntry[]): void {
     const firstIndex = this.log.lastIndex + 1;
     for (const entry of entries) this.log.append(entry);
     this.#emitInTerm({ kind: 'append', firstIndex, entries });

@@ -6,7 +6,7 @@
  *
  * Voters: a node that has a leader refuses to vote. So does a node that has heard from a leader within the last
  * election timeout, even if it has learned of a higher term since, because that leader's lease may depend on it (design
- * rules, "Leases"). A node that has just started does not know whether it supports a lease, so it votes for nobody,
+ * rules, "Leases"). A node that has just started does not know whether it supports a lease, so it grants no votes,
  * itself included, for one election timeout. Only an election that the leader itself asked for overrides these
  * refusals. A leader that is a candidate in a later term does not count as a leader any more.
  */
@@ -16,7 +16,7 @@ import type { Core } from './core.ts';
 import type { RequestVote, RequestVoteResult, TimeoutNow } from './messages.ts';
 import { majorityOf } from './quorum.ts';
 import type { Transitions } from './roles.ts';
-import type { Peer, ServerId, Term } from './types.ts';
+import type { RaftPeer, ServerId, Term } from './types.ts';
 
 /** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */
 const GRANT_MS = 100;
@@ -28,8 +28,8 @@ const GRANT_MS = 100;
 const SKIPPED_TERMS = 1000;
 
 /** The leader that this node last heard from, and when. */
-interface Followed {
-  readonly leader: Peer;
+interface LastLeader {
+  readonly leader: RaftPeer;
   readonly term: Term;
   readonly atMs: number;
 }
@@ -47,9 +47,9 @@ export class Election {
   #refuseUntilMs = -Infinity;
   /** When this node last granted a vote or a pre-vote. */
   #grantedMs = -Infinity;
-  #followed: Followed | undefined = undefined;
+  #followed: LastLeader | undefined = undefined;
   /** A TimeoutNow that waits until this node's log is durable. C leaders send it before that. */
-  #pendingTimeoutNow: { readonly from: Peer; readonly message: TimeoutNow } | undefined = undefined;
+  #pendingTimeoutNow: { readonly from: RaftPeer; readonly message: TimeoutNow } | undefined = undefined;
   /** A received snapshot is replacing the log. */
   isInstalling = false;
 
@@ -74,7 +74,7 @@ export class Election {
     if (!configurations.isOnlyVoter || core.witness.isHeld) return;
     // The founder of a cluster leads term 1 without an election, as in C. After that another node may have been the
     // leader, even if the configuration names only this node now, or this directory may be an older copy. So this node
-    // needs a term of its own.
+    // needs a separate term.
     if (core.log.lastIndex <= 1 && core.term <= 1) this.#transitions.becomeLeader();
     // An uncommitted change may have made this node the only voter. The leader that made the change may still hold a
     // lease that depends on this node, so wait for one election timeout. If the change is committed, that leader has
@@ -91,13 +91,13 @@ export class Election {
   }
 
   /** Restarts the timer, because the leader of the current term has sent a message. */
-  heardFromLeader(leader: Peer): void {
+  heardFromLeader(leader: RaftPeer): void {
     this.#followed = { leader, term: this.#core.term, atMs: this.#core.nowMs };
     this.restartTimer();
   }
 
   /** Returns whether a leader other than this peer has sent a message within the last election timeout. */
-  hasOtherLeader({ id, address }: Peer): boolean {
+  hasOtherLeader({ id, address }: RaftPeer): boolean {
     const { nowMs, settings } = this.#core;
     const followed = this.#followed;
     if (followed === undefined || nowMs - followed.atMs >= settings.electionTimeoutMs) return false;
@@ -112,8 +112,8 @@ export class Election {
 
   /**
    * Forgives a late tick: this node was suspended, and the leader may have been too, if it runs on the same machine.
-   * Only one late tick is forgiven until the leader is heard from again. On a node with too little processor time every
-   * tick is late, and it too must notice that its leader is gone (design rules, "Late ticks").
+   * Only one late tick is forgiven until the leader is heard from again. On a node with too little CPU time every tick
+   * is late, and it too must notice that its leader is down (design rules, "Late ticks").
    */
   forgiveLateTick(ms: number): void {
     if (!this.#hasForgivenLateTick) this.#lastContactMs += ms;
@@ -235,7 +235,7 @@ export class Election {
     else if (this.#phase === 'takeover') this.#transitions.becomeLeader();
   }
 
-  requestVote(from: Peer, message: RequestVote): void {
+  requestVote(from: RaftPeer, message: RequestVote): void {
     const core = this.#core;
     const granted = this.#decide(message);
     if (granted) this.#grantedMs = core.nowMs;
@@ -243,8 +243,8 @@ export class Election {
       if (core.votedFor === undefined) core.setTerm(core.term, message.candidate);
       this.restartTimer();
     }
-    // The answer to a pre-vote repeats the term of the request. But if this node's own term is higher, the answer has
-    // that term, so that a candidate in an older term learns of it.
+    // The response to a pre-vote repeats the term of the request. But if this node's own term is higher, the response
+    // has that term, so that a candidate in an older term learns of it.
     const term = message.preVote ? Math.max(message.term, core.term) : core.term;
     core.send(from, { kind: 'requestVoteResult', term, granted, preVote: message.preVote });
   }
@@ -276,7 +276,7 @@ export class Election {
     return leader !== undefined || nowMs - followed.atMs < settings.electionTimeoutMs;
   }
 
-  requestVoteResult(from: Peer, message: RequestVoteResult): void {
+  requestVoteResult(from: RaftPeer, message: RequestVoteResult): void {
     const core = this.#core;
     if (core.role !== 'candidate' || !core.configurations.voters.some(({ id }) => id === from.id)) return;
     const isPreVote = this.#phase === 'preVote';
@@ -294,7 +294,7 @@ export class Election {
    * Handles the leader's request to take over: starts an election without a pre-vote, as soon as this node's log is
    * durable.
    */
-  timeoutNow(from: Peer, message: TimeoutNow): void {
+  timeoutNow(from: RaftPeer, message: TimeoutNow): void {
     const core = this.#core;
     this.#pendingTimeoutNow = undefined;
     const isFollowing = core.role === 'follower' && core.leader?.id === from.id && message.term === core.term;

@@ -6,11 +6,11 @@ export type Term = number;
 /** Never 0. */
 export type ServerId = bigint;
 
-export type EntryType = 'command' | 'barrier' | 'change';
+export type RaftEntryType = 'command' | 'barrier' | 'change';
 
-export interface Entry {
+export interface RaftEntry {
   readonly term: Term;
-  readonly type: EntryType;
+  readonly type: RaftEntryType;
   /**
    * A database command, an encoded configuration, or in a barrier 8 zero bytes. Some barriers carry a note instead, for
    * instance the identity of the cluster (raft and disk spec section 4.1). The length is a multiple of 8.

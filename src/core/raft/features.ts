@@ -1,22 +1,22 @@
 /**
- * The feature word of the 32-byte AppendEntriesResult. C leaders store it and never use it. dqlite-node marks itself in
- * the upper half. The mark promises that the member acknowledges only entries that it has compared with the leader's
- * log (design rules, "Shrinking databases"). The election timeout beside it promises that the member refuses to vote
- * for that time after it has heard from its leader, and after it starts. It is 0 without leases (design rules,
- * "Leases"). The lowest bit promises that the member can apply parts of transactions (design rules, "Large
- * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third
- * one promises that transactions of any size need no more memory on the member (design rules, "The page file"). The
- * fourth one promises that it can apply forks (design rules, "Forks"). The fifth one asks the leader for a
- * snapshot, because the member's databases are damaged (design rules, "Repair").
- * Bit 5 allows the leader to send page deltas. The core never sets it: `peers` does (design rules, "Page deltas").
- * Bit 9 allows snapshots that contain shared pages once (design rules, "Forks").
- * Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules, "Fencing").
- * Bit 15 promises that the member, as a leader, rejects writes to frozen databases (design rules, "Frozen databases").
+ * The feature word of the 32-byte AppendEntriesResult. C leaders store it and never use it. dqlite-node puts its
+ * signature in the upper half. This signature promises that the member acknowledges only entries that it has compared
+ * with the leader's log (design rules, "Shrinking databases"). The election timeout next to it promises that the member
+ * refuses to vote for that time after it has heard from its leader, and after it starts. It is 0 without leases (design
+ * rules, "Leases"). The lowest bit promises that the member can apply parts of transactions (design rules, "Large
+ * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third one
+ * promises that transactions of any size need no more memory on the member (design rules, "The page file"). The fourth
+ * one promises that it can apply forks (design rules, "Forks"). The fifth one asks the leader for a snapshot, because
+ * the member's databases are damaged (design rules, "Repair"). Bit 5 allows the leader to send page deltas. The core
+ * never sets it: `peers` does (design rules, "Page deltas"). Bit 9 allows snapshots that contain shared pages once
+ * (design rules, "Forks"). Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules,
+ * "Fencing"). Bit 15 promises that the member, as a leader, rejects writes to frozen databases (design rules, "Frozen
+ * databases").
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
 const DQLITE_NODE = 0xd7n;
-const MARK_SHIFT = 56n;
+const SIGNATURE_SHIFT = 56n;
 const TIMEOUT_SHIFT = 32n;
 const TIMEOUT_MASK = 0xffffffn;
 const ACCEPTS_PARTS = 1n;
@@ -33,11 +33,11 @@ export function encodeFeatures(electionTimeoutMs: number, wantsCommits = false, 
   const timeout = BigInt(Math.min(Math.round(electionTimeoutMs), Number(TIMEOUT_MASK)));
   const requests = (wantsCommits ? WANTS_COMMITS : 0n) | (isDamaged ? IS_DAMAGED : 0n);
   const bits = ACCEPTS_PARTS | HAS_PAGE_FILE | ACCEPTS_FORKS | ACCEPTS_SHARED_PAGES | FENCES | FREEZES | requests;
-  return (DQLITE_NODE << MARK_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
+  return (DQLITE_NODE << SIGNATURE_SHIFT) | (timeout << TIMEOUT_SHIFT) | bits;
 }
 
 function isDqliteNode(features: bigint | undefined): features is bigint {
-  return features !== undefined && features >> MARK_SHIFT === DQLITE_NODE;
+  return features !== undefined && features >> SIGNATURE_SHIFT === DQLITE_NODE;
 }
 
 /** Returns the election timeout of a dqlite-node member in milliseconds; undefined for a C member. */

@@ -11,11 +11,11 @@ import type { Core } from './core.ts';
 import type { Election } from './election.ts';
 import type { AppendEntries, InstallSnapshot, ReadProbe } from './messages.ts';
 import type { Transitions } from './roles.ts';
-import type { Entry, Index, Peer, Sender, SnapshotInfo, Term } from './types.ts';
+import type { RaftEntry, Index, RaftPeer, PeerSender, SnapshotInfo, Term } from './types.ts';
 
 /** A snapshot whose data is arriving. */
 interface Receiving {
-  readonly from: Peer;
+  readonly from: RaftPeer;
   readonly index: Index;
   progressMs: number;
 }
@@ -68,10 +68,10 @@ export class Follower {
     this.#unacknowledged = [];
   }
 
-  appendEntries(from: Sender, message: AppendEntries): void {
+  appendEntries(from: PeerSender, message: AppendEntries): void {
     const core = this.#core;
     if (message.term < core.term) {
-      this.#answerOldLeader(from, message.previousIndex);
+      this.#rejectOldLeader(from, message.previousIndex);
       return;
     }
     if (!core.mayBeMember(from) && !this.#proveMembership(from, message)) return;
@@ -101,9 +101,9 @@ export class Follower {
 
   /**
    * Answers a leader of an earlier term, which steps down when it sees the higher term. The leader of another cluster
-   * gets no answer, because it must not step down.
+   * gets no response, because it must not step down.
    */
-  #answerOldLeader(from: Sender, rejected: Index): void {
+  #rejectOldLeader(from: PeerSender, rejected: Index): void {
     const core = this.#core;
     if (core.mayBeMember(from)) this.#answer(from, rejected, core.log.lastIndex);
   }
@@ -120,7 +120,7 @@ export class Follower {
    * keeps its term. Returns whether the message contains the entry. If it comes later in the log, the leader's list of
    * members decides.
    */
-  #proveMembership(from: Sender, message: AppendEntries): boolean {
+  #proveMembership(from: PeerSender, message: AppendEntries): boolean {
     const core = this.#core;
     const { term, previousIndex, previousTerm, entries } = message;
     const changes: Configuration[] = [];
@@ -144,7 +144,7 @@ export class Follower {
     return false;
   }
 
-  readProbe(from: Sender, { term, number }: ReadProbe): void {
+  readProbe(from: PeerSender, { term, number }: ReadProbe): void {
     const core = this.#core;
     if (!core.mayBeMember(from)) {
       // Probe 0 only asks whether this node is alive. Other probes confirm reads, and only members may do that.
@@ -165,7 +165,7 @@ export class Follower {
     this.#commit();
     const isComplete = this.#unacknowledged.some(index => index <= core.storedIndex);
     if (!isComplete || core.leader === undefined) return;
-    // One answer acknowledges all complete messages, so there are never more answers than messages.
+    // One response acknowledges all complete messages, so there are never more answers than messages.
     this.#unacknowledged = this.#unacknowledged.filter(index => index > core.storedIndex);
     this.#answer(core.leader, 0, Math.min(core.storedIndex, this.#matchIndex));
   }
@@ -175,10 +175,10 @@ export class Follower {
     this.#unacknowledged = [];
   }
 
-  snapshotOffered(from: Sender, message: InstallSnapshot): void {
+  snapshotOffered(from: PeerSender, message: InstallSnapshot): void {
     const core = this.#core;
     if (message.term < core.term) {
-      this.#answerOldLeader(from, message.lastIndex);
+      this.#rejectOldLeader(from, message.lastIndex);
       return;
     }
     if (!core.mayBeMember(from)) {
@@ -203,7 +203,7 @@ export class Follower {
     core.emit({ kind: 'receiveSnapshot', from, message });
   }
 
-  snapshotProgress(from: Peer): void {
+  snapshotProgress(from: RaftPeer): void {
     const core = this.#core;
     if (this.#receiving?.from.id !== from.id) return;
     this.#receiving.progressMs = core.nowMs;
@@ -212,7 +212,7 @@ export class Follower {
     if (core.leader?.id === from.id) this.#election.restartTimer();
   }
 
-  snapshotNotReceived(from: Peer, message: InstallSnapshot): void {
+  snapshotNotReceived(from: RaftPeer, message: InstallSnapshot): void {
     this.#receiving = undefined;
     const core = this.#core;
     if (core.leader?.id === from.id && core.term === message.term) {
@@ -220,7 +220,7 @@ export class Follower {
     }
   }
 
-  snapshotReceived(from: Peer, message: InstallSnapshot): void {
+  snapshotReceived(from: RaftPeer, message: InstallSnapshot): void {
     const core = this.#core;
     this.#receiving = undefined;
     const isWanted = core.role === 'follower' && this.#installing === undefined && !this.#isKnown(message);
@@ -256,7 +256,7 @@ export class Follower {
   }
 
   /** Follows the sender if it can be the leader of `term`. Returns whether it can. */
-  #follow(from: Peer, term: Term): boolean {
+  #follow(from: RaftPeer, term: Term): boolean {
     const core = this.#core;
     if (term === core.term && core.role === 'leader') {
       this.#violation(from, `it claims to be the leader in term ${term}, but this node is the leader`);
@@ -280,8 +280,8 @@ export class Follower {
     return log.termAt(index) === term;
   }
 
-  /** Appends the new entries of a message. Returns whether there were any; undefined if the message was refused. */
-  #appendNew(from: Peer, { previousIndex, entries }: AppendEntries): boolean | undefined {
+  /** Appends the new entries of a message. Returns whether there were any; undefined if the message was rejected. */
+  #appendNew(from: RaftPeer, { previousIndex, entries }: AppendEntries): boolean | undefined {
     const core = this.#core;
     const { log } = core;
     let index = previousIndex + 1;
@@ -307,9 +307,9 @@ export class Follower {
   }
 
   #configurationsIn(
-    from: Peer,
+    from: RaftPeer,
     firstIndex: Index,
-    entries: readonly Entry[],
+    entries: readonly RaftEntry[],
   ): { readonly at: Index; readonly configuration: Configuration }[] | undefined {
     const found: { at: Index; configuration: Configuration }[] = [];
     for (const [position, { type, data }] of entries.entries()) {
@@ -350,7 +350,7 @@ export class Follower {
    * If this node already has the last entry of a snapshot, acknowledges the snapshot, once that entry is durable.
    * Returns whether it has the entry.
    */
-  #acknowledgeIfKnown(from: Peer, message: InstallSnapshot): boolean {
+  #acknowledgeIfKnown(from: RaftPeer, message: InstallSnapshot): boolean {
     const core = this.#core;
     if (!this.#isKnown(message)) return false;
     this.#matchIndex = Math.max(this.#matchIndex, message.lastIndex);
@@ -359,12 +359,12 @@ export class Follower {
     return true;
   }
 
-  #answer(to: Peer, rejected: Index, lastIndex: Index): void {
+  #answer(to: RaftPeer, rejected: Index, lastIndex: Index): void {
     const { term, features } = this.#core;
     this.#core.send(to, { kind: 'appendEntriesResult', term, rejected, lastIndex, features });
   }
 
-  #violation(from: Peer, reason: string): void {
+  #violation(from: RaftPeer, reason: string): void {
     this.#core.emit({ kind: 'violation', peer: from.id, reason });
   }
 }

@@ -11,23 +11,32 @@
  */
 
 import { capabilitiesOf, NO_CAPABILITIES, type Capabilities } from './capabilities.ts';
-import { encodeConfiguration, findServer, withRole, type Configuration, type Server } from './configuration.ts';
+import { encodeConfiguration, findServer, withRole, type Configuration, type RaftServer } from './configuration.ts';
 import { Confirmation } from './confirmation.ts';
 import type { Core } from './core.ts';
 import { changedConfiguration, changeError } from './membership.ts';
 import type { AppendEntriesResult, ReadProbeResult } from './messages.ts';
-import { Progress } from './progress.ts';
+import { PeerProgress } from './progress.ts';
 import { Promotion } from './promotion.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
 import { abandonStalledRepairs, beginRepair } from './repair.ts';
-import { Replicator } from './replicator.ts';
+import { LogReplicator } from './replicator.ts';
 import { encodeDemotion, nextRestoration } from './restoration.ts';
 import type { Transitions } from './roles.ts';
-import type { Change, Entry, Index, Peer, ProposedEntry, RaftErrorCode, RequestId, ServerId } from './types.ts';
+import type {
+  MembershipChange,
+  RaftEntry,
+  Index,
+  RaftPeer,
+  ProposedEntry,
+  RaftErrorCode,
+  RequestId,
+  ServerId,
+} from './types.ts';
 
 interface RequestedChange {
   readonly request: RequestId;
-  readonly change: Change;
+  readonly change: MembershipChange;
 }
 
 interface Transfer {
@@ -39,16 +48,16 @@ interface Transfer {
 
 const BARRIER_DATA = new Uint8Array(8);
 /** The request number of changes that the leader makes by itself. The host's numbers start at 1. */
-const OWN_REQUEST: RequestId = 0;
+const INTERNAL_REQUEST: RequestId = 0;
 
 export class Leader {
   readonly #core: Core;
   readonly #transitions: Transitions;
-  readonly #replicator: Replicator;
+  readonly #replicator: LogReplicator;
   /** The index of the barrier, the first entry of this leadership. `#leadWithoutBarrier` has the exception. */
   firstIndex: Index;
   readonly confirmation: Confirmation;
-  readonly #progress = new Map<ServerId, Progress>();
+  readonly #progress = new Map<ServerId, PeerProgress>();
   /** Replaced whenever the members or their feature words change. */
   capabilities: Capabilities = NO_CAPABILITIES;
   #quorumCheckMs: number;
@@ -67,7 +76,7 @@ export class Leader {
     this.#core = core;
     this.#transitions = transitions;
     this.firstIndex = core.log.lastIndex + 1;
-    this.#replicator = new Replicator(core, this.firstIndex);
+    this.#replicator = new LogReplicator(core, this.firstIndex);
     this.confirmation = new Confirmation(core, this.#progress, this);
     this.#quorumCheckMs = core.nowMs;
     this.#syncProgress();
@@ -97,7 +106,7 @@ export class Leader {
 
   /** Whether a member that wants to know of each commit does not know of the last one. */
   get hasUnannounced(): boolean {
-    for (const progress of this.#progress.values()) if (progress.lacksCommit(this.#core.commitIndex)) return true;
+    for (const progress of this.#progress.values()) if (progress.isMissingCommit(this.#core.commitIndex)) return true;
     return false;
   }
 
@@ -107,7 +116,7 @@ export class Leader {
     return false;
   }
 
-  get progress(): ReadonlyMap<ServerId, Progress> {
+  get progress(): ReadonlyMap<ServerId, PeerProgress> {
     return this.#progress;
   }
 
@@ -160,7 +169,7 @@ export class Leader {
     // Try the promotion only once: if the member is down, each attempt blocks other membership changes for a while.
     core.demotion = undefined;
     if (change === undefined) return;
-    this.change(OWN_REQUEST, change);
+    this.change(INTERNAL_REQUEST, change);
   }
 
   /** Records why this leader has just made a voter a spare. */
@@ -192,7 +201,7 @@ export class Leader {
     this.#checkTransfer();
   }
 
-  result(from: Peer, message: AppendEntriesResult): void {
+  result(from: RaftPeer, message: AppendEntriesResult): void {
     const progress = this.#noteReply(from, message.features);
     if (progress === undefined) return;
     if (message.rejected > 0) {
@@ -206,7 +215,7 @@ export class Leader {
     this.#checkTransfer();
   }
 
-  probeResult(from: Peer, message: ReadProbeResult): void {
+  probeResult(from: RaftPeer, message: ReadProbeResult): void {
     const progress = this.#noteReply(from, message.features);
     if (progress === undefined) return;
     if (message.number === 0) this.#replicator.livenessProbeAnswered(progress);
@@ -222,7 +231,7 @@ export class Leader {
     if (progress !== undefined) this.#replicator.unreachable(progress);
   }
 
-  entriesRead(peer: ServerId, firstIndex: Index, entries: readonly Entry[]): void {
+  entriesRead(peer: ServerId, firstIndex: Index, entries: readonly RaftEntry[]): void {
     const progress = this.#progress.get(peer);
     if (progress !== undefined) this.#replicator.entriesRead(progress, firstIndex, entries);
   }
@@ -232,7 +241,7 @@ export class Leader {
     if (progress !== undefined) this.#replicator.snapshotSent(progress, isSent);
   }
 
-  change(request: RequestId, change: Change): void {
+  change(request: RequestId, change: MembershipChange): void {
     const core = this.#core;
     const error = this.#refusal(change);
     if (error !== undefined) {
@@ -280,7 +289,7 @@ export class Leader {
     if (this.#transfer !== undefined) core.finish(this.#transfer.request, 'noConnection');
     this.#transfer = undefined;
     this.#endPromotion('cannotChange');
-    this.#appendConfiguration(OWN_REQUEST, withRole(core.configurations.current, peer, 'standby'));
+    this.#appendConfiguration(INTERNAL_REQUEST, withRole(core.configurations.current, peer, 'standby'));
   }
 
   transfer(request: RequestId, target: ServerId): void {
@@ -348,7 +357,7 @@ export class Leader {
     for (const progress of this.#progress.values()) this.#replicator.replicate(progress);
   }
 
-  #appendChange(request: RequestId, change: Change): void {
+  #appendChange(request: RequestId, change: MembershipChange): void {
     const core = this.#core;
     if (core.witness.mustClose) {
       this.#closing = { request, change };
@@ -362,7 +371,8 @@ export class Leader {
   #appendAllowed({ request, change }: RequestedChange): void {
     const core = this.#core;
     this.#appendConfiguration(request, changedConfiguration(core.configurations.current, change));
-    if (request === OWN_REQUEST && change.kind === 'assign' && change.role === 'spare') this.#noteDemotion(change.id);
+    if (request === INTERNAL_REQUEST && change.kind === 'assign' && change.role === 'spare')
+      this.#noteDemotion(change.id);
   }
 
   #appendConfiguration(request: RequestId, next: Configuration): void {
@@ -386,7 +396,7 @@ export class Leader {
     for (const { id, address, role } of servers) {
       if (id === core.id || this.#progress.has(id)) continue;
       if (role === 'spare' && this.#promotion?.server !== id) continue;
-      const progress = new Progress({ id, address }, core.log.lastIndex + 1);
+      const progress = new PeerProgress({ id, address }, core.log.lastIndex + 1);
       progress.heardMs = core.nowMs;
       // This member did not receive the log before. So earlier leaders may have appended entries that shrink a
       // database, which C dqlite 1.11.1 cannot apply. A voter has these entries already: it caught up before it became
@@ -403,7 +413,7 @@ export class Leader {
     this.capabilities = capabilitiesOf([...this.#progress.values()]);
   }
 
-  #noteReply(from: Peer, features: bigint | undefined): Progress | undefined {
+  #noteReply(from: RaftPeer, features: bigint | undefined): PeerProgress | undefined {
     const progress = this.#progress.get(from.id);
     if (progress === undefined) return undefined;
     progress.isActive = true;
@@ -420,7 +430,7 @@ export class Leader {
     this.#quorumCheckMs = core.nowMs;
     this.#hasForgivenLateTick = false;
     const { voters } = core.configurations;
-    const isActive = ({ id }: Server): boolean => {
+    const isActive = ({ id }: RaftServer): boolean => {
       const progress = this.#progress.get(id);
       return id === core.id || (progress?.isActive === true && progress.isTrusted);
     };
@@ -473,7 +483,7 @@ export class Leader {
     this.#transitions.becomeFollower(core.term, undefined);
   }
 
-  #refusal(change: Change): RaftErrorCode | undefined {
+  #refusal(change: MembershipChange): RaftErrorCode | undefined {
     if (!this.canPropose) return 'notLeader';
     if (this.#isChanging) return 'cannotChange';
     return changeError(this.#core.configurations.current, change);
@@ -489,7 +499,7 @@ export class Leader {
     return id === core.id || this.#progress.get(id)?.match === core.log.lastIndex;
   }
 
-  #checkPromotion(progress: Progress | undefined): void {
+  #checkPromotion(progress: PeerProgress | undefined): void {
     const core = this.#core;
     const promotion = this.#promotion;
     if (progress === undefined || promotion?.server !== progress.peer.id || !this.canPropose) return;
@@ -507,12 +517,12 @@ export class Leader {
   }
 
   /** Returns the voter with the highest match index. Prefers those that have replied lately, and are not damaged. */
-  #successor(): Progress | undefined {
+  #successor(): PeerProgress | undefined {
     const core = this.#core;
     const candidates = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);
     const active = candidates.filter(({ isActive, isTrusted }) => isActive && isTrusted);
     const healthy = active.filter(({ isDamaged }) => !isDamaged);
-    let best: Progress | undefined;
+    let best: PeerProgress | undefined;
     for (const progress of [healthy, active].find(({ length }) => length > 0) ?? candidates) {
       if (best === undefined || progress.match >= best.match) best = progress;
     }
@@ -530,7 +540,7 @@ export class Leader {
     this.#sendTimeoutNow(progress);
   }
 
-  #sendTimeoutNow(progress: Progress): void {
+  #sendTimeoutNow(progress: PeerProgress): void {
     const core = this.#core;
     this.confirmation.endLeases();
     const { lastIndex, lastTerm } = core.log;

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeFeatures } from './features.ts';
 import type { ReadProbeResult } from './messages.ts';
-import type { Output } from './types.ts';
+import type { RaftOutput } from './types.ts';
 import { append, command, ELECTION_TIMEOUT_MS, kinds, offerSnapshot, peer, sent, Single } from './raft.test.helpers.ts';
 
 const OURS = encodeFeatures(ELECTION_TIMEOUT_MS);
@@ -133,7 +133,7 @@ test('a server that catches up during a leadership transfer is promoted after th
 });
 
 /** A leader that has handed over to voter 2 and voted for it. */
-function handedOver(): { single: Single; outputs: Output[] } {
+function handedOver(): { single: Single; outputs: RaftOutput[] } {
   const single = new Single();
   single.lead();
   single.step({ kind: 'stored', index: 2 });
@@ -148,7 +148,7 @@ function handedOver(): { single: Single; outputs: Output[] } {
   return { single, outputs };
 }
 
-const finishedIn = (outputs: readonly Output[]): unknown[] =>
+const finishedIn = (outputs: readonly RaftOutput[]): unknown[] =>
   outputs.flatMap(output => (output.kind === 'finished' ? [[output.request, output.error]] : []));
 
 test('a leadership transfer completes when the next leader is known', () => {
@@ -177,7 +177,7 @@ test('an offline server does not block other membership changes for long', () =>
   commit();
   single.step({ kind: 'change', request: 2, change: { kind: 'assign', id: 4n, role: 'voter' } });
   const startMs = single.nowMs;
-  let finished: Output | undefined;
+  let finished: RaftOutput | undefined;
   while (finished === undefined && single.nowMs - startMs < 12_000) {
     finished = single.tick().find(({ kind }) => kind === 'finished');
     commit();
@@ -196,7 +196,7 @@ test('a member that cannot apply multi-part transactions receives the preceding 
   single.acknowledge(2, 2, OURS);
   assert.ok(single.raft.capabilities.acceptsParts);
   const entries = [1, 9, 1].map(value => ({ type: 'command', data: command(0, value).data }) as const);
-  const sentTo = (outputs: readonly Output[], to: number): number[] =>
+  const sentTo = (outputs: readonly RaftOutput[], to: number): number[] =>
     sent(outputs).flatMap(({ to: receiver, message }) =>
       receiver === to && message.kind === 'appendEntries' ? [message.entries.length] : [],
     );
@@ -238,7 +238,7 @@ test('a member that cannot apply forks gets the entries before one, and then a s
 test('a damaged member gets a snapshot instead of the next entry, unless the leader needs it to commit', () => {
   const single = new Single();
   const damaged = OURS | 16n;
-  const entriesTo3 = (outputs: readonly Output[]): number =>
+  const entriesTo3 = (outputs: readonly RaftOutput[]): number =>
     sent(outputs).filter(
       ({ to, message }) => to === 3 && message.kind === 'appendEntries' && message.entries.length > 0,
     ).length;

@@ -16,7 +16,7 @@ import {
   Single,
   type SingleOptions,
 } from './raft.test.helpers.ts';
-import type { Output } from './types.ts';
+import type { RaftOutput } from './types.ts';
 
 /** The feature word of dqlite-node members. C members send `undefined` or 0. */
 const DQLITE_NODE = encodeFeatures(ELECTION_TIMEOUT_MS);
@@ -33,13 +33,13 @@ function leaderWith(words: readonly (bigint | undefined)[], options: SingleOptio
   return single;
 }
 
-function probeIn(outputs: readonly Output[]): number {
+function probeIn(outputs: readonly RaftOutput[]): number {
   const [probe] = sent(outputs).filter(({ message }) => message.kind === 'readProbe');
   assert.ok(probe?.message.kind === 'readProbe');
   return probe.message.number;
 }
 
-function answerProbe(single: Single, from: number, number: number, features: bigint | undefined): Output[] {
+function answerProbe(single: Single, from: number, number: number, features: bigint | undefined): RaftOutput[] {
   const { term } = single.raft;
   return single.receive(from, { kind: 'readProbeResult', term, number, lastIndex: 2, features });
 }
@@ -145,7 +145,7 @@ test('a response to a probe from an earlier term is ignored', () => {
 test('a node that heard from a leader refuses to vote for an election timeout, even after it learns a later term', () => {
   const single = new Single();
   single.receive(2, append(1, 1, 1));
-  // The answer to a message that this node sent when it was the leader.
+  // The response to a message that this node sent when it was the leader.
   single.receive(3, { kind: 'appendEntriesResult', term: 5, rejected: 1, lastIndex: 1, features: DQLITE_NODE });
   single.step({ kind: 'termStored' });
   assert.equal(single.raft.leader, undefined);

@@ -7,11 +7,11 @@ import {
   withRole,
   withServer,
   type Configuration,
-  type Server,
+  type RaftServer,
 } from './configuration.ts';
-import type { Change, Index, Peer, RaftErrorCode, ServerId } from './types.ts';
+import type { MembershipChange, Index, RaftPeer, RaftErrorCode, ServerId } from './types.ts';
 
-interface Placed {
+interface IndexedConfiguration {
   readonly index: Index;
   readonly configuration: Configuration;
 }
@@ -23,10 +23,10 @@ interface Placed {
  */
 export class Configurations {
   readonly #self: ServerId;
-  #committed: Placed;
-  #uncommitted: Placed[] = [];
+  #committed: IndexedConfiguration;
+  #uncommitted: IndexedConfiguration[] = [];
   /** The voters of the configuration in use. */
-  voters: readonly Server[] = [];
+  voters: readonly RaftServer[] = [];
   isVoter = false;
   isOnlyVoter = false;
 
@@ -66,7 +66,7 @@ export class Configurations {
 
   /** Returns whether the committed or an uncommitted configuration has a member with this id and, if given, address. */
   names(id: ServerId, address?: string): boolean {
-    const isNamed = ({ configuration }: Placed): boolean => {
+    const isNamed = ({ configuration }: IndexedConfiguration): boolean => {
       const server = findServer(configuration, id);
       return server !== undefined && (address === undefined || server.address === address);
     };
@@ -78,11 +78,11 @@ export class Configurations {
    * must share a member other than this node with an earlier one, unless it has no other members. The address must
    * match as well as the id, because founders of different clusters usually have the same id.
    */
-  leadTo(...later: readonly { readonly servers: readonly Peer[] }[]): boolean {
-    const known: Peer[] = [];
+  leadTo(...later: readonly { readonly servers: readonly RaftPeer[] }[]): boolean {
+    const known: RaftPeer[] = [];
     for (const { servers } of later) {
       const others = servers.filter(({ id }) => id !== this.#self);
-      const isKnown = ({ id, address }: Peer): boolean =>
+      const isKnown = ({ id, address }: RaftPeer): boolean =>
         this.names(id, address) || known.some(server => server.id === id && server.address === address);
       if (others.length > 0 && !others.some(isKnown)) return false;
       known.push(...others);
@@ -95,7 +95,7 @@ export class Configurations {
     this.#update();
   }
 
-  /** Notes that entries up to `index` are committed. Returns whether there was a configuration among them. */
+  /** Records that entries up to `index` are committed. Returns whether there was a configuration among them. */
   commit(index: Index): boolean {
     let isCommitted = false;
     for (let first = this.#uncommitted[0]; first !== undefined && first.index <= index; first = this.#uncommitted[0]) {
@@ -128,7 +128,7 @@ export class Configurations {
   }
 }
 
-export function changedConfiguration(configuration: Configuration, change: Change): Configuration {
+export function changedConfiguration(configuration: Configuration, change: MembershipChange): Configuration {
   switch (change.kind) {
     case 'add':
       return withServer(configuration, { id: change.id, address: change.address, role: 'spare' });
@@ -140,7 +140,7 @@ export function changedConfiguration(configuration: Configuration, change: Chang
 }
 
 /** Returns why the configuration does not allow a change; undefined if it does. */
-export function changeError(configuration: Configuration, change: Change): RaftErrorCode | undefined {
+export function changeError(configuration: Configuration, change: MembershipChange): RaftErrorCode | undefined {
   if (change.kind === 'add') {
     if (change.id === 0n) return 'badId';
     // Report the conflict with the first server that has the id or the address, as C does.

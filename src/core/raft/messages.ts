@@ -4,7 +4,7 @@
  */
 
 import type { Configuration } from './configuration.ts';
-import type { Entry, Index, ServerId, Term } from './entry.ts';
+import type { RaftEntry, Index, ServerId, Term } from './entry.ts';
 
 /** A candidate sends this to every other voter (Raft paper, figure 2). */
 export interface RequestVote {
@@ -22,10 +22,10 @@ export interface RequestVote {
 
 export interface RequestVoteResult {
   readonly kind: 'requestVoteResult';
-  /** In the answer to a pre-vote the term of the request, or the voter's if that is higher; else the voter's term. */
+  /** In the response to a pre-vote the term of the request, or the voter's if that is higher; else the voter's term. */
   readonly term: Term;
   readonly granted: boolean;
-  /** Whether this answers a pre-vote. Undefined in the 16-byte form, which does not say. */
+  /** Whether this answers a pre-vote. Undefined in the 16-byte form, which omits it. */
   readonly preVote: boolean | undefined;
 }
 
@@ -38,13 +38,15 @@ export interface AppendEntries {
   readonly previousTerm: Term;
   /** May be higher than the receiver's last index. */
   readonly commitIndex: Index;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly RaftEntry[];
 }
 
 export interface AppendEntriesResult {
   readonly kind: 'appendEntriesResult';
   readonly term: Term;
-  /** 0 if accepted. Otherwise the previous index of the refused message, or the last index of the refused snapshot. */
+  /**
+   * 0 if accepted. Otherwise the previous index of the rejected message, or the last index of the rejected snapshot.
+   */
   readonly rejected: Index;
   /**
    * If accepted: the last durable index. dqlite-node counts only entries that it has compared with the leader's log; C
@@ -57,7 +59,7 @@ export interface AppendEntriesResult {
 
 /**
  * Asks whether the receiver still follows the sender. On the wire it is an AppendEntries with the previous index 2^62 +
- * `number`, which no log has. The receiver rejects that index, so the answer shows which probe it belongs to (design
+ * `number`, which no log has. The receiver rejects that index, so the response shows which probe it belongs to (design
  * rules, "Read probes").
  */
 export interface ReadProbe {
@@ -86,7 +88,7 @@ export interface InstallSnapshot {
   readonly configuration: Configuration;
 }
 
-/** The leader asks a voter to start an election at once (Raft dissertation, section 3.10). There is no answer. */
+/** The leader asks a voter to start an election at once (Raft dissertation, section 3.10). There is no response. */
 export interface TimeoutNow {
   readonly kind: 'timeoutNow';
   readonly term: Term;
@@ -94,7 +96,7 @@ export interface TimeoutNow {
   readonly lastTerm: Term;
 }
 
-export type Message =
+export type RaftMessage =
   | RequestVote
   | RequestVoteResult
   | AppendEntries

@@ -4,8 +4,8 @@
  */
 
 import { voters } from './configuration.ts';
-import type { Message } from './messages.ts';
-import type { Index, Peer, Term } from './types.ts';
+import type { RaftMessage } from './messages.ts';
+import type { Index, RaftPeer, Term } from './types.ts';
 
 /** The term of a message may be this far ahead of this node's. An election every second takes half a year for that. */
 const MAX_TERM_LEAP = 2 ** 24;
@@ -14,8 +14,8 @@ const MAX_FIRST_TERM = 2 ** 52;
 /** The highest index at which a snapshot may end. A million entries a second take nine years to get there. */
 const MAX_INDEX: Index = 2 ** 48;
 
-/** Returns why the message must be refused; undefined if it may be handled. `term` is this node's current term. */
-export function oddityOf(from: Peer, message: Message, term: Term): string | undefined {
+/** Returns why the message must be rejected; undefined if it may be handled. `term` is this node's current term. */
+export function messageError(from: RaftPeer, message: RaftMessage, term: Term): string | undefined {
   if (message.term > (term === 0 ? MAX_FIRST_TERM : term + MAX_TERM_LEAP)) {
     return `its term ${message.term} is too far from this node's term ${term}`;
   }

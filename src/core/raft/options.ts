@@ -51,8 +51,8 @@ export interface RaftOptions {
    */
   readonly leases?: boolean;
   /**
-   * Whether a leader may hold a lease that depends on an earlier run of this node, default true. Then this node votes
-   * for nobody for one election timeout after it starts.
+   * Whether a leader may hold a lease that depends on an earlier run of this node, default true. Then this node grants
+   * no votes for one election timeout after it starts.
    */
   readonly mayOweLease?: boolean;
   /** The index of the configuration that this node was last bound to (`witness.ts`), default 0: none. */
@@ -66,7 +66,7 @@ export interface RaftOptions {
   readonly isFork?: (data: Uint8Array) => boolean;
 }
 
-export type Settings = Required<RaftOptions>;
+export type RaftSettings = Required<RaftOptions>;
 
 const MIB = 1024 * 1024;
 /** The three times are those of C dqlite (raft and disk spec section 6.1). */
@@ -86,6 +86,6 @@ const DEFAULTS = {
   isFork: () => false,
 } as const;
 
-export function settingsOf(options: RaftOptions): Settings {
+export function settingsOf(options: RaftOptions): RaftSettings {
   return { ...DEFAULTS, ...options };
 }

@@ -7,9 +7,9 @@
  *   snapshot, and meanwhile heartbeats only.
  *
  * A dqlite-node member acknowledges only entries that it has compared with the leader's log. A C member acknowledges
- * its last durable index, even if the entries there come from another leader, and does not say which message it
- * answers. Once the member has the barrier of this leadership, all that follows in its log comes from this leader.
- * Until then, the leader does not know which message an answer belongs to. It assumes the unanswered message that
+ * its last durable index, even if the entries there come from another leader, and does not indicate which message it
+ * responds to. Once the member has the barrier of this leadership, all that follows in its log comes from this leader.
+ * Until then, the leader does not know which message a response belongs to. It assumes the unanswered message that
  * proves least (section 6.6).
  */
 
@@ -25,13 +25,13 @@ import {
   isDamaged,
   wantsCommits,
 } from './features.ts';
-import type { Index, Peer } from './types.ts';
+import type { Index, RaftPeer } from './types.ts';
 
 /** Each snapshot sends all databases, so the pause doubles with each failure. */
 const SNAPSHOT_PAUSE_MS = 1000;
 const MAX_SNAPSHOT_PAUSE_MS = 600_000;
 
-interface Sent {
+interface InflightMessage {
   readonly lastIndex: Index;
   readonly bytes: number;
 }
@@ -40,23 +40,23 @@ interface Sent {
  * A message that a C member has not answered yet. An acknowledgement of it proves that the logs match up to
  * `lastIndex`.
  */
-interface Unanswered {
+interface UnackedMessage {
   readonly previousIndex: Index;
   readonly lastIndex: Index;
 }
 
 /**
  * A member has lost entries if it rejects an entry that it had acknowledged this many times in a row. Fewer rejections
- * may be late answers to old messages. The leader gets one rejection per heartbeat. Until it has counted enough, the
+ * may be late responses to old messages. The leader gets one rejection per heartbeat. Until it has counted enough, the
  * member does not count towards a majority, and a leader without a majority steps down after one election timeout. So
  * this must be less than the number of heartbeats in that time.
  */
 const MAX_REFUSED_MATCHES = 5;
 
 /** Limit of remembered unanswered messages. Those that would prove most are forgotten first, which is safe. */
-const MAX_UNANSWERED = 64;
-export class Progress {
-  readonly peer: Peer;
+const MAX_UNACKED = 64;
+export class PeerProgress {
+  readonly peer: RaftPeer;
   state: 'probe' | 'pipeline' | 'snapshot' = 'probe';
   /** The match index: the member has all entries up to here on its disk. */
   match: Index = 0;
@@ -72,9 +72,9 @@ export class Progress {
   /** When the member last replied, or when this leader began to replicate to it. */
   heardMs: number = -Infinity;
   /** How long the member took to answer its last read probe; Infinity if it is overdue, or if there was none. */
-  answerMs: number = Infinity;
+  responseMs: number = Infinity;
   /** The number of the newest read probe that the member has answered. */
-  answeredProbe = 0;
+  ackedProbe = 0;
   /** When that probe was sent; -Infinity if the member does not count towards the lease. */
   leaseFromMs: number = -Infinity;
   /**
@@ -120,7 +120,7 @@ export class Progress {
   acceptsSharedPages = false;
   /** The member gets a snapshot instead of the entries up to here, to repair it (`repair.ts`). */
   repairIndex: Index = 0;
-  /** When a running repair is given up unless its snapshot is on the way, or when the next one may begin. */
+  /** When a running repair is given up unless its snapshot is being sent, or when the next one may begin. */
   repairMs: number = -Infinity;
   /** The number of snapshots that have failed to repair the current damage. */
   failedRepairs = 0;
@@ -128,22 +128,22 @@ export class Progress {
   refusedMatches = 0;
   /** The feature word of the last reply. Decoding it for each reply would allocate a dozen big integers. */
   #features: bigint | undefined = undefined;
-  readonly #inflight = new Queue<Sent>();
+  readonly #inflight = new Queue<InflightMessage>();
   #inflightBytes = 0;
-  #unanswered: Unanswered[] = [];
+  #unacked: UnackedMessage[] = [];
 
-  constructor(peer: Peer, next: Index) {
+  constructor(peer: RaftPeer, next: Index) {
     this.peer = peer;
     this.next = next;
   }
 
   /** Whether the member is to be told of this commit, and does not know of it yet. */
-  lacksCommit(index: Index): boolean {
+  isMissingCommit(index: Index): boolean {
     return this.wantsCommits && this.state === 'pipeline' && this.announcedCommit < index;
   }
 
   /**
-   * Whether the member's answers count towards a majority. They do not while it rejects entries that it had
+   * Whether the member's responses count towards a majority. They do not while it rejects entries that it had
    * acknowledged, because it may have forgotten its term and vote too.
    */
   get isTrusted(): boolean {
@@ -209,7 +209,9 @@ export class Progress {
     this.isWaiting = false;
   }
 
-  /** Notes that the member has rejected a snapshot, or has not acknowledged it in time. The first retry is immediate. */
+  /**
+   * Records that the member has rejected a snapshot, or has not acknowledged it in time. The first retry is immediate.
+   */
   snapshotFailed(nowMs: number): void {
     if (this.failedSnapshots > 0) {
       this.nextSnapshotMs = nowMs + Math.min(SNAPSHOT_PAUSE_MS * 2 ** this.failedSnapshots, MAX_SNAPSHOT_PAUSE_MS);
@@ -224,13 +226,13 @@ export class Progress {
     this.snapshotDeadlineMs = Infinity;
     this.#inflight.drain();
     this.#inflightBytes = 0;
-    this.#addUnanswered({ previousIndex: index, lastIndex: index });
+    this.#addUnacked({ previousIndex: index, lastIndex: index });
   }
 
-  /** Notes that an AppendEntries with `count` entries was sent. */
+  /** Records that an AppendEntries with `count` entries was sent. */
   sent(previousIndex: Index, count: number, bytes: number, barrierIndex: Index): void {
     const lastIndex = previousIndex + count;
-    if (this.mayOverstateMatch(barrierIndex)) this.#addUnanswered({ previousIndex, lastIndex });
+    if (this.mayOverstateMatch(barrierIndex)) this.#addUnacked({ previousIndex, lastIndex });
     if (this.state === 'probe') this.isWaiting = true;
     if (this.state !== 'pipeline' || count === 0) return;
     this.next = lastIndex + 1;
@@ -238,7 +240,7 @@ export class Progress {
     this.#inflightBytes += bytes;
   }
 
-  /** Notes that a liveness probe was sent, which the member will answer. */
+  /** Records that a liveness probe was sent, which the member will answer. */
   livenessProbeSent(nowMs: number): void {
     this.lastSentMs = nowMs;
     if (this.state === 'probe') this.isWaiting = true;
@@ -250,10 +252,10 @@ export class Progress {
    */
   provenMatch(lastIndex: Index, barrierIndex: Index): Index {
     if (!this.mayOverstateMatch(barrierIndex)) {
-      if (this.#unanswered.length > 0) this.#unanswered = [];
+      if (this.#unacked.length > 0) this.#unacked = [];
       return lastIndex;
     }
-    const message = this.#unanswered.shift();
+    const message = this.#unacked.shift();
     return message === undefined ? this.match : Math.min(lastIndex, message.lastIndex);
   }
 
@@ -269,14 +271,14 @@ export class Progress {
 
   /** Notes the rejection of a message with this previous index. */
   rejected(previousIndex: Index): void {
-    const position = this.#unanswered.findIndex(message => message.previousIndex === previousIndex);
-    if (position !== -1) this.#unanswered.splice(position, 1);
+    const position = this.#unacked.findIndex(message => message.previousIndex === previousIndex);
+    if (position !== -1) this.#unacked.splice(position, 1);
   }
 
-  #addUnanswered(message: Unanswered): void {
-    let position = this.#unanswered.length;
-    while (position > 0 && this.#unanswered[position - 1]!.lastIndex > message.lastIndex) position--;
-    this.#unanswered.splice(position, 0, message);
-    if (this.#unanswered.length > MAX_UNANSWERED) this.#unanswered.pop();
+  #addUnacked(message: UnackedMessage): void {
+    let position = this.#unacked.length;
+    while (position > 0 && this.#unacked[position - 1]!.lastIndex > message.lastIndex) position--;
+    this.#unacked.splice(position, 0, message);
+    if (this.#unacked.length > MAX_UNACKED) this.#unacked.pop();
   }
 }

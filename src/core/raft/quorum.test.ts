@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { electionTimeoutOf, encodeFeatures } from './features.ts';
 import { Configurations } from './membership.ts';
-import { Progress } from './progress.ts';
+import { PeerProgress } from './progress.ts';
 import { majorityOf, reachedByMajority } from './quorum.ts';
 
 test('a majority is more than half of the voters', () => {
@@ -69,7 +69,7 @@ test('the latest configuration stays in effect across commits and truncations', 
 });
 
 test('an acknowledgement from a C node is matched to the pending message that proves the least progress', () => {
-  const progress = new Progress({ id: 2n, address: 'n2' }, 1);
+  const progress = new PeerProgress({ id: 2n, address: 'n2' }, 1);
   const barrierIndex = 100;
   progress.sent(40, 10, 80, barrierIndex);
   progress.sent(40, 10, 80, barrierIndex);

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { RaftLog } from './raft-log.ts';
-import type { Entry } from './types.ts';
+import type { RaftEntry } from './types.ts';
 
-const entryOf = (term: number, size: number): Entry => ({ term, type: 'command', data: new Uint8Array(size * 8) });
+const entryOf = (term: number, size: number): RaftEntry => ({ term, type: 'command', data: new Uint8Array(size * 8) });
 
 type Step =
   | { readonly kind: 'append'; readonly term: number; readonly size: number }
@@ -35,7 +35,7 @@ const steps: fc.Arbitrary<Step[]> = fc.array(
 class Model {
   firstIndex = 1;
   previousTerm = 0;
-  entries: { entry: Entry; isHere: boolean }[] = [];
+  entries: { entry: RaftEntry; isHere: boolean }[] = [];
 
   get lastIndex(): number {
     return this.firstIndex + this.entries.length - 1;

@@ -9,7 +9,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import type { Entry, Index, Term } from './types.ts';
+import type { RaftEntry, Index, Term } from './types.ts';
 
 /** Consecutive entries with the same term. */
 interface TermRun {
@@ -23,7 +23,7 @@ export class RaftLog {
   /** The term of the entry before the first one; 0 if it is unknown or there is none. */
   #previousTerm: Term;
   readonly #runs: TermRun[] = [];
-  readonly #entries = new Queue<Entry>();
+  readonly #entries = new Queue<RaftEntry>();
   #dataBytes = 0;
 
   /** Creates an empty log that continues after `previousIndex`. */
@@ -70,7 +70,7 @@ export class RaftLog {
     return this.#runs[low]!.term;
   }
 
-  append(entry: Entry): void {
+  append(entry: RaftEntry): void {
     this.#extend(entry.term);
     this.#entries.push(entry);
     this.#dataBytes += entry.data.length;
@@ -83,7 +83,7 @@ export class RaftLog {
   }
 
   /** Returns an entry with its data; undefined if that is not in memory. */
-  entryAt(index: Index): Entry | undefined {
+  entryAt(index: Index): RaftEntry | undefined {
     const position = index - this.dataIndex;
     return position < 0 ? undefined : this.#entries.at(position);
   }
@@ -100,15 +100,15 @@ export class RaftLog {
   }
 
   /** Drops the data of the oldest entry in memory, and returns that entry. */
-  forgetOldestData(): Entry | undefined {
+  forgetOldestData(): RaftEntry | undefined {
     const entry = this.#entries.shift();
     if (entry !== undefined) this.#dataBytes -= entry.data.length;
     return entry;
   }
 
   /** Returns entries from `first` on: at least one, then as many as fit in `maxBytes`. Their data must be in memory. */
-  slice(first: Index, maxBytes: number): Entry[] {
-    const entries: Entry[] = [];
+  slice(first: Index, maxBytes: number): RaftEntry[] {
+    const entries: RaftEntry[] = [];
     let bytes = 0;
     for (let index = first; index <= this.#lastIndex; index++) {
       const entry = this.entryAt(index);

@@ -333,16 +333,16 @@ test('a node that has just started refuses votes for an election timeout, unless
 });
 
 test('a node that receives TimeoutNow during a write starts its election afterwards, unless more entries arrive', () => {
-  for (const isOvertaken of [false, true]) {
+  for (const isInvalidated of [false, true]) {
     const node = new Single({ terms: [1] });
     node.receive(2, append(1, 2, 1, [command(1)]));
     const asked = node.receive(2, { kind: 'timeoutNow', term: 1, lastIndex: 3, lastTerm: 1 });
     assert.deepEqual(kinds(asked), []);
-    if (isOvertaken) node.receive(2, append(1, 3, 1, [command(1)]));
-    assert.deepEqual(kinds(node.step({ kind: 'stored', index: 3 })).includes('storeTerm'), !isOvertaken);
-    assert.deepEqual(node.raft.role, isOvertaken ? 'follower' : 'candidate');
-    if (isOvertaken) node.step({ kind: 'stored', index: 4 });
-    assert.deepEqual(node.raft.role, isOvertaken ? 'follower' : 'candidate');
+    if (isInvalidated) node.receive(2, append(1, 3, 1, [command(1)]));
+    assert.deepEqual(kinds(node.step({ kind: 'stored', index: 3 })).includes('storeTerm'), !isInvalidated);
+    assert.deepEqual(node.raft.role, isInvalidated ? 'follower' : 'candidate');
+    if (isInvalidated) node.step({ kind: 'stored', index: 4 });
+    assert.deepEqual(node.raft.role, isInvalidated ? 'follower' : 'candidate');
   }
 });
 

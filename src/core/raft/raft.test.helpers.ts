@@ -1,18 +1,18 @@
 /** A core without a cluster: tests play the other members by hand. */
 
 import { encodeConfiguration, type Configuration } from './configuration.ts';
-import type { AppendEntries, InstallSnapshot, Message } from './messages.ts';
+import type { AppendEntries, InstallSnapshot, RaftMessage } from './messages.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import { RaftLog } from './raft-log.ts';
 import { Raft } from './raft.ts';
-import type { Entry, Index, Input, Output, Peer, RaftRole, ServerId, Term } from './types.ts';
+import type { RaftEntry, Index, RaftInput, RaftOutput, RaftPeer, RaftRole, ServerId, Term } from './types.ts';
 
-type Plain = Exclude<Message, InstallSnapshot>;
+type Plain = Exclude<RaftMessage, InstallSnapshot>;
 
 export const ELECTION_TIMEOUT_MS = 1000;
 const HEARTBEAT_MS = 100;
 
-export function peer(id: number): Peer {
+export function peer(id: number): RaftPeer {
   return { id: BigInt(id), address: `n${id}` };
 }
 
@@ -57,21 +57,21 @@ export class Single {
     this.step({ kind: 'tick' });
   }
 
-  step(input: Input): Output[] {
+  step(input: RaftInput): RaftOutput[] {
     return this.raft.step(input, this.nowMs);
   }
 
-  receive(from: number, message: Plain): Output[] {
+  receive(from: number, message: Plain): RaftOutput[] {
     return this.step({ kind: 'received', from: peer(from), message });
   }
 
-  tick(): Output[] {
+  tick(): RaftOutput[] {
     this.nowMs += HEARTBEAT_MS;
     return this.step({ kind: 'tick' });
   }
 
   /** Ticks until there are outputs, and returns them. */
-  tickUntilOutput(): Output[] {
+  tickUntilOutput(): RaftOutput[] {
     for (let i = 0; i < 100; i++) {
       const outputs = this.tick();
       if (outputs.length > 0) return outputs;
@@ -80,11 +80,11 @@ export class Single {
   }
 
   /** Gets node 1 elected by nodes 2 and on. The barrier is not stored yet. Returns the outputs of the last step. */
-  lead(): Output[] {
+  lead(): RaftOutput[] {
     this.tickUntilOutput();
     const { term, configuration } = this.raft;
     const others = Math.floor(configuration.servers.length / 2);
-    let outputs: Output[] = [];
+    let outputs: RaftOutput[] = [];
     for (const preVote of [true, false]) {
       for (let from = 2; from < 2 + others; from++) {
         outputs = this.receive(from, { kind: 'requestVoteResult', term: term + 1, granted: true, preVote });
@@ -95,7 +95,7 @@ export class Single {
   }
 
   /** Node `from` acknowledges all entries up to `lastIndex`. */
-  acknowledge(from: number, lastIndex: number, features?: bigint): Output[] {
+  acknowledge(from: number, lastIndex: number, features?: bigint): RaftOutput[] {
     const { term } = this.raft;
     return this.receive(from, { kind: 'appendEntriesResult', term, rejected: 0, lastIndex, features });
   }
@@ -118,17 +118,17 @@ export function offerSnapshot(single: Single): string[] {
   return kinds(single.step({ kind: 'snapshotOffered', from: peer(2), message: snapshotFor(single) }));
 }
 
-export function sent(outputs: readonly Output[]): { readonly to: number; readonly message: Plain }[] {
+export function sent(outputs: readonly RaftOutput[]): { readonly to: number; readonly message: Plain }[] {
   return outputs.flatMap(output =>
     output.kind === 'send' ? [{ to: Number(output.to.id), message: output.message }] : [],
   );
 }
 
-export function kinds(outputs: readonly Output[]): string[] {
+export function kinds(outputs: readonly RaftOutput[]): string[] {
   return outputs.map(output => (output.kind === 'send' ? output.message.kind : output.kind));
 }
 
-export function command(term: Term, value = 0): Entry {
+export function command(term: Term, value = 0): RaftEntry {
   return { term, type: 'command', data: new Uint8Array(8).fill(value) };
 }
 
@@ -136,13 +136,13 @@ export function append(
   term: Term,
   previousIndex: number,
   previousTerm: Term,
-  entries: readonly Entry[] = [],
+  entries: readonly RaftEntry[] = [],
   commitIndex = 0,
 ): AppendEntries {
   return { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries };
 }
 
-export function change(term: Term, voters: number): Entry {
+export function change(term: Term, voters: number): RaftEntry {
   return { term, type: 'change', data: encodeConfiguration(configurationOf(voters)) };
 }
 

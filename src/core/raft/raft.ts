@@ -11,20 +11,20 @@ import { Core } from './core.ts';
 import { Election } from './election.ts';
 import { Follower } from './follower.ts';
 import { Leader } from './leader.ts';
-import type { InstallSnapshot, Message } from './messages.ts';
-import { oddityOf } from './oddities.ts';
+import type { InstallSnapshot, RaftMessage } from './messages.ts';
+import { messageError } from './oddities.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Transitions } from './roles.ts';
 import type {
-  Decision,
-  Entry,
+  WitnessDecision,
+  RaftEntry,
   Index,
-  Input,
-  Output,
-  Peer,
+  RaftInput,
+  RaftOutput,
+  RaftPeer,
   RaftRole,
-  Sender,
+  PeerSender,
   ServerId,
   SnapshotInfo,
   Term,
@@ -32,7 +32,7 @@ import type {
 import type { Witness } from './witness.ts';
 
 /** Why this node neither follows nor elects a peer whose cluster has none of the members that this node knows. */
-const unknownCluster = (peer: Peer, self: ServerId): string =>
+const unknownCluster = (peer: RaftPeer, self: ServerId): string =>
   'its cluster has a member with the address of this node, but this node knows none of the other members. If they were all ' +
   'replaced while this node was down, this node must rejoin: stop it, move its directory aside, and start it with ' +
   `"dqlite-node serve --join ${peer.address}" and its usual options. If that is a different cluster, remove the member from it: ` +
@@ -124,7 +124,7 @@ export class Raft {
   }
 
   /** The leader that this node follows, or this node itself; undefined if none is known. */
-  get leader(): Peer | undefined {
+  get leader(): RaftPeer | undefined {
     return this.#core.leader;
   }
 
@@ -142,7 +142,7 @@ export class Raft {
     return this.#core.settings.leases;
   }
 
-  /** Whether this node votes for nobody until an election timeout after its start. */
+  /** Whether this node grants no votes until an election timeout after its start. */
   get mayOweLease(): boolean {
     return this.#core.settings.mayOweLease;
   }
@@ -207,7 +207,7 @@ export class Raft {
    * needed until the entry is applied and durable, and afterwards for members that are behind, as far as `maxCacheBytes`
    * allows. Call this after applying entries until it returns undefined.
    */
-  releaseData(appliedIndex: Index): Entry | undefined {
+  releaseData(appliedIndex: Index): RaftEntry | undefined {
     const { log, storedIndex, settings } = this.#core;
     const index = log.dataIndex;
     if (index > appliedIndex || index > storedIndex) return undefined;
@@ -222,7 +222,7 @@ export class Raft {
    * freshly read for this call.
    */
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each input
-  step(input: Input, nowMs: number): Output[] {
+  step(input: RaftInput, nowMs: number): RaftOutput[] {
     const core = this.#core;
     core.begin(nowMs);
     switch (input.kind) {
@@ -377,7 +377,7 @@ export class Raft {
     return core.end();
   }
 
-  #witnessAnswered(index: Index, decision: Decision | undefined): void {
+  #witnessAnswered(index: Index, decision: WitnessDecision | undefined): void {
     const core = this.#core;
     if (!core.witness.answered(index, decision)) return;
     if (core.witness.isBound) this.#leader?.closeEnded(decision === 'closed');
@@ -419,17 +419,17 @@ export class Raft {
   }
 
   /**
-   * Returns whether to handle a message. Anybody who can connect can claim to be a member. A sender that this node's
-   * configurations do not name may still be a new member, added by an entry that this node lacks. Its message is
+   * Returns whether to handle a message. Any process that can connect can claim to be a member. A sender that this
+   * node's configurations do not name may still be a new member, added by an entry that this node lacks. Its message is
    * ignored if this node leads, is the only voter, or has heard from another leader within an election timeout.
    * Otherwise the messages in `SENT_BY_LEADERS` are handled, and others only if the sender may be a member
    * (`mayBeMember`).
    */
-  #isAccepted(from: Sender, message: Message): boolean {
+  #isAccepted(from: PeerSender, message: RaftMessage): boolean {
     const core = this.#core;
-    // Every answer could extend the lease that the winner of the witness's decision is waiting out.
+    // Every response could extend the lease that the winner of the witness's decision is waiting out.
     if (core.witness.hasWon) return false;
-    const oddity = oddityOf(from, message, core.term);
+    const oddity = messageError(from, message, core.term);
     if (oddity !== undefined) {
       core.emit({ kind: 'violation', peer: from.id, reason: oddity });
       return false;
@@ -448,14 +448,14 @@ export class Raft {
    * Handles the peer's list of members. The peer belongs to this cluster if the list names it, and also names a known
    * member other than this node.
    */
-  #membersRead(from: Peer, servers: readonly Peer[]): void {
+  #membersRead(from: RaftPeer, servers: readonly RaftPeer[]): void {
     const core = this.#core;
     const isMember = servers.some(({ id, address }) => id === from.id && address === from.address);
     if (isMember && core.configurations.leadTo({ servers })) core.addProven(from);
     else core.emit({ kind: 'violation', peer: from.id, reason: unknownCluster(from, core.id) });
   }
 
-  #received(from: Sender, message: Exclude<Message, InstallSnapshot>): void {
+  #received(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void {
     const core = this.#core;
     switch (message.kind) {
       case 'requestVote':
@@ -494,12 +494,12 @@ export class Raft {
     core.dropUnstored();
     if (this.#leader === undefined) this.#follower.storeFailed();
     else this.#leader.unstoredDropped();
-    // A leader without peers goes on leading. But if the lost entries had removed the other members, it has peers
+    // A leader without peers continues leading. But if the lost entries had removed the other members, it has peers
     // again, and must step down too.
     if (this.#leader?.hasPeers === true) this.#becomeFollower(core.term, undefined);
   }
 
-  #becomeFollower(term: Term, leader: Peer | undefined): void {
+  #becomeFollower(term: Term, leader: RaftPeer | undefined): void {
     const core = this.#core;
     if (term > core.term) core.setTerm(term, undefined);
     const ended = this.#leader;

@@ -4,7 +4,7 @@
  * voters as a majority needs (`confirmation.ts`). The round confirms them when a majority of the voters has answered its
  * probe or a later one.
  *
- * With the option `leases`, the answers also extend a lease. While it lasts, no majority can have voted for another
+ * With the option `leases`, the responses also extend a lease. While it lasts, no majority can have voted for another
  * candidate, so reads need no round. Suppose that a dqlite-node voter with the same election timeout answers a probe
  * that was sent at time S. Then it heard from its leader at S or later. Until S plus one election timeout it refuses to
  * vote, even after a restart, unless the leader itself asked for the election. The lease is a fifth shorter, to allow
@@ -19,7 +19,7 @@ import type { RequestId, Term } from './types.ts';
 /** What `Reads` needs to know of a voter other than the leader. */
 export interface ReadVoter {
   /** The number of the newest probe that the voter answered. */
-  readonly answeredProbe: number;
+  readonly ackedProbe: number;
   /** When that probe was sent; -Infinity if the voter does not count towards the lease. */
   readonly leaseFromMs: number;
 }
@@ -36,7 +36,7 @@ const MAX_ROUNDS = 4;
 /** Each heartbeat may start another round, because probes may be lost. This is the limit of all waiting rounds. */
 const MAX_REPEATED_ROUNDS = 16;
 /** The length of a lease, as a part of the election timeout. */
-const LEASE_PART = 0.8;
+const LEASE_FRACTION = 0.8;
 /** A probe number consists of the term, modulo `TERMS`, and a counter. All numbers are safe integers. */
 const TERMS = 2 ** 20;
 const PROBES_PER_TERM = 2 ** 32;
@@ -48,7 +48,7 @@ export class Reads {
   readonly #sent = new Queue<number>();
   #lastNumber: number;
   #lastReadMs = -Infinity;
-  /** Whether answers to probes extend a lease. */
+  /** Whether responses to probes extend a lease. */
   isLeasing: boolean;
 
   constructor(term: Term, isLeasing: boolean) {
@@ -70,7 +70,7 @@ export class Reads {
     this.#lastReadMs = nowMs;
   }
 
-  /** Notes that a lease confirmed a read, so that the next heartbeats renew the lease. */
+  /** Records that a lease confirmed a read, so that the next heartbeats renew the lease. */
   touch(nowMs: number): void {
     this.#lastReadMs = nowMs;
   }
@@ -99,7 +99,7 @@ export class Reads {
   startRound(nowMs: number): number {
     const number = ++this.#lastNumber;
     if (this.#rounds.length >= MAX_REPEATED_ROUNDS) {
-      // An answer to a later probe confirms earlier rounds too, so the next round can take over the reads of the
+      // A response to a later probe confirms earlier rounds too, so the next round can take over the reads of the
       // oldest.
       const oldest = this.#rounds.shift()!;
       this.#rounds.peek()!.requests.push(...oldest.requests);
@@ -124,7 +124,7 @@ export class Reads {
     const confirmed: RequestId[] = [];
     for (let round = this.#rounds.peek(); round !== undefined; round = this.#rounds.peek()) {
       let count = own;
-      for (const voter of others) if (voter.answeredProbe >= round.number) count++;
+      for (const voter of others) if (voter.ackedProbe >= round.number) count++;
       if (count < majority) break;
       for (const request of round.requests) confirmed.push(request);
       this.#rounds.shift();
@@ -133,7 +133,7 @@ export class Reads {
   }
 
   hasLease(others: readonly ReadVoter[], leaderIsVoter: boolean, nowMs: number, electionTimeoutMs: number): boolean {
-    const limitMs = nowMs - electionTimeoutMs * LEASE_PART;
+    const limitMs = nowMs - electionTimeoutMs * LEASE_FRACTION;
     let count = leaderIsVoter ? 1 : 0;
     for (const voter of others) if (voter.leaseFromMs > limitMs) count++;
     return count >= majorityOf(others.length + (leaderIsVoter ? 1 : 0));

@@ -4,24 +4,24 @@
  */
 
 import type { Core } from './core.ts';
-import type { Progress } from './progress.ts';
+import type { PeerProgress } from './progress.ts';
 import { majorityOf } from './quorum.ts';
 import type { ServerId } from './types.ts';
 
-type Members = ReadonlyMap<ServerId, Progress>;
+type Members = ReadonlyMap<ServerId, PeerProgress>;
 
 /** Each attempt sends all databases, so the pause doubles after each failure, from 30 s to about an hour. */
 const MAX_DOUBLINGS = 7;
 
-const isInRepair = ({ repairIndex, match }: Progress): boolean => repairIndex > match;
+const isInRepair = ({ repairIndex, match }: PeerProgress): boolean => repairIndex > match;
 
 /**
  * Whether the other voters can commit entries while this member receives none. A voter that is being probed counts only
  * during the transfer of the snapshot, which is too expensive to cancel for a reconnection.
  */
-function canDoWithout(core: Core, members: Members, member: Progress): boolean {
+function canDoWithout(core: Core, members: Members, member: PeerProgress): boolean {
   const { voters } = core.configurations;
-  const isAvailable = (other: Progress | undefined): boolean =>
+  const isAvailable = (other: PeerProgress | undefined): boolean =>
     (other?.state === 'pipeline' || (other?.state === 'probe' && member.state === 'snapshot')) &&
     other !== member &&
     other.isTrusted &&

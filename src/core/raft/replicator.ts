@@ -1,13 +1,13 @@
 /**
- * Sends the log to members (raft and disk spec section 6.7): decides what each one gets next, and handles its answers.
- * The state of each member is in its `Progress`.
+ * Sends the log to members (raft and disk spec section 6.7): decides what each one gets next, and handles its
+ * responses. The state of each member is in its `PeerProgress`.
  */
 
 import type { Core } from './core.ts';
-import type { Progress } from './progress.ts';
-import type { Entry, Index } from './types.ts';
+import type { PeerProgress } from './progress.ts';
+import type { RaftEntry, Index } from './types.ts';
 
-export class Replicator {
+export class LogReplicator {
   readonly #core: Core;
   /** The index of the barrier, the first entry of this leadership. */
   readonly #barrierIndex: Index;
@@ -20,7 +20,7 @@ export class Replicator {
   }
 
   /** Sends the member what its state allows now. */
-  replicate(progress: Progress): void {
+  replicate(progress: PeerProgress): void {
     if (progress.state === 'probe') {
       if (!progress.isWaiting) this.#sendEntries(progress);
       return;
@@ -28,7 +28,7 @@ export class Replicator {
     while (progress.state === 'pipeline' && this.#hasRoom(progress) && this.#sendEntries(progress));
   }
 
-  heartbeat(progress: Progress): void {
+  heartbeat(progress: PeerProgress): void {
     const core = this.#core;
     const { nowMs, settings } = core;
     if (progress.state === 'snapshot') {
@@ -37,8 +37,8 @@ export class Replicator {
       return;
     }
     if (progress.state === 'probe') {
-      // A C member has not answered. Another AppendEntries would make its later answers ambiguous, so only ask whether
-      // it is alive.
+      // A C member has not answered. Another AppendEntries would make its later responses ambiguous, so only ask
+      // whether it is alive.
       const isSilent = progress.isWaiting && progress.mayOverstateMatch(this.#barrierIndex);
       progress.isWaiting = false;
       if (isSilent) this.#sendLivenessProbe(progress);
@@ -51,12 +51,12 @@ export class Replicator {
   }
 
   /** Sends the commit index to the member if it wants that, and has had no message since this entry was committed. */
-  announce(progress: Progress, index: Index): void {
-    if (progress.lacksCommit(index)) this.#sendHeartbeat(progress);
+  announce(progress: PeerProgress, index: Index): void {
+    if (progress.isMissingCommit(index)) this.#sendHeartbeat(progress);
   }
 
   /** Handles an acknowledgement. Returns whether the match index has grown. */
-  accepted(progress: Progress, lastIndex: Index): boolean {
+  accepted(progress: PeerProgress, lastIndex: Index): boolean {
     const { log } = this.#core;
     progress.refusedMatches = 0;
     const index = Math.min(progress.provenMatch(lastIndex, this.#barrierIndex), log.lastIndex);
@@ -71,22 +71,22 @@ export class Replicator {
       progress.probe(progress.match + 1);
     }
     if (progress.state === 'probe' && (isMore || progress.next === progress.match + 1)) {
-      // While the answers of a C member are ambiguous, send one message at a time.
+      // While the responses of a C member are ambiguous, send one message at a time.
       if (!progress.mayOverstateMatch(this.#barrierIndex)) progress.pipeline();
       else if (isMore) progress.probe(progress.match + 1);
-      // The member acknowledges more than this answer proves. Send again at once, to learn more.
+      // The member acknowledges more than this response proves. Send again at once, to learn more.
       else if (lastIndex > index) progress.isWaiting = false;
     }
     this.replicate(progress);
     return isMore;
   }
 
-  rejected(progress: Progress, rejected: Index, hint: Index): void {
+  rejected(progress: PeerProgress, rejected: Index, hint: Index): void {
     progress.rejected(rejected);
     switch (progress.state) {
       case 'probe': {
         if (rejected !== progress.next - 1) return;
-        // A late answer to an old message, or the member has lost entries. The next heartbeat asks again.
+        // A late response to an old message, or the member has lost entries. The next heartbeat asks again.
         if (rejected <= progress.match) {
           progress.refusedMatches++;
           return;
@@ -109,21 +109,21 @@ export class Replicator {
   }
 
   /** Sends entries or a snapshot to a member that has answered a liveness probe, and so is alive. */
-  livenessProbeAnswered(progress: Progress): void {
+  livenessProbeAnswered(progress: PeerProgress): void {
     if (progress.state !== 'probe') return;
     progress.isWaiting = false;
     this.replicate(progress);
   }
 
-  unreachable(progress: Progress): void {
+  unreachable(progress: PeerProgress): void {
     progress.isVersionKnown = false;
-    // Snapshots have a connection of their own. The host reports its end with `snapshotNotSent`.
+    // Snapshots have a separate connection. The host reports its end with `snapshotNotSent`.
     if (progress.state === 'snapshot' && progress.snapshotDeadlineMs === Infinity) return;
     progress.probe(progress.resumeIndex);
     progress.isWaiting = true;
   }
 
-  snapshotSent(progress: Progress, isSent: boolean): void {
+  snapshotSent(progress: PeerProgress, isSent: boolean): void {
     const { nowMs, settings } = this.#core;
     if (progress.state !== 'snapshot') return;
     if (isSent) {
@@ -134,7 +134,7 @@ export class Replicator {
     progress.isWaiting = true;
   }
 
-  entriesRead(progress: Progress, firstIndex: Index, entries: readonly Entry[]): void {
+  entriesRead(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): void {
     const { log } = this.#core;
     progress.isReading = false;
     const isWanted = progress.state !== 'snapshot' && progress.next === firstIndex && !progress.isWaiting;
@@ -149,7 +149,7 @@ export class Replicator {
     // If no entries could be read, the next heartbeat tries again.
   }
 
-  #hasRoom(progress: Progress): boolean {
+  #hasRoom(progress: PeerProgress): boolean {
     const { log, settings } = this.#core;
     return (
       progress.next <= log.lastIndex &&
@@ -159,7 +159,7 @@ export class Replicator {
   }
 
   /** Sends the entries from the next index on. Returns false if they must be read first, or a snapshot is needed. */
-  #sendEntries(progress: Progress): boolean {
+  #sendEntries(progress: PeerProgress): boolean {
     const { log, settings } = this.#core;
     const { next } = progress;
     // A member that has not answered yet counts as C dqlite 1.11.1. If it then needs a snapshot, `#sendSnapshot` only
@@ -184,7 +184,7 @@ export class Replicator {
   }
 
   /** Returns the last entry that the member may be unable to apply, or must not get before its repair; otherwise 0. */
-  #unsafeIndex(progress: Progress): Index {
+  #unsafeIndex(progress: PeerProgress): Index {
     const { isVersionKnown, isOld, acceptsParts, acceptsForks, maybeShrunkIndex, withheldPart, withheldFork } =
       progress;
     const shrunk = isVersionKnown && isOld === false ? 0 : Math.max(this.#core.shrunkIndex, maybeShrunkIndex);
@@ -194,7 +194,7 @@ export class Replicator {
   }
 
   /** Returns the entries before the first part of a transaction or fork that the member cannot apply. */
-  #applicable(progress: Progress, firstIndex: Index, entries: readonly Entry[]): readonly Entry[] {
+  #applicable(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): readonly RaftEntry[] {
     const acceptsParts = progress.isVersionKnown && progress.acceptsParts === true;
     if (acceptsParts && progress.acceptsForks === true) return entries;
     const { isPart, isFork } = this.#core.settings;
@@ -207,7 +207,7 @@ export class Replicator {
     return entries.slice(0, position);
   }
 
-  #sendHeartbeat(progress: Progress): void {
+  #sendHeartbeat(progress: PeerProgress): void {
     const { log } = this.#core;
     const previous = progress.next - 1;
     if (log.termAt(previous) !== undefined) {
@@ -225,13 +225,13 @@ export class Replicator {
    * Sends a heartbeat that refers to no entry. C sends an AppendEntries at the end of its log instead. If a snapshot
    * ends at the same index, a rejection of that message looks like a rejection of the snapshot.
    */
-  #sendLivenessProbe(progress: Progress): void {
+  #sendLivenessProbe(progress: PeerProgress): void {
     const core = this.#core;
     progress.livenessProbeSent(core.nowMs);
     core.send(progress.peer, { kind: 'readProbe', term: core.term, number: 0 });
   }
 
-  #send(progress: Progress, previousIndex: Index, entries: readonly Entry[]): void {
+  #send(progress: PeerProgress, previousIndex: Index, entries: readonly RaftEntry[]): void {
     const core = this.#core;
     const previousTerm = core.log.termAt(previousIndex) ?? 0;
     let bytes = 0;
@@ -244,7 +244,7 @@ export class Replicator {
     core.send(progress.peer, { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries });
   }
 
-  #read(progress: Progress): void {
+  #read(progress: PeerProgress): void {
     if (progress.isReading) return;
     const { log, settings } = this.#core;
     progress.isReading = true;
@@ -257,11 +257,11 @@ export class Replicator {
     });
   }
 
-  #sendSnapshot(progress: Progress): void {
+  #sendSnapshot(progress: PeerProgress): void {
     const core = this.#core;
     const { nowMs, settings, snapshot } = core;
     if (!progress.isActive || !progress.isVersionKnown) {
-      // The member may be down, or need no snapshot. Ask first, instead of sending perhaps gigabytes.
+      // The member may be down, or need no snapshot. Ask first, instead of sending possibly gigabytes.
       progress.probe(progress.resumeIndex);
       this.#sendLivenessProbe(progress);
       return;
@@ -271,7 +271,7 @@ export class Replicator {
     if (isMissing || nowMs < progress.nextSnapshotMs) {
       if (isMissing) core.emit({ kind: 'takeSnapshot', index: wanted });
       progress.probe(progress.match + 1);
-      // Every answer leads here again, so send at most one probe per heartbeat interval.
+      // Every response leads here again, so send at most one probe per heartbeat interval.
       if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);
       else progress.isWaiting = true;
       return;

@@ -2,18 +2,18 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { encodeConfiguration, type Role } from './configuration.ts';
+import { encodeConfiguration, type ServerRole } from './configuration.ts';
 import { append, peer, Single } from './raft.test.helpers.ts';
 import { decodeDemotion, encodeDemotion } from './restoration.ts';
-import type { Entry } from './types.ts';
+import type { RaftEntry } from './types.ts';
 
 const LAST = 3;
 
 /** Node 1 follows node 2, which makes node 3 a spare. Then node 1 leads, and node 3 has all entries. Returns its role. */
-function roleUnderNextLeader(isNoted: boolean, later: readonly Entry[] = []): Role | undefined {
-  const roles: readonly Role[] = ['voter', 'voter', 'spare'];
+function roleUnderNextLeader(isNoted: boolean, later: readonly RaftEntry[] = []): ServerRole | undefined {
+  const roles: readonly ServerRole[] = ['voter', 'voter', 'spare'];
   const configuration = { servers: roles.map((role, i) => ({ ...peer(i + 1), role })) };
-  const entries: Entry[] = [
+  const entries: RaftEntry[] = [
     { term: 1, type: 'change', data: encodeConfiguration(configuration) },
     { term: 1, type: 'barrier', data: isNoted ? encodeDemotion(3n) : new Uint8Array(8) },
     ...later,
@@ -42,8 +42,8 @@ test('the next leader restores a temporarily demoted voter', () => {
 
 test('a server that an operator demoted to spare stays a spare', () => {
   assert.equal(roleUnderNextLeader(false), 'spare');
-  const roles: readonly Role[] = ['voter', 'voter', 'spare', 'spare'];
+  const roles: readonly ServerRole[] = ['voter', 'voter', 'spare', 'spare'];
   const configuration = { servers: roles.map((role, i) => ({ ...peer(i + 1), role })) };
-  const change: Entry = { term: 1, type: 'change', data: encodeConfiguration(configuration) };
+  const change: RaftEntry = { term: 1, type: 'change', data: encodeConfiguration(configuration) };
   assert.equal(roleUnderNextLeader(true, [change]), 'spare', 'a later change counts');
 });

@@ -1,6 +1,6 @@
 /**
  * Decides what happens to a voter that has lost entries which it had acknowledged. Its disk was replaced by an older
- * copy or by an empty one, so it may have forgotten its term and vote too. The leader ignores its answers, makes it a
+ * copy or by an empty one, so it may have forgotten its term and vote too. The leader ignores its responses, makes it a
  * spare, and makes it a voter again once it has caught up, like any new voter.
  *
  * The leader may change in between. So a barrier with the id of the voter follows the change that makes it a spare.
@@ -10,8 +10,8 @@
 
 import { findServer, voters } from './configuration.ts';
 import type { Configurations } from './membership.ts';
-import type { Progress } from './progress.ts';
-import type { Change, Index, ServerId } from './types.ts';
+import type { PeerProgress } from './progress.ts';
+import type { MembershipChange, Index, ServerId } from './types.ts';
 
 /** The configuration in the entry before `index` has made this voter a spare. */
 export interface Demotion {
@@ -45,9 +45,9 @@ export function decodeDemotion(data: Uint8Array): ServerId | undefined {
  */
 export function nextRestoration(
   { current, currentIndex }: Configurations,
-  progress: ReadonlyMap<ServerId, Progress>,
+  progress: ReadonlyMap<ServerId, PeerProgress>,
   demotion: Demotion | undefined,
-): Extract<Change, { kind: 'assign' }> | undefined {
+): Extract<MembershipChange, { kind: 'assign' }> | undefined {
   const isLatest = demotion !== undefined && demotion.index === currentIndex + 1;
   if (isLatest && findServer(current, demotion.server)?.role === 'spare') {
     return { kind: 'assign', id: demotion.server, role: 'voter' };

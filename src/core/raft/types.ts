@@ -8,27 +8,27 @@
  * 1. The host carries out and answers log writes (`append`, `truncate`, `installSnapshot`) in the order of the outputs.
  *    The same holds for `storeTerm`s, but log writes and `storeTerm`s need not wait for each other. The host may write
  *    the entries of several `append`s together and answer them with one `stored`. The host delays no other output
- *    because of a write: the core itself holds back what must not leave before a write is durable.
+ *    because of a write: the core itself holds back outputs that must not be sent before a write is durable.
  * 2. The host sends each `send` at once, in order per peer. Messages may be lost, repeated or delayed, never altered.
  * 3. A `tick` comes every heartbeat interval, after the host has read its sockets (design rules, "Late ticks").
  * 4. If a `storeTerm`, `truncate` or `installSnapshot` fails and leaves the disk in an unknown state, the node stops.
  * 5. A restarted node creates a new core from what is on its disk.
  */
 
-import type { Configuration, Role } from './configuration.ts';
-import type { Entry, Index, ServerId, Term } from './entry.ts';
-import type { InstallSnapshot, Message } from './messages.ts';
+import type { Configuration, ServerRole } from './configuration.ts';
+import type { RaftEntry, Index, ServerId, Term } from './entry.ts';
+import type { InstallSnapshot, RaftMessage } from './messages.ts';
 
-export type { Entry, EntryType, Index, ServerId, Term } from './entry.ts';
+export type { RaftEntry, RaftEntryType, Index, ServerId, Term } from './entry.ts';
 
 /** Another member: its id, and the address from its CONNECT message or from the configuration. */
-export interface Peer {
+export interface RaftPeer {
   readonly id: ServerId;
   readonly address: string;
 }
 
 /** The peer that sent a message. */
-export interface Sender extends Peer {
+export interface PeerSender extends RaftPeer {
   /** Whether the cluster identity in the peer's CONNECT is that of this node. Undefined if the peer sent none. */
   readonly isSameCluster?: boolean;
 }
@@ -47,7 +47,7 @@ export type RaftRole = 'follower' | 'candidate' | 'leader';
 export type RaftErrorCode =
   | 'notLeader'
   | 'leadershipLost'
-  | 'cannotChange' // another membership change is under way
+  | 'cannotChange' // another membership change is in progress
   | 'duplicateId'
   | 'duplicateAddress'
   | 'badId'
@@ -58,32 +58,35 @@ export type RaftErrorCode =
   | 'lastVoter'; // the change would leave the cluster without a voter
 
 /** A membership change, one server at a time (Raft dissertation, section 4.1). */
-export type Change =
+export type MembershipChange =
   | { readonly kind: 'add'; readonly id: ServerId; readonly address: string }
-  | { readonly kind: 'assign'; readonly id: ServerId; readonly role: Role }
+  | { readonly kind: 'assign'; readonly id: ServerId; readonly role: ServerRole }
   | { readonly kind: 'remove'; readonly id: ServerId };
 
 /** What the witness has decided for a two-voter configuration: this voter continues alone, or neither does. */
-export type Decision = ServerId | 'closed';
+export type WitnessDecision = ServerId | 'closed';
 
-/** The host's number for a request. The core repeats it in the answer. */
+/** The host's number for a request. The core repeats it in the response. */
 export type RequestId = number;
 
-export type Input =
+export type RaftInput =
   /** Must be the first input: starts the timers. `isHeld`: an only voter does not lead before `release`. */
   | { readonly kind: 'start'; readonly isHeld?: boolean }
   /** The host has found no sign that this node's directory is an old copy. */
   | { readonly kind: 'release' }
   /** Makes this node the only member of a new cluster. Its log must be empty or hold only an installed snapshot. */
   | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
-  /** Comes every heartbeat interval. Beside `hurry` and `announce` the core has no other timer: timeouts take effect at the next tick. */
+  /**
+   * Comes every heartbeat interval. Besides `hurry` and `announce` the core has no other timer: timeouts take effect at
+   * the next tick.
+   */
   | { readonly kind: 'tick' }
   /** A message from a peer, which named itself in CONNECT. InstallSnapshot comes as `snapshotOffered` instead. */
-  | { readonly kind: 'received'; readonly from: Sender; readonly message: Exclude<Message, InstallSnapshot> }
-  /** The answer to `readMembers`. */
-  | { readonly kind: 'membersRead'; readonly from: Peer; readonly servers: readonly Peer[] }
+  | { readonly kind: 'received'; readonly from: PeerSender; readonly message: Exclude<RaftMessage, InstallSnapshot> }
+  /** The response to `readMembers`. */
+  | { readonly kind: 'membersRead'; readonly from: RaftPeer; readonly servers: readonly RaftPeer[] }
   /**
-   * The leader's process is gone, as the host has found out. Ignored with leases, which rely on the election timeout.
+   * The leader's process is down, as the host has found out. Ignored with leases, which rely on the election timeout.
    */
   | { readonly kind: 'leaderGone'; readonly leader: ServerId }
   /** Starts a pre-vote before the election timeout. Ignored if this node knows a leader, or has just granted a vote. */
@@ -93,7 +96,7 @@ export type Input =
 
   /** Appends entries. Ignored (no outputs, unchanged last index) unless `canPropose`. */
   | { readonly kind: 'propose'; readonly entries: readonly ProposedEntry[] }
-  | { readonly kind: 'change'; readonly request: RequestId; readonly change: Change }
+  | { readonly kind: 'change'; readonly request: RequestId; readonly change: MembershipChange }
   /**
    * Hands the leadership to `target`; 0: to the most up-to-date voter. The host must drain first (design rules,
    * "Drain").
@@ -114,7 +117,7 @@ export type Input =
   /** The other of two voters seems to be down. May be wrong, and may be repeated. */
   | { readonly kind: 'peerLost' }
   /** The store shows the configuration at `index` as armed, with this decision or none yet. May come at any time. */
-  | { readonly kind: 'witnessAnswered'; readonly index: Index; readonly decision: Decision | undefined }
+  | { readonly kind: 'witnessAnswered'; readonly index: Index; readonly decision: WitnessDecision | undefined }
   /** The cluster has a witness, so a configuration may be armed although this node is not bound to it. */
   | { readonly kind: 'witnessUsed' }
   /** Answers a 'close' on a node that is not bound: the peer is not bound either, or this process appended the entry. */
@@ -124,7 +127,7 @@ export type Input =
   /** Appends the latest configuration again, which gives it a new key in the witness. Answered by `finished`. */
   | { readonly kind: 'renew'; readonly request: RequestId }
 
-  /** Whether clients read the copy of this node. Then it asks its leader to announce each commit at once. */
+  /** Whether clients read this node's local replica. Then it asks its leader to announce each commit at once. */
   | { readonly kind: 'wantCommits'; readonly isWanted: boolean }
   /**
    * Comes up to about 1 ms after this entry was committed, while `hasUnannounced`. Followers that want to know of commits,
@@ -151,7 +154,7 @@ export type Input =
       readonly kind: 'entriesRead';
       readonly peer: ServerId;
       readonly firstIndex: Index;
-      readonly entries: readonly Entry[];
+      readonly entries: readonly RaftEntry[];
     }
 
   /** The entry at this index was just applied and made a database smaller. Not sent for this node's own proposals. */
@@ -163,13 +166,13 @@ export type Input =
   /** Answers `sendSnapshot`: sending failed. */
   | { readonly kind: 'snapshotNotSent'; readonly peer: ServerId }
   /** The header of an InstallSnapshot has arrived; its data follows. Answered by `receiveSnapshot`, or not at all. */
-  | { readonly kind: 'snapshotOffered'; readonly from: Sender; readonly message: InstallSnapshot }
+  | { readonly kind: 'snapshotOffered'; readonly from: PeerSender; readonly message: InstallSnapshot }
   /** More data of the snapshot has arrived, so the leader is alive. May come at any rate. */
-  | { readonly kind: 'snapshotProgress'; readonly from: Peer }
+  | { readonly kind: 'snapshotProgress'; readonly from: RaftPeer }
   /** This node has all the data in a file. Answered by `installSnapshot` or `discardSnapshot`. */
-  | { readonly kind: 'snapshotReceived'; readonly from: Peer; readonly message: InstallSnapshot }
+  | { readonly kind: 'snapshotReceived'; readonly from: RaftPeer; readonly message: InstallSnapshot }
   /** The connection ended, the data is not a valid snapshot, or it could not be stored. */
-  | { readonly kind: 'snapshotNotReceived'; readonly from: Peer; readonly message: InstallSnapshot }
+  | { readonly kind: 'snapshotNotReceived'; readonly from: RaftPeer; readonly message: InstallSnapshot }
   /** Answers `installSnapshot`. The log on disk is now empty and continues after the snapshot. */
   | { readonly kind: 'snapshotInstalled' };
 
@@ -180,11 +183,11 @@ export interface ProposedEntry {
   readonly shrinks?: boolean;
 }
 
-export type Output =
+export type RaftOutput =
   /** Make term and vote durable, then answer `termStored`. */
   | { readonly kind: 'storeTerm'; readonly term: Term; readonly votedFor: ServerId | undefined }
   /** Write these entries to the log, the first at `firstIndex`; answer `stored` or `storeFailed`. */
-  | { readonly kind: 'append'; readonly firstIndex: Index; readonly entries: readonly Entry[] }
+  | { readonly kind: 'append'; readonly firstIndex: Index; readonly entries: readonly RaftEntry[] }
   /**
    * Remove the entries from `firstIndex` on, including those that still wait to be written; answer `truncated`. None of
    * them was committed. The next `append` starts at `firstIndex`.
@@ -192,12 +195,12 @@ export type Output =
   | { readonly kind: 'truncate'; readonly firstIndex: Index }
   /** Apply all entries up to this index. `log.entryAt` has their data, or the disk if the core has dropped it. */
   | { readonly kind: 'commit'; readonly index: Index }
-  | { readonly kind: 'send'; readonly to: Peer; readonly message: Exclude<Message, InstallSnapshot> }
+  | { readonly kind: 'send'; readonly to: RaftPeer; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /**
    * Ask this peer, which the log of this node does not name, for the members of its cluster. Answer `membersRead`, or
    * nothing if the peer does not reply: the core asks again when the peer sends its next message.
    */
-  | { readonly kind: 'readMembers'; readonly from: Peer }
+  | { readonly kind: 'readMembers'; readonly from: RaftPeer }
   /** Read entries for a peer: at least one, then as many as fit in `maxBytes` of data. Answer `entriesRead`. */
   | {
       readonly kind: 'readEntries';
@@ -209,12 +212,12 @@ export type Output =
   /** Take a snapshot that covers this entry, as soon as that is applied. The core repeats this until it has one. */
   | { readonly kind: 'takeSnapshot'; readonly index: Index }
   /** Send the newest snapshot, described by `message`; answer `snapshotSent` or `snapshotNotSent`. */
-  | { readonly kind: 'sendSnapshot'; readonly to: Peer; readonly message: InstallSnapshot }
+  | { readonly kind: 'sendSnapshot'; readonly to: RaftPeer; readonly message: InstallSnapshot }
 
   /** Store the data of the offered snapshot; answer `snapshotReceived` or `snapshotNotReceived`. */
-  | { readonly kind: 'receiveSnapshot'; readonly from: Peer; readonly message: InstallSnapshot }
+  | { readonly kind: 'receiveSnapshot'; readonly from: RaftPeer; readonly message: InstallSnapshot }
   /** Delete the received snapshot: this node does not need it, or cannot install it now. */
-  | { readonly kind: 'discardSnapshot'; readonly from: Peer; readonly message: InstallSnapshot }
+  | { readonly kind: 'discardSnapshot'; readonly from: RaftPeer; readonly message: InstallSnapshot }
   /**
    * Replace this node's state by the received snapshot: make it durable, empty the log so that it continues at
    * `index` + 1, and replace the databases; then answer `snapshotInstalled`. Apply no entries until then. Stop the node
@@ -224,14 +227,15 @@ export type Output =
 
   /**
    * Create the arming record of the configuration at `index`, or its decision: this node for 'claim', 'closed' for
-   * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs an answer if that fails: `closeFailed`.
+   * 'close'. Then read both, and answer `witnessAnswered`. Only a 'close' needs a response if that fails:
+   * `closeFailed`.
    */
   | { readonly kind: 'witnessRequest'; readonly action: 'arm' | 'claim' | 'close'; readonly index: Index }
 
   /** When the role is 'leader', the next `append` starts with this leadership's barrier. */
   | { readonly kind: 'roleChanged'; readonly role: RaftRole; readonly term: Term }
   /** The leader that this node follows, or this node itself; undefined if none is known. */
-  | { readonly kind: 'leaderChanged'; readonly leader: Peer | undefined }
+  | { readonly kind: 'leaderChanged'; readonly leader: RaftPeer | undefined }
   | { readonly kind: 'configurationChanged'; readonly configuration: Configuration }
   /** Answers `change` or `transfer`. */
   | { readonly kind: 'finished'; readonly request: RequestId; readonly error: RaftErrorCode | undefined }

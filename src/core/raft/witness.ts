@@ -11,10 +11,10 @@
  *    evidence that the configuration is not armed, because an old copy of a directory has lost its binding.
  */
 
-import type { Server } from './configuration.ts';
+import type { RaftServer } from './configuration.ts';
 import type { Configurations } from './membership.ts';
 import type { RaftLog } from './raft-log.ts';
-import type { Decision, Index, Output, RaftRole, ServerId, Term } from './types.ts';
+import type { WitnessDecision, Index, RaftOutput, RaftRole, ServerId, Term } from './types.ts';
 
 /** The part of `Core` that the rules use. */
 interface Core {
@@ -26,7 +26,7 @@ interface Core {
   readonly configurations: Configurations;
   readonly storeFailed: boolean;
   readonly isDamaged: boolean;
-  emit(output: Output): void;
+  emit(output: RaftOutput): void;
 }
 
 export class Witness {
@@ -37,7 +37,7 @@ export class Witness {
   isUsed = false;
   /** What the store has answered about that configuration. */
   isArmed = false;
-  decision: Decision | undefined = undefined;
+  decision: WitnessDecision | undefined = undefined;
   /**
    * Whether this node has had all committed entries at some time since its start. Until then its directory may be an
    * old copy.
@@ -52,7 +52,7 @@ export class Witness {
   }
 
   /** The other voter, if the latest configuration has two and this node is one of them. */
-  get peer(): Server | undefined {
+  get peer(): RaftServer | undefined {
     const { configurations, id } = this.#core;
     if (!configurations.isVoter || configurations.voters.length !== 2) return undefined;
     return configurations.voters.find(voter => voter.id !== id);
@@ -114,8 +114,8 @@ export class Witness {
     this.#core.emit({ kind: 'witnessRequest', action, index: this.#core.configurations.currentIndex });
   }
 
-  /** Takes an answer of the store. Returns whether the decision is new to this node. */
-  answered(index: Index, decision: Decision | undefined): boolean {
+  /** Takes a response of the store. Returns whether the decision is new to this node. */
+  answered(index: Index, decision: WitnessDecision | undefined): boolean {
     if (index !== this.index) return false;
     this.isArmed = true;
     if (decision === undefined || this.decision !== undefined) return false;

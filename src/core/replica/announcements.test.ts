@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Announcements } from './announcements.ts';
+import { CommitAnnouncer } from './announcements.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 /** Commits one entry after each pause, and returns how long the leader waits before it announces each commit. */
@@ -15,7 +15,7 @@ function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[]
   };
   const clock = { monotonicMs: () => nowMs, setTimer, defer: (callback: () => void) => setTimer(0, callback) };
   const guardedStep = (): boolean => (raft.hasUnannounced = false);
-  const announcements = new Announcements({ raft, clock, guardedStep, isStopped: false } as unknown as CoreLoop);
+  const announcements = new CommitAnnouncer({ raft, clock, guardedStep, isStopped: false } as unknown as CoreLoop);
   announcements.stepped();
   for (const pauseMs of pausesMs) {
     nowMs += pauseMs;

@@ -1,6 +1,6 @@
 /**
- * Lets followers know of each commit at once, if clients read their copies (design rules, "Local reads"). Otherwise the
- * commit index travels with the next entries or the next heartbeat.
+ * Announces each commit to followers at once, if clients read their local replicas (design rules, "Local reads").
+ * Otherwise the commit index travels with the next entries or the next heartbeat.
  */
 
 import type { CoreLoop } from './core-loop.ts';
@@ -10,9 +10,9 @@ const ANNOUNCE_MS = 1;
 /** After a shorter pause between a commit and the next entry, the leader expects another entry just as soon. */
 const SHORT_PAUSE_MS = 0.5;
 
-export class Announcements {
+export class CommitAnnouncer {
   readonly #loop: CoreLoop;
-  /** Clients that read the copy of this node. */
+  /** Clients that read this node's local replica. */
   #readers = 0;
   #isWaiting = false;
   /** Since when all entries have been committed, or undefined if some are not. */
@@ -23,8 +23,11 @@ export class Announcements {
     this.#loop = loop;
   }
 
-  /** Must be called when a client begins to read the copy of this node. The returned function must be called at its end. */
-  readerCame(): () => void {
+  /**
+   * Must be called when a client begins to read this node's local replica. The returned function must be called at its
+   * end.
+   */
+  addLocalReader(): () => void {
     this.#count(1);
     return () => this.#count(-1);
   }

@@ -2,9 +2,9 @@
  * Applies committed entries in order. After a start it reads them from the disk, otherwise the core has them in memory.
  */
 
-import { commandDefect, isFork, type Obstacle } from '../engine/index.ts';
+import { commandError, isFork, type ObstacleKind } from '../engine/index.ts';
 import { DamagedSlot } from '../pages/index.ts';
-import { decodeDemotion, type AppendEntries, type Entry, type Index } from '../raft/index.ts';
+import { decodeDemotion, type AppendEntries, type RaftEntry, type Index } from '../raft/index.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
 
@@ -13,7 +13,7 @@ const READ_BYTES = 4 * 1024 * 1024;
 
 export interface ApplierEvents {
   /** Some versions of dqlite cannot apply the entry at this index. */
-  obstacleApplied(index: Index, obstacle: Obstacle): void;
+  obstacleApplied(index: Index, obstacle: ObstacleKind): void;
   /** An entry needs this damaged slot of the page file. Resolves with whether another attempt can do without it. */
   unreadable(slot: number): Promise<boolean>;
   /** No transaction is incomplete any more, as one was before this entry. Further entries may follow at once. */
@@ -71,7 +71,7 @@ export class Applier {
       if (type === 'command' && isFork(data)) {
         this.#lastForkIndex = Math.max(this.#lastForkIndex, previousIndex + 1 + position);
       }
-      const reason = type === 'command' ? commandDefect(data, pendingBytes, this) : undefined;
+      const reason = type === 'command' ? commandError(data, pendingBytes, this) : undefined;
       if (reason !== undefined) return { position, reason };
       pendingBytes += data.length;
     }
@@ -134,7 +134,7 @@ export class Applier {
     }
   }
 
-  #applyEntry(index: Index, entry: Entry): void {
+  #applyEntry(index: Index, entry: RaftEntry): void {
     const { engine } = this.#loop;
     const wasUnfinished = engine.unfinished.size > 0;
     engine.unfinished.enterTerm(entry.term);

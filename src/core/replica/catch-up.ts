@@ -2,7 +2,7 @@
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Peers } from '../peers/index.ts';
-import type { Entry, Index, InstallSnapshot, Peer, ServerId } from '../raft/index.ts';
+import type { RaftEntry, Index, InstallSnapshot, RaftPeer, ServerId } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 export class CatchUp {
@@ -17,7 +17,7 @@ export class CatchUp {
   /** Reads entries for the core, which sends them. */
   async readEntries(peer: ServerId, firstIndex: Index, lastIndex: Index, maxBytes: number): Promise<void> {
     const { log, logger } = this.#loop;
-    let entries: readonly Entry[] = [];
+    let entries: readonly RaftEntry[] = [];
     try {
       const { firstIndex: oldest, lastIndex: newest } = log;
       if (firstIndex >= oldest && firstIndex <= newest) {
@@ -29,7 +29,7 @@ export class CatchUp {
     this.#loop.guardedStep({ kind: 'entriesRead', peer, firstIndex, entries });
   }
 
-  async sendSnapshot(to: Peer, message: InstallSnapshot): Promise<void> {
+  async sendSnapshot(to: RaftPeer, message: InstallSnapshot): Promise<void> {
     const { log, logger, raft } = this.#loop;
     try {
       if (log.snapshot?.index !== message.lastIndex) throw new Error('a newer snapshot has replaced it');

@@ -1,21 +1,21 @@
 /**
  * The identity of this node's cluster: 16 random bytes, which the founder generates. Members send it when they connect,
- * and refuse members of another cluster.
+ * and reject members of another cluster.
  *
- * A cluster that was founded by C dqlite has none, so its leader proposes one as a log entry. If
- * several leaders propose one, the first that is committed counts.
+ * A cluster that was bootstrapped by C dqlite has none, so its leader proposes one as a log entry. If several leaders
+ * propose one, the first that is committed counts.
  */
 
 import type { Clock, Logger, Random } from '../../base/host/types.ts';
 import { decodeHex, encodeHex, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { Complaints, type Peers } from '../peers/index.ts';
-import type { Peer, Raft, Term } from '../raft/index.ts';
+import { PeerWarnings, type Peers } from '../peers/index.ts';
+import type { RaftPeer, Raft, Term } from '../raft/index.ts';
 
 /** The file of the directory that keeps the identity. */
 interface IdentityFile {
   note(key: string): string | undefined;
-  write(self: Peer, changes: Readonly<Record<string, string>>): Promise<void>;
+  write(self: RaftPeer, changes: Readonly<Record<string, string>>): Promise<void>;
 }
 
 const SIZE = 16;
@@ -45,10 +45,10 @@ function decodeClusterEntry(data: Uint8Array): string | undefined {
 }
 
 export class ClusterIdentity {
-  readonly #self: Peer;
+  readonly #self: RaftPeer;
   readonly #file: IdentityFile;
   readonly #logger: Logger;
-  readonly #complaints: Complaints;
+  readonly #warnings: PeerWarnings;
   #id: string | undefined;
   /** The term in which this node proposed an identity. */
   #proposedIn: Term = 0;
@@ -59,11 +59,11 @@ export class ClusterIdentity {
   /** Settles when the identity is on the disk. Never rejects. */
   saved: Promise<void> = Promise.resolve();
 
-  constructor(self: Peer, file: IdentityFile, clock: Clock, logger: Logger) {
+  constructor(self: RaftPeer, file: IdentityFile, clock: Clock, logger: Logger) {
     this.#self = self;
     this.#file = file;
     this.#logger = logger;
-    this.#complaints = new Complaints(clock, logger);
+    this.#warnings = new PeerWarnings(clock, logger);
     this.#id = file.note(KEY);
   }
 
@@ -121,7 +121,7 @@ export class ClusterIdentity {
     if (!isLeading || !raft.canPropose || this.#proposedIn === term) return undefined;
     // Trust only voters that have acknowledged this term's barrier: a member of another cluster may answer at a voter's
     // address.
-    const follows = ({ id }: Peer): boolean => (raft.progress?.get(id)?.match ?? 0) >= raft.barrierIndex!;
+    const follows = ({ id }: RaftPeer): boolean => (raft.progress?.get(id)?.match ?? 0) >= raft.barrierIndex!;
     const others = voters
       .filter(({ id }) => id !== raft.id)
       .map(voter => (follows(voter) ? peers.inboundOf(voter) : undefined));
@@ -134,11 +134,11 @@ export class ClusterIdentity {
   }
 
   /** Returns whether a peer must not connect, and logs why. */
-  isRefused({ id, address }: Peer, cluster: string | undefined): boolean {
+  isRefused({ id, address }: RaftPeer, cluster: string | undefined): boolean {
     if (id === this.#self.id) {
       const reason =
         'it has the same id as this node: stop one of the two nodes, remove it from the cluster, and let it rejoin';
-      this.#complaints.warn(address, reason, 'a peer was refused');
+      this.#warnings.warn(address, reason, 'a peer was refused');
       return true;
     }
     if (cluster === undefined || this.#id === undefined || cluster === this.#id) return false;
@@ -146,7 +146,7 @@ export class ClusterIdentity {
       `it belongs to cluster ${cluster}, but this node belongs to ${this.#id}: if one cluster was bootstrapped ` +
       'by mistake, stop its nodes, move their directories aside, and start them with --join; otherwise remove ' +
       'the member whose address belongs to the other cluster';
-    this.#complaints.warn(address, reason, 'a peer was refused');
+    this.#warnings.warn(address, reason, 'a peer was refused');
     return true;
   }
 }

@@ -1,9 +1,9 @@
-/** The loop around the consensus core (`replica.ts`), as the parts that work beside it see it. */
+/** The interface of the loop around the consensus core (`replica.ts`) for its helpers. */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 import type { Engine } from '../engine/index.ts';
 import type { Log } from '../log/index.ts';
-import type { Index, Input, Raft } from '../raft/index.ts';
+import type { Index, RaftInput, Raft } from '../raft/index.ts';
 
 export interface CoreLoop {
   readonly raft: Raft;
@@ -16,9 +16,9 @@ export interface CoreLoop {
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   archiveNeeds(): Index | undefined;
   /** Passes an input to the core, and carries out the core's outputs. */
-  step(input: Input): void;
+  step(input: RaftInput): void;
   /** Like `step`, but an error stops the node instead of being thrown. */
-  guardedStep(input: Input): void;
+  guardedStep(input: RaftInput): void;
   /** Runs a callback of the clock, the disk or the network. An error that it throws ends the node. */
   guard(work: () => void): void;
   /** Stops the node because of this error. */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Input } from '../raft/index.ts';
+import type { RaftInput } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 import { CoreRequests } from './core-requests.ts';
 
@@ -20,7 +20,7 @@ function setUp() {
     },
     isStopped: false,
     guard: (work: () => void) => work(),
-    step(input: Input) {
+    step(input: RaftInput) {
       if (input.kind !== 'read') return;
       asked.push(input.request);
       events.push('asks');
@@ -28,7 +28,7 @@ function setUp() {
   };
   const requests = new CoreRequests(loop as unknown as CoreLoop, 1000);
   const read = (name: string): void => {
-    requests.confirmBeside(() => {
+    requests.confirmDuring(() => {
       events.push(`${name} runs`);
       requests.confirmLeadership(leads => events.push(`${name} ${leads ? 'proven' : 'refused'}`));
     });
@@ -64,11 +64,11 @@ test('leadership confirmation is sent before a single read runs, but after a bat
 test('an early leadership confirmation is valid only for the read that requested it', () => {
   const { requests, events, turn, answer } = setUp();
   const confirm = (name: string): void => requests.confirmLeadership(() => events.push(`${name} proven`));
-  requests.confirmBeside(() => {
+  requests.confirmDuring(() => {
     confirm('first');
     confirm('second');
   });
-  requests.confirmBeside(() => {});
+  requests.confirmDuring(() => {});
   confirm('later');
   answer();
   assert.deepEqual(events.splice(0), ['asks', 'first proven']);
@@ -79,7 +79,7 @@ test('an early leadership confirmation is valid only for the read that requested
   confirm('alone');
   turn();
   answer();
-  requests.confirmBeside(() => {});
+  requests.confirmDuring(() => {});
   answer();
   confirm('after it');
   assert.deepEqual(events, ['asks', 'alone proven', 'asks'], 'a read that asked for nothing leaves nothing');

@@ -1,6 +1,12 @@
 /** Requests that the consensus core finishes later: confirmations of leadership, membership changes and handovers. */
 
-import { READ_PATIENCE_MS, type Change, type RaftErrorCode, type RequestId, type ServerId } from '../raft/index.ts';
+import {
+  READ_PATIENCE_MS,
+  type MembershipChange,
+  type RaftErrorCode,
+  type RequestId,
+  type ServerId,
+} from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 /** Time that open transactions get to end before another node takes over. */
@@ -25,7 +31,7 @@ export class CoreRequests {
   #unconfirmed = 0;
   #isHurrying = false;
   /** The last confirmation was for one read: probably there is only one caller. */
-  #wasForOne = true;
+  #wasSingleRead = true;
   /** Began before the read that runs now, which may wait for it. */
   #early: Round | undefined = undefined;
 
@@ -59,10 +65,10 @@ export class CoreRequests {
     if (this.#reads.length === 1) this.#loop.clock.defer(() => this.#loop.guard(() => this.#confirmReads()));
   }
 
-  /** A single caller gets its answer sooner if the other members are asked before its read runs, not after. */
-  confirmBeside(read: () => void): void {
+  /** A single caller gets its response sooner if the other members are asked before its read runs, not after. */
+  confirmDuring(read: () => void): void {
     const { raft, clock } = this.#loop;
-    const isBusy = this.#reads.length > 0 || this.#unconfirmed > 0 || !this.#wasForOne;
+    const isBusy = this.#reads.length > 0 || this.#unconfirmed > 0 || !this.#wasSingleRead;
     if (isBusy || raft.hasLease(clock.monotonicMs())) {
       read();
       return;
@@ -79,7 +85,7 @@ export class CoreRequests {
 
   #confirmReads(): void {
     const { length } = this.#reads;
-    this.#wasForOne = length === 1;
+    this.#wasSingleRead = length === 1;
     this.#confirm({ reads: this.#reads.splice(0), isOver: false });
   }
 
@@ -108,7 +114,7 @@ export class CoreRequests {
     clock.setTimer(READ_PATIENCE_MS, () => clock.defer(hurry));
   }
 
-  change(change: Change, finished: Finished): void {
+  change(change: MembershipChange, finished: Finished): void {
     const { engine, raft } = this.#loop;
     const begin = (done: Finished): void => this.#loop.step({ kind: 'change', request: this.#begin(done), change });
     // Wait until the log is applied. Only then the leader knows which entries shrink databases, and whether the new

@@ -30,7 +30,7 @@ class World {
       this.lastIndex++;
       if (isHeard) this.member.heardMs = this.nowMs;
       if (isHeard && isFollowing) this.member.match = this.lastIndex;
-      this.followers.look({ progress: this.progress, log: { lastIndex: this.lastIndex } }, this.nowMs);
+      this.followers.sample({ progress: this.progress, log: { lastIndex: this.lastIndex } }, this.nowMs);
     }
   }
 

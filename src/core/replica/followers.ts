@@ -1,14 +1,14 @@
 /**
  * Watches the other members while this node leads: which are gone, and how far the others lag. Logs a change only once
- * it has lasted 5 s, so that a member that comes and goes does not fill the log.
+ * it has lasted 5 s, so that a flapping member does not fill the log.
  */
 
 import type { Following } from '../../protocol/report.ts';
 import type { Logger } from '../../base/host/types.ts';
 import type { Raft, ServerId } from '../raft/index.ts';
 
-/** The part of the core that `look` reads. */
-export type Leading = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
+/** The part of the core that `sample` reads. */
+export type LeaderView = Pick<Raft, 'progress'> & { readonly log: Pick<Raft['log'], 'lastIndex'> };
 type Progress = NonNullable<Raft['progress']> extends ReadonlyMap<ServerId, infer Value> ? Value : never;
 type State = Following['state'];
 
@@ -17,14 +17,14 @@ interface Sample {
   readonly lastIndex: number;
 }
 
-interface Seen {
+interface FollowerRecord {
   state: State;
   sinceMs: number;
   logged: State;
 }
 
 /** A change is logged once it has lasted this long. */
-const LASTING_MS = 5000;
+const LOG_AFTER_MS = 5000;
 /**
  * When there are more samples, old ones are dropped. The age of an entry then has an error of at most 1 / `PRECISION`.
  */
@@ -36,18 +36,18 @@ export class Followers {
   readonly #limitMs: number;
   /** The last index of the log at different times since this node became leader, the oldest first. */
   #samples: Sample[] = [];
-  readonly #seen = new Map<ServerId, Seen>();
+  readonly #seen = new Map<ServerId, FollowerRecord>();
   /** The core makes a new map each time this node becomes leader. */
   #progress: Raft['progress'] = undefined;
 
-  /** `limitMs`: a member is gone after this silence, and behind if it lacks an entry that is older than this. */
+  /** `limitMs`: a member is down after this silence, and behind if it lacks an entry that is older than this. */
   constructor(logger: Logger, limitMs: number) {
     this.#logger = logger;
     this.#limitMs = limitMs;
   }
 
   /** Must be called at every tick. */
-  look({ progress, log: { lastIndex } }: Leading, nowMs: number): void {
+  sample({ progress, log: { lastIndex } }: LeaderView, nowMs: number): void {
     if (progress !== this.#progress) {
       this.#progress = progress;
       this.#samples = [];
@@ -55,7 +55,7 @@ export class Followers {
     }
     if (progress === undefined) return;
     if (this.#samples.at(-1)?.lastIndex !== lastIndex) this.#samples.push({ ms: nowMs, lastIndex });
-    if (this.#samples.length > MAX_SAMPLES) this.#samples = thinned(this.#samples, nowMs);
+    if (this.#samples.length > MAX_SAMPLES) this.#samples = downsample(this.#samples, nowMs);
     for (const id of this.#seen.keys()) if (!progress.has(id)) this.#seen.delete(id);
     for (const [id, member] of progress) this.#note(id, member, lastIndex, nowMs);
   }
@@ -79,7 +79,7 @@ export class Followers {
       seen.state = state;
       seen.sinceMs = nowMs;
     }
-    if (seen.logged === state || nowMs - seen.sinceMs < LASTING_MS) return;
+    if (seen.logged === state || nowMs - seen.sinceMs < LOG_AFTER_MS) return;
     const peer = `${id} ${member.peer.address}`;
     if (state === 'gone') {
       const silentSeconds = Math.round((nowMs - member.heardMs) / 1000);
@@ -96,7 +96,7 @@ export class Followers {
 }
 
 /** Drops samples whose neighbours are close together, compared with their age. */
-function thinned(samples: readonly Sample[], nowMs: number): Sample[] {
+function downsample(samples: readonly Sample[], nowMs: number): Sample[] {
   const kept: Sample[] = [];
   for (const [position, sample] of samples.entries()) {
     const next = samples[position + 1];

@@ -115,7 +115,7 @@ export class IdFile {
     return written;
   }
 
-  /** Writes the file again, after another program has removed or changed it. */
+  /** Writes the file again, after another process has removed or changed it. */
   restore(): Promise<void> {
     return this.#self === undefined ? Promise.resolve() : this.write(this.#self);
   }

@@ -3,8 +3,15 @@
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { isSharedContent, type ReceivedSnapshot } from '../log/index.ts';
-import type { Complaints, SnapshotReceiver } from '../peers/index.ts';
-import { findServer, type Index, type InstallSnapshot, type Peer, type Sender, type Term } from '../raft/index.ts';
+import type { PeerWarnings, SnapshotReceiver } from '../peers/index.ts';
+import {
+  findServer,
+  type Index,
+  type InstallSnapshot,
+  type RaftPeer,
+  type PeerSender,
+  type Term,
+} from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 /** The leader retries sooner than this, unless it has made this node a spare, which needs no snapshot. */
@@ -20,23 +27,23 @@ interface SnapshotKey {
 
 export class IncomingSnapshots {
   readonly #loop: CoreLoop;
-  readonly #complaints: Complaints;
+  readonly #complaints: PeerWarnings;
   readonly #complete: ReceivedSnapshot[] = [];
   /** Whether the core wants the snapshot that was just offered. */
   #isWanted = false;
   /** The last snapshot that this node could not store. */
   #failure: { readonly index: Index; readonly reason: string; readonly ms: number } | undefined = undefined;
 
-  constructor(loop: CoreLoop, complaints: Complaints) {
+  constructor(loop: CoreLoop, complaints: PeerWarnings) {
     this.#loop = loop;
     this.#complaints = complaints;
   }
 
   /**
    * Called when a peer begins to send a snapshot. Returns the receiver for its content, or undefined if this node
-   * refuses it.
+   * rejects it.
    */
-  offer(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
+  offer(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
     const { engine, raft } = this.#loop;
     const isMember = findServer(raft.configuration, from.id) !== undefined;
     if (size <= EMPTY_SNAPSHOT_BYTES && engine.hasContent && !isMember) {
@@ -65,7 +72,7 @@ export class IncomingSnapshots {
     this.#isWanted = true;
   }
 
-  #receive(from: Peer, message: InstallSnapshot, size: number): SnapshotReceiver {
+  #receive(from: RaftPeer, message: InstallSnapshot, size: number): SnapshotReceiver {
     const { lastIndex, lastTerm, configuration, configurationIndex } = message;
     const meta = { index: lastIndex, term: lastTerm, configuration, configurationIndex };
     const { log, logger } = this.#loop;

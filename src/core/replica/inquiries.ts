@@ -4,16 +4,16 @@
  * second.
  */
 
-import type { Peer } from '../raft/index.ts';
+import type { RaftPeer } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 const INTERVAL_MS = 1000;
-/** Limits the addresses asked in a second: anybody can connect under any address. */
+/** Limits the addresses asked in a second: a peer can claim any address. */
 const MAX_ADDRESSES = 100;
 
-export type ReadMembers = (address: string) => Promise<readonly Peer[] | undefined>;
+export type ReadMembers = (address: string) => Promise<readonly RaftPeer[] | undefined>;
 
-export class Inquiries {
+export class MemberLookups {
   readonly #loop: CoreLoop;
   readonly #readMembers: ReadMembers;
   readonly #asked = new Set<string>();
@@ -23,7 +23,7 @@ export class Inquiries {
     this.#readMembers = readMembers;
   }
 
-  async ask(from: Peer): Promise<void> {
+  async ask(from: RaftPeer): Promise<void> {
     const { address } = from;
     const loop = this.#loop;
     if (this.#asked.has(address) || this.#asked.size >= MAX_ADDRESSES) return;

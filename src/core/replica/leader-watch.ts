@@ -1,14 +1,14 @@
 /**
- * Notices that the leader's process or machine is gone long before the election timeout (design rules, "Dead leaders").
+ * Notices that the leader's process or machine is down long before the election timeout (design rules, "Dead leaders").
  *
  * A leader that is only busy may be silent for seconds, and should not be replaced. But its operating system accepts
  * connections meanwhile. So when the leader's connection breaks, or the leader has missed two heartbeats, this node
- * connects to its address. If that is refused, or is not answered, the leader is gone. Then this node forgets it, which
+ * connects to its address. If that is refused, or is not answered, the leader is down. Then this node forgets it, which
  * allows a vote for another one, and campaigns after a short random time.
  */
 
 import type { Random, Timer } from '../../base/host/types.ts';
-import type { Peer } from '../raft/index.ts';
+import type { RaftPeer } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 export interface LeaderWatchOptions {
@@ -24,14 +24,14 @@ export const EXTRA_SILENCE_MS = 100;
 /**
  * The leader's address must accept a connection within this time. It is longer than a round trip to another continent.
  */
-export const ANSWER_MS = 400;
+export const RESPONSE_MS = 400;
 /** Each check of a busy leader doubles `#silenceMs`. While heartbeats arrive again, it shrinks by this factor. */
-const PATIENCE_DECAY = 0.8;
+const SILENCE_DECAY = 0.8;
 /**
  * The pause between a broken connection and the check. When a process ends, the system closes its connections first,
  * and the socket that it listens on a moment later.
  */
-export const BREAK_MS = 10;
+export const CHECK_DELAY_MS = 10;
 /** The first campaign begins within this time, so that two followers rarely campaign at the same moment. */
 const FIRST_CAMPAIGN_MS = 100;
 /** The second campaign follows after 1 to 2 times this long. The pause doubles before each further one. */
@@ -41,8 +41,8 @@ export class LeaderWatch {
   readonly #loop: CoreLoop;
   readonly #options: LeaderWatchOptions;
   /** The leader, once its address has accepted a connection. */
-  #leader: Peer | undefined = undefined;
-  /** After this silence of the leader, this node checks whether it is gone. */
+  #leader: RaftPeer | undefined = undefined;
+  /** After this silence of the leader, this node checks whether it is down. */
   #silenceMs = 0;
   #timer: Timer | undefined = undefined;
 
@@ -52,14 +52,14 @@ export class LeaderWatch {
   }
 
   /**
-   * This node has started. If a member leads, it hears of it soon. If all members start together, none leads, and nobody
+   * This node has started. If a member leads, it hears of it soon. If all members start together, none leads, so none
    * needs to wait for an election timeout.
    */
   started(): void {
     const { raft, clock } = this.#loop;
     if (raft.leader !== undefined || raft.usesLeases) return;
     const { electionTimeoutMs } = this.#options;
-    // Members that were stopped together vote for nobody at first.
+    // Members that were stopped together grant no votes at first.
     const waitMs = raft.mayOweLease ? electionTimeoutMs : this.#shortestSilenceMs;
     const endMs = clock.monotonicMs() + 2 * electionTimeoutMs;
     this.#campaign(waitMs + this.#random(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
@@ -77,7 +77,7 @@ export class LeaderWatch {
 
   /** A connection to another member broke. */
   unreachable(peer: bigint): void {
-    if (this.#leader?.id === peer) this.#after(BREAK_MS, () => this.#check());
+    if (this.#leader?.id === peer) this.#after(CHECK_DELAY_MS, () => this.#check());
   }
 
   stop(): void {
@@ -87,10 +87,10 @@ export class LeaderWatch {
 
   /**
    * Watches a leader only if its address accepts a connection now. Behind some proxies and firewalls it never does, so
-   * that a living leader would look dead.
+   * that a live leader would look dead.
    */
-  async #begin(leader: Peer): Promise<void> {
-    const isReachable = await this.#options.accepts(leader.address, ANSWER_MS);
+  async #begin(leader: RaftPeer): Promise<void> {
+    const isReachable = await this.#options.accepts(leader.address, RESPONSE_MS);
     if (!isReachable || this.#loop.isStopped || this.#loop.raft.leader !== leader) return;
     this.#leader = leader;
     this.#silenceMs = this.#shortestSilenceMs;
@@ -105,7 +105,7 @@ export class LeaderWatch {
     const { raft, clock } = this.#loop;
     const silentMs = clock.monotonicMs() - raft.leaderHeardMs;
     if (silentMs >= this.#silenceMs) return this.#check();
-    this.#silenceMs = Math.max(this.#shortestSilenceMs, PATIENCE_DECAY * this.#silenceMs);
+    this.#silenceMs = Math.max(this.#shortestSilenceMs, SILENCE_DECAY * this.#silenceMs);
     this.#after(Math.max(0, this.#silenceMs - silentMs), () => this.#listen());
   }
 
@@ -114,7 +114,7 @@ export class LeaderWatch {
     if (leader === undefined) return;
     const { raft, clock } = this.#loop;
     const heardMs = raft.leaderHeardMs;
-    void this.#options.accepts(leader.address, ANSWER_MS).then(isThere => {
+    void this.#options.accepts(leader.address, RESPONSE_MS).then(isThere => {
       if (this.#loop.isStopped || this.#leader !== leader) return;
       if (isThere || raft.leaderHeardMs !== heardMs) {
         // Ask a busy leader, or one with slow heartbeats, less often.

@@ -6,11 +6,11 @@
 import { isOutOfResources, type Clock } from '../../base/host/types.ts';
 import type { Observer } from '../../base/lib/observer.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
-import type { Entry, Index } from '../raft/index.ts';
+import type { RaftEntry, Index } from '../raft/index.ts';
 
 export interface LogWriterEvents {
   /** All entries up to `last` are durable. The next write has begun already. */
-  stored(entries: readonly Entry[], last: Index): void;
+  stored(entries: readonly RaftEntry[], last: Index): void;
   truncated(): void;
   /** The log begins with the snapshot now. */
   installed(received: ReceivedSnapshot): void;
@@ -22,7 +22,7 @@ export interface LogWriterEvents {
 
 interface Append {
   readonly kind: 'append';
-  readonly entries: Entry[];
+  readonly entries: RaftEntry[];
   last: Index;
 }
 
@@ -73,7 +73,7 @@ export class LogWriter {
     return (this.#busy ?? 'append') === 'append' && this.#queue.every(({ kind }) => kind === 'append');
   }
 
-  append(entries: readonly Entry[], last: Index): void {
+  append(entries: readonly RaftEntry[], last: Index): void {
     const newest = this.#queue.at(-1);
     if (newest?.kind === 'append') {
       for (const entry of entries) newest.entries.push(entry);

@@ -3,37 +3,37 @@
  * core's outputs. `core/raft/types.ts` lists what the core requires of the loop.
  *
  * The loop calls these parts: `applier.ts` applies committed entries, `log-writer.ts` writes the log,
- * `write-recovery.ts` handles a disk that refuses writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
- * receives them, `page-upkeep.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
+ * `write-recovery.ts` handles a disk that rejects writes, `snapshots.ts` takes snapshots, `incoming-snapshots.ts`
+ * receives them, `page-maintenance.ts` maintains the page file, `catch-up.ts` serves members that are behind, and
  * `core-requests.ts` keeps requests to the core until they are finished. `witness/` drives failover between two voters.
  */
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import { leadershipLost, type Command, type Engine, type Replicator } from '../engine/index.ts';
+import { leadershipLost, type ProposedCommand, type Engine, type Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
-import { Complaints, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
+import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
 import { findServer } from '../raft/index.ts';
 import type {
   AppendEntries,
-  Change,
+  MembershipChange,
   Configuration,
-  Entry,
+  RaftEntry,
   Index,
-  Input,
+  RaftInput,
   InstallSnapshot,
-  Message,
-  Output,
-  Peer,
+  RaftMessage,
+  RaftOutput,
+  RaftPeer,
   Raft,
   RaftRole,
-  Sender,
+  PeerSender,
   ServerId,
   Term,
 } from '../raft/index.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import { Announcements } from './announcements.ts';
+import { CommitAnnouncer } from './announcements.ts';
 import { Applier } from './applier.ts';
 import { CatchUp } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
@@ -42,12 +42,12 @@ import { CoreRequests, type Finished } from './core-requests.ts';
 import type { Followers } from './followers.ts';
 import { FileWatch } from './file-watch.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
-import { Inquiries, type ReadMembers } from './inquiries.ts';
+import { MemberLookups, type ReadMembers } from './inquiries.ts';
 import { LeaderWatch } from './leader-watch.ts';
 import { LogWriter } from './log-writer.ts';
-import { PageUpkeep } from './page-upkeep.ts';
+import { PageMaintenance } from './page-maintenance.ts';
 import { Snapshots, type SnapshotOptions } from './snapshots.ts';
-import { Starvation } from './starvation.ts';
+import { StarvationDetector } from './starvation.ts';
 import type { WitnessOptions } from './witness/context.ts';
 import { WitnessDriver } from './witness/driver.ts';
 import { WriteRecovery } from './write-recovery.ts';
@@ -72,8 +72,8 @@ export interface ReplicaOptions extends SnapshotOptions {
   /** Whether nothing else runs on this thread. */
   readonly dedicatedThread: boolean;
   /**
-   * Whether this node belongs to no cluster yet. It answers no member until `admitted`: its address, and perhaps its
-   * id, may still be those of a voter that has lost its data. A leader that counted its answers could commit entries,
+   * Whether this node belongs to no cluster yet. It answers no member until `admitted`: its address, and possibly its
+   * id, may still be those of a voter that has lost its data. A leader that counted its responses could commit entries,
    * and confirm reads, without a majority.
    */
   readonly isNew: boolean;
@@ -86,7 +86,7 @@ export interface ReplicaOptions extends SnapshotOptions {
 
 export type ReplicaEvent =
   | { readonly kind: 'role'; readonly role: RaftRole; readonly term: Term }
-  | { readonly kind: 'leader'; readonly leader: Peer | undefined }
+  | { readonly kind: 'leader'; readonly leader: RaftPeer | undefined }
   | { readonly kind: 'configuration'; readonly configuration: Configuration };
 
 export class Replica implements Replicator, CoreLoop {
@@ -101,22 +101,22 @@ export class Replica implements Replicator, CoreLoop {
   readonly #writer: LogWriter;
   readonly #incoming: IncomingSnapshots;
   readonly #catchUp: CatchUp;
-  readonly #inquiries: Inquiries;
+  readonly #memberLookups: MemberLookups;
   readonly #applier: Applier;
   readonly #snapshots: Snapshots;
   readonly #recovery: WriteRecovery;
-  readonly #pageUpkeep: PageUpkeep | undefined;
+  readonly #pageMaintenance: PageMaintenance | undefined;
   readonly #fileWatch: FileWatch;
   /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
-  readonly #outputs = new Queue<Output>();
-  #isCarrying = false;
+  readonly #outputs = new Queue<RaftOutput>();
+  #isExecuting = false;
   /** What the engine was last configured with. */
   #capabilities: Raft['capabilities'] | undefined = undefined;
   readonly #requests: CoreRequests;
-  readonly #announcements: Announcements = new Announcements(this);
+  readonly #announcements: CommitAnnouncer = new CommitAnnouncer(this);
   #ticker: Timer | undefined = undefined;
-  readonly #starvation: Starvation;
-  readonly #complaints: Complaints;
+  readonly #starvation: StarvationDetector;
+  readonly #warnings: PeerWarnings;
   readonly #leaderWatch: LeaderWatch;
   #isStopped = false;
   /** Whether an error has occurred after which the databases may be wrong. Then no snapshot is taken of them. */
@@ -133,9 +133,9 @@ export class Replica implements Replicator, CoreLoop {
     this.clock = options.clock;
     this.logger = options.logger;
     this.#options = options;
-    this.#starvation = new Starvation(options.electionTimeoutMs, options.clock.monotonicMs());
+    this.#starvation = new StarvationDetector(options.electionTimeoutMs, options.clock.monotonicMs());
     this.#requests = new CoreRequests(this, options.electionTimeoutMs);
-    this.#complaints = new Complaints(options.clock, options.logger);
+    this.#warnings = new PeerWarnings(options.clock, options.logger);
     this.#isNew = options.isNew;
     this.#leaderWatch = new LeaderWatch(this, options);
     this.witness = new WitnessDriver(this, { ...options, ...options.witness });
@@ -146,7 +146,7 @@ export class Replica implements Replicator, CoreLoop {
         this.#snapshots.obstacleApplied(index);
         if (obstacle === 'shrink') this.step({ kind: 'shrunk', index });
       },
-      unreadable: async slot => (await this.#pageUpkeep?.giveUpTable(slot)) === true,
+      unreadable: async slot => (await this.#pageMaintenance?.markTableLost(slot)) === true,
       transactionsComplete: () => this.#snapshots.consider(),
       caughtUp: () => {
         this.#snapshots.consider();
@@ -169,16 +169,16 @@ export class Replica implements Replicator, CoreLoop {
       engine,
     );
     this.#snapshots = new Snapshots(this, this.#applier, this.#writer, options);
-    this.#pageUpkeep =
+    this.#pageMaintenance =
       log.pages &&
-      new PageUpkeep(this, log.pages, {
+      new PageMaintenance(this, log.pages, {
         snapshotsWanted: () => this.#snapshots.replaceAll(),
         handoverWanted: () => this.transfer(0n, () => {}),
       });
     this.#fileWatch = new FileWatch(this);
-    this.#incoming = new IncomingSnapshots(this, this.#complaints);
+    this.#incoming = new IncomingSnapshots(this, this.#warnings);
     this.#catchUp = new CatchUp(this, this.#peers);
-    this.#inquiries = new Inquiries(this, options.readMembers);
+    this.#memberLookups = new MemberLookups(this, options.readMembers);
   }
 
   get isStopped(): boolean {
@@ -215,7 +215,7 @@ export class Replica implements Replicator, CoreLoop {
 
   /** What is wrong with this node's page file, and what to do about it. */
   get pageDamage(): string | undefined {
-    return this.#pageUpkeep?.damage;
+    return this.#pageMaintenance?.damage;
   }
 
   /** What is wrong with the data directory. */
@@ -236,7 +236,7 @@ export class Replica implements Replicator, CoreLoop {
     return this.#options.identity;
   }
 
-  /** Must be called when this node has become a member, or founds a cluster. */
+  /** Must be called when this node has become a member, or bootstraps a cluster. */
   admitted(): void {
     this.#isNew = false;
   }
@@ -248,19 +248,19 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   /** Like `found`, but starts from a snapshot with term 1 and this node as sole member. A failure stops the node. */
-  foundWith(staged: ReceivedSnapshot): void {
+  bootstrapWith(staged: ReceivedSnapshot): void {
     this.#applier.pause();
     this.#writer.install(staged);
   }
 
   #snapshotLoaded({ snapshot }: ReceivedSnapshot): void {
-    // A new node accepts no snapshot from others, so this one came from `foundWith`.
+    // A new node accepts no snapshot from others, so this one came from `bootstrapWith`.
     if (this.#isNew) {
       this.admitted();
       return this.step({ kind: 'found', snapshot });
     }
     this.logger.info({ index: snapshot.index }, 'installed a snapshot from another node');
-    this.#pageUpkeep?.dataReplaced();
+    this.#pageMaintenance?.dataReplaced();
     this.step({ kind: 'snapshotInstalled' });
   }
 
@@ -270,7 +270,7 @@ export class Replica implements Replicator, CoreLoop {
     return this.raft.canPropose && !this.#isStopped;
   }
 
-  propose(commands: readonly Command[]): Index {
+  propose(commands: readonly ProposedCommand[]): Index {
     const first = this.raft.log.lastIndex + 1;
     this.step({ kind: 'propose', entries: commands.map(command => ({ type: 'command', ...command })) });
     assert(this.raft.log.lastIndex === first + commands.length - 1, 'a proposal was refused');
@@ -285,13 +285,13 @@ export class Replica implements Replicator, CoreLoop {
     this.#requests.confirmLeadership(confirmed);
   }
 
-  confirmBeside(read: () => void): void {
-    this.#requests.confirmBeside(read);
+  confirmDuring(read: () => void): void {
+    this.#requests.confirmDuring(read);
   }
 
   // --- For clients ----------------------------------------------------------------------------------------------
 
-  change(change: Change, finished: Finished): void {
+  change(change: MembershipChange, finished: Finished): void {
     this.#requests.change(change, finished);
   }
 
@@ -305,37 +305,37 @@ export class Replica implements Replicator, CoreLoop {
     this.#requests.transfer(target, finished);
   }
 
-  /** See `GatewayNode.readerCame`. */
-  readerCame(): () => void {
-    return this.#announcements.readerCame();
+  /** See `GatewayNode.addLocalReader`. */
+  addLocalReader(): () => void {
+    return this.#announcements.addLocalReader();
   }
 
   // --- From other members ---------------------------------------------------------------------------------------
 
   /** Takes over a connection whose first request was CONNECT. Returns the handler for the bytes that follow. */
-  accept(connection: Connection, from: Peer, cluster: string | undefined): PeerInbound {
+  accept(connection: Connection, from: RaftPeer, cluster: string | undefined): PeerInbound {
     return this.#peers.accept(connection, from, cluster);
   }
 
-  received(from: Sender, message: Exclude<Message, InstallSnapshot>): void {
+  received(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void {
     if (this.#isNew) return;
-    const applicable = message.kind === 'appendEntries' ? this.#withoutUnknown(from, message) : message;
+    const applicable = message.kind === 'appendEntries' ? this.#dropUnsupported(from, message) : message;
     this.guardedStep({ kind: 'received', from, message: applicable });
   }
 
   /**
    * Drops the first entry that this node could not apply, and all entries after it. The node never acknowledges them.
    */
-  #withoutUnknown(from: Peer, message: AppendEntries): AppendEntries {
+  #dropUnsupported(from: RaftPeer, message: AppendEntries): AppendEntries {
     const refusal = this.#applier.refusalOf(message, this.#snapshots.logBytes);
     if (refusal === undefined) return message;
     const { position, reason } = refusal;
     const index = message.previousIndex + 1 + position;
-    this.#complaints.warn(String(from.id), `its entry ${index} cannot be applied: ${reason}`);
+    this.#warnings.warn(String(from.id), `its entry ${index} cannot be applied: ${reason}`);
     return { ...message, entries: message.entries.slice(0, position) };
   }
 
-  snapshotOffered(from: Sender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
+  snapshotOffered(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
     if (this.#isNew) return undefined;
     return this.#incoming.offer(from, message, size);
   }
@@ -353,7 +353,7 @@ export class Replica implements Replicator, CoreLoop {
   /** Whether this thread can block on the disk without delaying a client or member. */
   #mayBlock(): boolean {
     if (!this.#options.dedicatedThread) return false;
-    return (this.raft.role !== 'leader' || this.engine.allWait) && this.#peers.isIdle;
+    return (this.raft.role !== 'leader' || this.engine.allClientsWait) && this.#peers.isIdle;
   }
 
   // --- Ending ---------------------------------------------------------------------------------------------------
@@ -374,7 +374,7 @@ export class Replica implements Replicator, CoreLoop {
     await this.#recovery.idle();
     await this.#writer.snapshotTaken;
     await this.#fileWatch.stop();
-    await this.#pageUpkeep?.stop(this.#hasFailed);
+    await this.#pageMaintenance?.stop(this.#hasFailed);
     if (!this.#hasFailed && !this.#applier.isPaused) await this.#snapshots.prepareForStop();
     await this.#options.identity.saved;
   }
@@ -392,7 +392,7 @@ export class Replica implements Replicator, CoreLoop {
     }
   }
 
-  guardedStep(input: Input): void {
+  guardedStep(input: RaftInput): void {
     try {
       this.step(input);
     } catch (error) {
@@ -409,14 +409,14 @@ export class Replica implements Replicator, CoreLoop {
       if (this.#isStopped) return;
       this.guardedStep({ kind: 'tick' });
       const nowMs = clock.monotonicMs();
-      this.#options.followers.look(this.raft, nowMs);
+      this.#options.followers.sample(this.raft, nowMs);
       // Exclude time spent in long statements, which would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongMs();
       if (this.#starvation.ticked(nowMs, lateMs)) this.#yieldLeadership();
       if (this.#options.identity.id === undefined) this.guard(() => this.#seekIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
-      if (this.#snapshots.hasChore) this.#snapshots.consider();
-      this.#pageUpkeep?.tick();
+      if (this.#snapshots.hasPendingWork) this.#snapshots.consider();
+      this.#pageMaintenance?.tick();
       this.#fileWatch.tick();
       this.guard(() => this.witness.tick());
       this.#tick();
@@ -434,26 +434,26 @@ export class Replica implements Replicator, CoreLoop {
     this.transfer(0n, () => {});
   }
 
-  /** Looks for the identity of a cluster that was founded without one. */
+  /** Looks for the identity of a cluster that was bootstrapped without one. */
   #seekIdentity(): void {
     const { identity, random } = this.#options;
     const data = identity.seek(this.raft, this.#peers, this.engine.isLeading, random);
     if (data !== undefined) this.step({ kind: 'propose', entries: [{ type: 'barrier', data }] });
   }
 
-  step(input: Input): void {
-    // While the node stops, clients still get the answers of proposals that are being written.
+  step(input: RaftInput): void {
+    // While the node stops, clients still get the responses of proposals that are being written.
     if (this.#isStopped && input.kind !== 'stored') return;
     for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
     if (this.raft.capabilities !== this.#capabilities) this.#useCapabilities();
-    if (this.#isCarrying) return;
-    this.#isCarrying = true;
+    if (this.#isExecuting) return;
+    this.#isExecuting = true;
     try {
       for (let output = this.#outputs.shift(); output !== undefined; output = this.#outputs.shift()) {
-        this.#carryOut(output);
+        this.#execute(output);
       }
     } finally {
-      this.#isCarrying = false;
+      this.#isExecuting = false;
     }
     this.#options.flush();
     this.#announcements.stepped();
@@ -479,7 +479,7 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each output
-  #carryOut(output: Output): void {
+  #execute(output: RaftOutput): void {
     const { logger, onEvent } = this.#options;
     switch (output.kind) {
       case 'storeTerm':
@@ -499,7 +499,7 @@ export class Replica implements Replicator, CoreLoop {
         this.#peers.send(output.to, output.message);
         return;
       case 'readMembers':
-        void this.#inquiries.ask(output.from);
+        void this.#memberLookups.ask(output.from);
         return;
       case 'readEntries':
         void this.#catchUp.readEntries(output.peer, output.firstIndex, output.lastIndex, output.maxBytes);
@@ -563,7 +563,7 @@ export class Replica implements Replicator, CoreLoop {
         logger.error({ peer: String(output.peer) }, 'a voter lacks entries that it acknowledged: it becomes a new one');
         return;
       case 'violation':
-        this.#complaints.warn(String(output.peer), output.reason);
+        this.#warnings.warn(String(output.peer), output.reason);
     }
   }
 
@@ -572,7 +572,7 @@ export class Replica implements Replicator, CoreLoop {
     this.engine.handoverEnded();
   }
 
-  #stored(entries: readonly Entry[], last: Index): void {
+  #stored(entries: readonly RaftEntry[], last: Index): void {
     this.#snapshots.entriesStored(entries);
     // While another write runs, that may be the engine's append, and what is stored now only a barrier of the core.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();

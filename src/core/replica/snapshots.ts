@@ -3,8 +3,8 @@
 import { sleep } from '../../base/host/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { findObstacle, KEPT_SNAPSHOTS, type ReceivedSnapshot, type Retention } from '../log/index.ts';
-import type { Entry, Index } from '../raft/index.ts';
+import { findObstacle, KEPT_SNAPSHOTS, type ReceivedSnapshot, type LogRetention } from '../log/index.ts';
+import type { RaftEntry, Index } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { CoreLoop } from './core-loop.ts';
 import type { LogWriter } from './log-writer.ts';
@@ -93,7 +93,7 @@ export class Snapshots {
     return this.#logBytes;
   }
 
-  entriesStored(entries: readonly Entry[]): void {
+  entriesStored(entries: readonly RaftEntry[]): void {
     for (const entry of entries) this.#logBytes += entry.data.length;
   }
 
@@ -111,7 +111,7 @@ export class Snapshots {
   }
 
   /** Whether a snapshot may become due without any new entry. */
-  get hasChore(): boolean {
+  get hasPendingWork(): boolean {
     return this.hasObstacle || this.#replacements > 0 || this.#isRepairDue || this.#isReleaseDue;
   }
 
@@ -127,7 +127,7 @@ export class Snapshots {
     return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * LOG_BYTES;
   }
 
-  /** Whether a snapshot taken now would replace a file that another program has removed or changed. */
+  /** Whether a snapshot taken now would replace a file that another process has removed or changed. */
   get #isRepairDue(): boolean {
     const { isSnapshotLost, lostIndex } = this.#loop.log;
     return isSnapshotLost || (lostIndex > 0 && lostIndex <= this.#applier.lastIndex);
@@ -184,7 +184,7 @@ export class Snapshots {
     return this.#pausedUntilMs > 0 && this.#loop.clock.monotonicMs() < this.#pausedUntilMs;
   }
 
-  /** Writes the state of all databases at the last applied index. Other writes go on meanwhile. */
+  /** Writes the state of all databases at the last applied index. Other writes continue meanwhile. */
   async #take(): Promise<void> {
     const { clock, engine, log, logger, raft } = this.#loop;
     const index = this.#applier.lastIndex;
@@ -219,7 +219,7 @@ export class Snapshots {
     }
   }
 
-  get #retention(): Retention {
+  get #retention(): LogRetention {
     return {
       entries: this.#options.snapshotTrailing,
       bytes: RETAINED_RATIO * LOG_BYTES,
@@ -230,7 +230,7 @@ export class Snapshots {
 
   // --- Entries that some versions of dqlite cannot apply ----------------------------------------------------------
 
-  /** Notes that the entry at this index, which is applied, is an obstacle for some versions of dqlite. */
+  /** Records that the entry at this index, which is applied, is an obstacle for some versions of dqlite. */
   obstacleApplied(index: Index): void {
     this.#obstacleIndex = index;
   }

@@ -1,5 +1,5 @@
 /**
- * Detects that this process gets too little processor time to lead. A leader that runs for some milliseconds in every
+ * Detects that this process gets too little CPU time to lead. A leader that runs for some milliseconds in every
  * election timeout still sends heartbeats, so no follower replaces it. But it answers almost no client.
  */
 
@@ -7,7 +7,7 @@
 const MIN_WINDOW_MS = 10_000;
 const WINDOW_PER_ELECTION_TIMEOUT = 4;
 
-export class Starvation {
+export class StarvationDetector {
   readonly #electionTimeoutMs: number;
   readonly #windowMs: number;
   #startMs: number;
@@ -20,8 +20,8 @@ export class Starvation {
   }
 
   /**
-   * Notes how late a tick came. Returns true at the end of a window if late ticks took more than half of it. Of each
-   * pause at most one election timeout counts, so a single long pause is no starvation.
+   * Records the delay of a tick. Returns true at the end of a window if late ticks took more than half of it. Of each
+   * pause at most one election timeout counts, so a single long pause does not count as starvation.
    */
   ticked(nowMs: number, lateMs: number): boolean {
     if (lateMs > this.#electionTimeoutMs / 2) this.#lostMs += Math.min(lateMs, this.#electionTimeoutMs);

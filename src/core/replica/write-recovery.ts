@@ -6,7 +6,7 @@
 import { FileError, isOutOfResources, sleep, type Timer } from '../../base/host/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../engine/index.ts';
+import { SqlError } from '../engine/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
 import type { Applier } from './applier.ts';
 import type { CoreLoop } from './core-loop.ts';
@@ -14,16 +14,13 @@ import type { CoreLoop } from './core-loop.ts';
 /** Time between attempts to write again. */
 const RETRY_MS = 1000;
 
-const diskFull = (): SqliteError => new SqliteError(SQLITE_FULL, 'database or disk is full');
+const diskFull = (): SqlError => new SqlError(SQLITE_FULL, 'database or disk is full');
 
-const tooManyFiles = (): SqliteError =>
-  new SqliteError(SQLITE_CANTOPEN, 'this node cannot write its log: too many open files and connections');
+const tooManyFiles = (): SqlError =>
+  new SqlError(SQLITE_CANTOPEN, 'this node cannot write its log: too many open files and connections');
 
-const doubtful = (): SqliteError =>
-  new SqliteError(
-    SQLITE_IOERR,
-    'disk I/O error: this node cannot write its log; the write may or may not be committed',
-  );
+const outcomeUnknown = (): SqlError =>
+  new SqlError(SQLITE_IOERR, 'disk I/O error: this node cannot write its log; the write may or may not be committed');
 
 export class WriteRecovery {
   readonly #loop: CoreLoop;
@@ -80,7 +77,7 @@ export class WriteRecovery {
   // --- Entries --------------------------------------------------------------------------------------------------
 
   /**
-   * Handles entries that could not be written, none of which is in the log. Refuses writes, and answers the clients
+   * Handles entries that could not be written, none of which is in the log. Rejects writes, and answers the clients
    * that wait.
    */
   appendFailed(error: unknown): void {
@@ -90,7 +87,7 @@ export class WriteRecovery {
     if (!(error instanceof FileError)) return this.#loop.fail(error);
     if (this.#cannotStart && !isOutOfResources(error)) return this.#loop.fail(error);
     // If there are other voters, they may have the entries. Then the core steps down, which undoes everything that was
-    // executed. A sole voter goes on leading, so undo it here.
+    // executed. A sole voter continues leading, so undo it here.
     const isAlone = raft.isOnlyVoter;
     if (isOutOfResources(error)) {
       const isFull = error.code === 'ENOSPC';
@@ -99,14 +96,14 @@ export class WriteRecovery {
         : 'too many files and connections are open: writes are refused until there are fewer';
       logger.error({ error: messageOf(error) }, message);
       const refusal = isFull ? diskFull : tooManyFiles;
-      if (isAlone) engine.writeFailed(log.isRepaired ? refusal : doubtful);
+      if (isAlone) engine.writeFailed(log.isRepaired ? refusal : outcomeUnknown);
       this.#loop.step({ kind: 'storeFailed' });
       this.#retryLater();
       return;
     }
     // After a failed sync the content of the disk is unknown, and another sync proves nothing.
     logger.fatal({ error: messageOf(error) }, 'the log cannot be written: restart this node once the disk is well');
-    if (isAlone) engine.writeFailed(doubtful);
+    if (isAlone) engine.writeFailed(outcomeUnknown);
     this.#loop.step({ kind: 'storeFailed' });
   }
 

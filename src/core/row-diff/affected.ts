@@ -2,13 +2,13 @@
 
 import { Ancestors } from './ancestors.ts';
 import { Chains } from './chains.ts';
-import { isSameBytes, TreePage, type DatabaseFile } from './file.ts';
+import { isSameBytes, TreePage, type BtreeFile } from './file.ts';
 import { Freelist } from './freelist.ts';
 import type { PageHints } from './hints.ts';
-import type { Table } from './schema.ts';
-import { MalformedPageError, readPage, type PageNumbers, type Paused } from './view.ts';
+import type { DiffTable } from './schema.ts';
+import { MalformedPageError, readPage, type PageNumbers, type Pausable } from './view.ts';
 
-/** For pages that both versions use. Either answer may be a false positive, which costs only a comparison. */
+/** For pages that both versions use. Either response may be a false positive, which costs only a comparison. */
 export interface Affected {
   subtree(root: number): boolean;
   chain(head: number): boolean;
@@ -18,7 +18,7 @@ export interface Affected {
 const MIN_REWRITTEN_PAGES = 256;
 
 /** After a VACUUM or an import, comparing the wanted tables in full costs less than locating every page. */
-function isRewritten({ view }: DatabaseFile, changed: PageNumbers): boolean {
+function isRewritten({ view }: BtreeFile, changed: PageNumbers): boolean {
   let count = 0;
   for (const page of changed) if (page <= view.size) count++;
   return count >= Math.max(MIN_REWRITTEN_PAGES, 0.9 * view.size);
@@ -29,11 +29,11 @@ function isRewritten({ view }: DatabaseFile, changed: PageNumbers): boolean {
  * pages. It is therefore enough to locate the changed pages in the new version, whose tables are `tables`.
  */
 export function* findAffected(
-  [before, after]: readonly [DatabaseFile, DatabaseFile],
+  [before, after]: readonly [BtreeFile, BtreeFile],
   changed: PageNumbers,
-  tables: readonly Table[],
+  tables: readonly DiffTable[],
   hints: PageHints,
-): Paused<Affected> {
+): Pausable<Affected> {
   if (isRewritten(after, changed)) return { subtree: () => true, chain: head => head !== 0 };
   const ancestors = new Ancestors(after, tables, hints);
   const freelist = new Freelist(after);

@@ -1,10 +1,10 @@
 /** Finds the ancestors of B-tree pages. Pages have no parent pointers, so it searches each table for a page's first key. */
 
-import { MAX_DEPTH, type DatabaseFile, type TreePage } from './file.ts';
+import { MAX_DEPTH, type BtreeFile, type TreePage } from './file.ts';
 import type { PageHints } from './hints.ts';
 import { compareKeys, isKnownOrder, readKey, type Field } from './record.ts';
-import type { Table } from './schema.ts';
-import { MalformedPageError, type Paused } from './view.ts';
+import type { DiffTable } from './schema.ts';
+import { MalformedPageError, type Pausable } from './view.ts';
 
 /** Interior pages are kept for the next search, up to this number. */
 const MAX_KEPT_PAGES = 1024;
@@ -12,20 +12,20 @@ const MAX_KEPT_PAGES = 1024;
 export class Ancestors {
   /** Every page above one that `find` has found. */
   readonly pages: Set<number> = new Set();
-  readonly #file: DatabaseFile;
+  readonly #file: BtreeFile;
   readonly #hints: PageHints;
-  readonly #tables: ReadonlyMap<number, Table>;
+  readonly #tables: ReadonlyMap<number, DiffTable>;
   readonly #kept = new Map<number, TreePage>();
   #lastRoot = 0;
 
-  constructor(file: DatabaseFile, tables: readonly Table[], hints: PageHints) {
+  constructor(file: BtreeFile, tables: readonly DiffTable[], hints: PageHints) {
     this.#file = file;
     this.#hints = hints;
     this.#tables = new Map(tables.filter(({ orders }) => orders.every(isKnownOrder)).map(table => [table.root, table]));
   }
 
   /** Returns whether a page belongs to one of the tables, and if so, adds its ancestors. */
-  *find(page: TreePage): Paused<boolean> {
+  *find(page: TreePage): Pausable<boolean> {
     if (this.#tables.has(page.number)) return true;
     if (page.count === 0) return false;
     for (const { root, withoutRowid, orders } of this.#candidates(page.number)) {
@@ -41,13 +41,13 @@ export class Ancestors {
     return false;
   }
 
-  *#candidates(page: number): Generator<Table> {
+  *#candidates(page: number): Generator<DiffTable> {
     const likely = this.#tables.get(this.#hints.get(page)) ?? this.#tables.get(this.#lastRoot);
     if (likely !== undefined) yield likely;
     for (const table of this.#tables.values()) if (table !== likely) yield table;
   }
 
-  *#pathTo(target: number, table: Table, key: bigint | Field[]): Paused<number[] | undefined> {
+  *#pathTo(target: number, table: DiffTable, key: bigint | Field[]): Pausable<number[] | undefined> {
     const path: number[] = [];
     for (let number = table.root; number !== target;) {
       if (path.push(number) > MAX_DEPTH) throw new MalformedPageError(number, 'its B-tree is too deep');
@@ -63,7 +63,7 @@ export class Ancestors {
   }
 
   /** Returns the first position whose key is not below `key`. */
-  *#position(page: TreePage, { orders }: Table, key: bigint | Field[]): Paused<number> {
+  *#position(page: TreePage, { orders }: DiffTable, key: bigint | Field[]): Pausable<number> {
     let [low, high] = [0, page.count];
     while (low < high) {
       const middle = (low + high) >>> 1;

@@ -5,10 +5,10 @@
 
 import { PageSet, readUint32 } from '../pages/index.ts';
 import type { Ancestors } from './ancestors.ts';
-import type { DatabaseFile, TreePage } from './file.ts';
+import type { BtreeFile, TreePage } from './file.ts';
 import type { Freelist } from './freelist.ts';
 import { PageHints } from './hints.ts';
-import { MalformedPageError, readPage, type Paused } from './view.ts';
+import { MalformedPageError, readPage, type Pausable } from './view.ts';
 
 /** The B-tree page or the overflow page that points to an overflow page. */
 type Link = TreePage | number;
@@ -18,7 +18,7 @@ export class Chains {
   readonly heads: Set<number> = new Set();
   /** The B-tree pages that have the rows of these chains. */
   readonly owners: Set<number> = new Set();
-  readonly #file: DatabaseFile;
+  readonly #file: BtreeFile;
   readonly #hints: PageHints;
   readonly #freelist: Freelist;
   readonly #ancestors: Ancestors;
@@ -28,7 +28,7 @@ export class Chains {
   /** What the scanned pages point to. Unlike the shared hints, no other diff overwrites this. */
   readonly #certain = new PageHints();
 
-  constructor(file: DatabaseFile, hints: PageHints, freelist: Freelist, ancestors: Ancestors) {
+  constructor(file: BtreeFile, hints: PageHints, freelist: Freelist, ancestors: Ancestors) {
     this.#file = file;
     this.#hints = hints;
     this.#freelist = freelist;
@@ -36,7 +36,7 @@ export class Chains {
   }
 
   /** Turns the pointers of a page into hints. */
-  *learn(page: number): Paused<number[]> {
+  *learn(page: number): Pausable<number[]> {
     const targets = (yield* this.#pointers(page)).targets.filter(
       target => target > 0 && target <= this.#file.view.size,
     );
@@ -45,7 +45,7 @@ export class Chains {
   }
 
   /** Unless the page is free, adds its chain to `heads`, and finds the ancestors of the chain's row. */
-  *find(page: number): Paused<void> {
+  *find(page: number): Pausable<void> {
     if (this.#found.has(page) || (yield* this.#trace(page, false)) || (yield* this.#freelist.has(page))) return;
     if (!(yield* this.#trace(page, true))) throw new MalformedPageError(page, 'it is neither free nor part of a row');
   }
@@ -54,7 +54,7 @@ export class Chains {
    * Follows a chain back to its row. Free pages keep their old pointers, so a chain counts only if it ends in a table,
    * or if none of its pages is free. The first test needs only hints. The second, `mayScan`, reads the whole freelist.
    */
-  *#trace(page: number, mayScan: boolean): Paused<boolean> {
+  *#trace(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);
     for (let head = page; ;) {
       const link = mayScan ? yield* this.#scanFor(head) : yield* this.#hinted(head);
@@ -72,7 +72,7 @@ export class Chains {
     return true;
   }
 
-  *#isInTable(page: TreePage, isInUse: boolean): Paused<boolean> {
+  *#isInTable(page: TreePage, isInUse: boolean): Pausable<boolean> {
     try {
       return yield* this.#ancestors.find(page);
     } catch (error) {
@@ -81,14 +81,14 @@ export class Chains {
     }
   }
 
-  *#pointers(page: number): Paused<{ link: Link; targets: readonly number[] }> {
+  *#pointers(page: number): Pausable<{ link: Link; targets: readonly number[] }> {
     const bytes = yield* readPage(this.#file.view, page);
     if (this.#file.looksLikeOverflow(page, bytes)) return { link: page, targets: [readUint32(bytes, 0)] };
     const parsed = this.#file.parse(page, bytes);
     return { link: parsed?.tree ?? page, targets: parsed?.chains ?? [] };
   }
 
-  *#hinted(page: number): Paused<Link | undefined> {
+  *#hinted(page: number): Pausable<Link | undefined> {
     const hint = this.#hints.get(page);
     if (hint === 0 || hint > this.#file.view.size) return undefined;
     const { link, targets } = yield* this.#pointers(hint);
@@ -96,7 +96,7 @@ export class Chains {
   }
 
   /** Scans outward, because SQLite tends to allocate a row's pages close together. */
-  *#scanFor(page: number): Paused<Link | undefined> {
+  *#scanFor(page: number): Pausable<Link | undefined> {
     const known = yield* this.#hinted(page);
     if (known !== undefined && !(yield* this.#freelist.has(typeof known === 'number' ? known : known.number)))
       return known;

@@ -1,9 +1,9 @@
 /** Walks a B-tree in key order. The caller decides whether to enter or skip each subtree. */
 
-import { MAX_DEPTH, type Cell, type DatabaseFile, type TreePage } from './file.ts';
+import { MAX_DEPTH, type Cell, type BtreeFile, type TreePage } from './file.ts';
 import { splitRecord, type SplitRecord } from './large-values.ts';
 import { readRecord } from './record.ts';
-import { MalformedPageError, type PageStream, type Paused } from './view.ts';
+import { MalformedPageError, type PageStream, type Pausable } from './view.ts';
 
 interface Frame {
   readonly page: TreePage;
@@ -17,7 +17,7 @@ function stepsOf({ isLeaf, hasRowids, count }: TreePage): number {
 }
 
 export class TreeCursor {
-  readonly file: DatabaseFile;
+  readonly file: BtreeFile;
   /** The root page of a subtree, a row, or undefined at the end of the tree. */
   item: number | Cell | undefined;
   readonly #hasRowids: boolean;
@@ -25,7 +25,7 @@ export class TreeCursor {
   /** A tree uses each page once. This bounds the work on a malformed tree, whose pages can repeat. */
   #pagesLeft: number;
 
-  constructor(file: DatabaseFile, root: number, hasRowids: boolean) {
+  constructor(file: BtreeFile, root: number, hasRowids: boolean) {
     this.file = file;
     this.item = root;
     this.#hasRowids = hasRowids;
@@ -33,7 +33,7 @@ export class TreeCursor {
   }
 
   /** Moves to the first item of the current subtree. */
-  *enter(): Paused<void> {
+  *enter(): Pausable<void> {
     const page = yield* this.file.tree(this.item as number);
     this.#use(page, 1);
     if (page.hasRowids !== this.#hasRowids)
@@ -59,7 +59,7 @@ export class TreeCursor {
   }
 
   /** Returns the record of the current row, and moves past it. */
-  *take(): Paused<Uint8Array> {
+  *take(): Pausable<Uint8Array> {
     const cell = this.item as Cell;
     this.#use(cell.page, this.file.chainLength(cell));
     const record = yield* readRecord(this.file, cell);
@@ -68,7 +68,7 @@ export class TreeCursor {
   }
 
   /** Like `take`, without the large values. */
-  *takeSplit(stream: PageStream, key: readonly (number | undefined)[]): Paused<SplitRecord> {
+  *takeSplit(stream: PageStream, key: readonly (number | undefined)[]): Pausable<SplitRecord> {
     const cell = this.item as Cell;
     this.#use(cell.page, this.file.chainLength(cell));
     const split = yield* splitRecord(this.file, stream, cell, key);

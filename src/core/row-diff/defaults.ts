@@ -5,8 +5,8 @@
 
 import { decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { unquoted } from '../../base/sql/quote.ts';
-import { isKeyword, type Term } from './terms.ts';
-import type { Field, Value } from './record.ts';
+import { isKeyword, type SqlTerm } from './terms.ts';
+import type { Field, FieldValue } from './record.ts';
 
 export type Affinity = 'integer' | 'text' | 'blob' | 'real' | 'numeric';
 
@@ -28,25 +28,25 @@ function parseNumber(text: string): bigint | number {
 const exact = (value: bigint | number): bigint | number =>
   typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
 
-function textOf(value: Exclude<Value, null>): string {
+function textOf(value: Exclude<FieldValue, null>): string {
   if (value instanceof Uint8Array) return decodeUtf8(value);
   return typeof value === 'number' && Number.isInteger(value) ? value.toFixed(1) : String(value);
 }
 
 /** Text that does not begin with a number counts as 0. */
-function numberOf(value: Exclude<Value, null>): bigint | number {
+function numberOf(value: Exclude<FieldValue, null>): bigint | number {
   if (typeof value === 'bigint' || typeof value === 'number') return value;
   return exact(parseNumber(NUMBER.exec(textOf(value))?.[1] ?? '0'));
 }
 
-function withAffinity(value: Value, affinity: Affinity): Value {
+function withAffinity(value: FieldValue, affinity: Affinity): FieldValue {
   if (value === null || value instanceof Uint8Array || affinity === 'blob') return value;
   if (affinity === 'text') return textOf(value);
   if (typeof value === 'string' && NUMBER.exec(value)?.[0] !== value) return value;
   return exact(numberOf(value));
 }
 
-function cast(value: Value, affinity: Affinity): Value {
+function cast(value: FieldValue, affinity: Affinity): FieldValue {
   if (value === null) return null;
   if (affinity === 'blob') return value instanceof Uint8Array ? value : encodeUtf8(textOf(value));
   if (affinity === 'text') return textOf(value);
@@ -57,7 +57,7 @@ function cast(value: Value, affinity: Affinity): Value {
   return number < 0 ? -MAX_INTEGER - 1n : MAX_INTEGER;
 }
 
-function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Value {
+function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): FieldValue {
   const text = token.replaceAll('_', '');
   const isHex = /^0x/i.test(text);
   const value = isHex ? BigInt.asIntN(64, BigInt(text)) * (sign === '-' ? -1n : 1n) : parseNumber(sign + text);
@@ -66,14 +66,14 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Value
 }
 
 /** Returns the number that follows a minus sign. SQLite's parser drops parentheses and plus signs between them. */
-function numberIn([first, ...rest]: readonly Term[]): string | undefined {
+function numberIn([first, ...rest]: readonly SqlTerm[]): string | undefined {
   if (first === undefined) return undefined;
   if (Array.isArray(first)) return numberIn(first);
   if (first.text === '+') return numberIn(rest);
   return first.kind === 'number' ? first.text : undefined;
 }
 
-function evaluate([first, ...rest]: readonly Term[], affinity: Affinity): Value {
+function evaluate([first, ...rest]: readonly SqlTerm[], affinity: Affinity): FieldValue {
   if (first === undefined || isKeyword(first, 'null')) return null;
   if (Array.isArray(first)) return evaluate(first, affinity);
   const [next] = rest;
@@ -97,7 +97,7 @@ function evaluate([first, ...rest]: readonly Term[], affinity: Affinity): Value 
 }
 
 /** The result is meaningless for other expressions, but a column that has one is stored in every row. */
-export function defaultOf(expression: readonly Term[], affinity: Affinity): Field {
+export function defaultOf(expression: readonly SqlTerm[], affinity: Affinity): Field {
   const value = evaluate(expression, affinity);
   return typeof value === 'string' ? { text: encodeUtf8(value) } : value;
 }

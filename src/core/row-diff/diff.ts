@@ -5,34 +5,34 @@
 
 import { findAffected, type Affected } from './affected.ts';
 import { TreeCursor } from './cursor.ts';
-import { DatabaseFile, isSameBytes, isSameCell, rowidOf, type Cell } from './file.ts';
+import { BtreeFile, isSameBytes, isSameCell, rowidOf, type Cell } from './file.ts';
 import { PageHints } from './hints.ts';
 import { LARGE_ROW_BYTES } from './large-values.ts';
 import { compareKeys, isKnownOrder, readKey } from './record.ts';
-import { hasSameLargeValues, type Row, type RowChange } from './rows.ts';
-import type { Table, Version } from './schema.ts';
-import type { PageNumbers, Paused } from './view.ts';
+import { hasSameLargeValues, type DiffRow, type RowDelta } from './rows.ts';
+import type { DiffTable, Version } from './schema.ts';
+import type { PageNumbers, Pausable } from './view.ts';
 
 export interface DiffOptions {
   /** Selects the tables to compare. The default is all, including shadow tables and internal ones. */
-  readonly tables?: (table: Table) => boolean;
+  readonly tables?: (table: DiffTable) => boolean;
   /** Saves work if the diffs of one database share it. */
   readonly hints?: PageHints;
 }
 
 /** Yields undefined when a view pauses. */
-type Changes = Generator<RowChange | undefined, void, void>;
+type Changes = Generator<RowDelta | undefined, void, void>;
 
 /** One version of a table. */
-class Side extends TreeCursor {
-  readonly table: Table;
+class TableSide extends TreeCursor {
+  readonly table: DiffTable;
 
-  constructor(file: DatabaseFile, table: Table) {
+  constructor(file: BtreeFile, table: DiffTable) {
     super(file, table.root, !table.withoutRowid);
     this.table = table;
   }
 
-  *row(): Paused<Row> {
+  *row(): Pausable<DiffRow> {
     const { table } = this;
     const cell = this.item as Cell;
     const rowid = table.withoutRowid ? undefined : rowidOf(cell);
@@ -49,7 +49,7 @@ class Side extends TreeCursor {
 }
 
 /** Makes `after` refer to the large values of `before` that it has too. */
-function* shareLargeValues({ large: before }: Row, { large: after }: Row): Paused<void> {
+function* shareLargeValues({ large: before }: DiffRow, { large: after }: DiffRow): Pausable<void> {
   if (before === undefined || after === undefined) return;
   for (const [column, value] of after.values.entries()) {
     const old = before.values[column];
@@ -57,21 +57,21 @@ function* shareLargeValues({ large: before }: Row, { large: after }: Row): Pause
   }
 }
 
-function* remainingRows(side: Side, as: keyof RowChange): Changes {
+function* remainingRows(side: TableSide, as: keyof RowDelta): Changes {
   while (side.item !== undefined) {
     if (typeof side.item === 'number') yield* side.enter();
     else yield { before: undefined, after: undefined, [as]: yield* side.row() };
   }
 }
 
-function* compareRows(old: Side, now: Side): Paused<number> {
+function* compareRows(old: TableSide, now: TableSide): Pausable<number> {
   const [a, b] = [old.item as Cell, now.item as Cell];
   const { withoutRowid, orders } = now.table;
   if (!withoutRowid) return Math.sign(Number(rowidOf(a) - rowidOf(b)));
   return compareKeys(yield* readKey(old.file, a, orders.length), yield* readKey(now.file, b, orders.length), orders);
 }
 
-function* merge(old: Side, now: Side, affected: Affected): Changes {
+function* merge(old: TableSide, now: TableSide, affected: Affected): Changes {
   for (let [a, b] = [old.item, now.item]; a !== undefined && b !== undefined; a = old.item, b = now.item) {
     const isShared =
       typeof a === 'number' || typeof b === 'number'
@@ -97,16 +97,16 @@ function* merge(old: Side, now: Side, affected: Affected): Changes {
   yield* remainingRows(now, 'after');
 }
 
-const orderOf = ({ withoutRowid, orders }: Table): string => JSON.stringify([withoutRowid, orders]);
+const orderOf = ({ withoutRowid, orders }: DiffTable): string => JSON.stringify([withoutRowid, orders]);
 
 /** A rebuilt table can have the same records and another primary key. Renaming or dropping a column keeps the key. */
-function hasSameKey(old: Table, now: Table): boolean {
-  const keyOf = ({ key, columns }: Table, by: 'field' | 'name'): string => key.map(i => columns[i]![by]).join('\0');
+function hasSameKey(old: DiffTable, now: DiffTable): boolean {
+  const keyOf = ({ key, columns }: DiffTable, by: 'field' | 'name'): string => key.map(i => columns[i]![by]).join('\0');
   return keyOf(old, 'field') === keyOf(now, 'field') || keyOf(old, 'name') === keyOf(now, 'name');
 }
 
 /** Whether the rows of both versions can be paired. */
-function isComparable(old: Table, now: Table): boolean {
+function isComparable(old: DiffTable, now: DiffTable): boolean {
   return (old === now || (orderOf(old) === orderOf(now) && hasSameKey(old, now))) && now.orders.every(isKnownOrder);
 }
 
@@ -117,10 +117,11 @@ function isComparable(old: Table, now: Table): boolean {
  */
 export function* diffRows(before: Version, after: Version, changed: PageNumbers, options: DiffOptions = {}): Changes {
   const { tables: isWanted = (): boolean => true, hints = new PageHints() } = options;
-  const oldFile = before.schema.tables.size === 0 ? undefined : yield* DatabaseFile.open(before.view);
-  const newFile = after.schema.tables.size === 0 ? undefined : yield* DatabaseFile.open(after.view);
+  const oldFile = before.schema.tables.size === 0 ? undefined : yield* BtreeFile.open(before.view);
+  const newFile = after.schema.tables.size === 0 ? undefined : yield* BtreeFile.open(after.view);
   for (const old of before.schema.tables.values()) {
-    if (!after.schema.tables.has(old.name) && isWanted(old)) yield* remainingRows(new Side(oldFile!, old), 'before');
+    if (!after.schema.tables.has(old.name) && isWanted(old))
+      yield* remainingRows(new TableSide(oldFile!, old), 'before');
   }
   const tables = [...after.schema.tables.values()].filter(table => isWanted(table));
   let affected: Affected | undefined;
@@ -129,12 +130,12 @@ export function* diffRows(before: Version, after: Version, changed: PageNumbers,
     if (old !== undefined && isComparable(old, now)) {
       affected ??= yield* findAffected([oldFile!, newFile!], changed, tables, hints);
       if (old.root !== now.root || affected.subtree(now.root))
-        yield* merge(new Side(oldFile!, old), new Side(newFile!, now), affected);
+        yield* merge(new TableSide(oldFile!, old), new TableSide(newFile!, now), affected);
       continue;
     }
     // SQLite cannot write to a table whose collation is unknown. Only an import replaces it, root included.
     if (old?.sql === now.sql && old.root === now.root && !changed.has(now.root)) continue;
-    if (old !== undefined) yield* remainingRows(new Side(oldFile!, old), 'before');
-    yield* remainingRows(new Side(newFile!, now), 'after');
+    if (old !== undefined) yield* remainingRows(new TableSide(oldFile!, old), 'before');
+    yield* remainingRows(new TableSide(newFile!, now), 'after');
   }
 }

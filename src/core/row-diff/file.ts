@@ -1,7 +1,7 @@
 /** B-tree pages, cells and overflow chains, as in section 1 of SQLite's file format (sqlite.org/fileformat.html). */
 
 import { LOCK_BYTE_PAGE, readUint32 } from '../pages/index.ts';
-import { MalformedPageError, readPage, type PageView, type Paused } from './view.ts';
+import { MalformedPageError, readPage, type PageView, type Pausable } from './view.ts';
 
 const INDEX_INTERIOR = 2;
 const TABLE_INTERIOR = 5;
@@ -150,14 +150,14 @@ export const isSameCell = (a: Cell, b: Cell): boolean =>
   a.end - a.start === b.end - b.start && isSameRange(a.page.bytes, a.start, b.page.bytes, b.start, a.end - a.start);
 
 /** A view together with the layout that its header describes. */
-export class DatabaseFile {
+export class BtreeFile {
   readonly view: PageView;
   readonly header: Uint8Array;
   /** The size of a page without the reserved bytes at its end. */
   readonly usable: number;
 
-  static *open(view: PageView): Paused<DatabaseFile> {
-    return new DatabaseFile(view, yield* readPage(view, 1));
+  static *open(view: PageView): Pausable<BtreeFile> {
+    return new BtreeFile(view, yield* readPage(view, 1));
   }
 
   private constructor(view: PageView, header: Uint8Array) {
@@ -166,7 +166,7 @@ export class DatabaseFile {
     this.usable = header.length - header[20]!;
   }
 
-  *tree(page: number): Paused<TreePage> {
+  *tree(page: number): Pausable<TreePage> {
     return new TreePage(page, yield* readPage(this.view, page), this.usable);
   }
 
@@ -176,7 +176,7 @@ export class DatabaseFile {
   }
 
   /** Returns a copy of a cell's whole payload. */
-  *payload(cell: Cell): Paused<Uint8Array> {
+  *payload(cell: Cell): Pausable<Uint8Array> {
     const { page, payloadStart, payloadEnd, payloadBytes } = cell;
     if (this.chainLength(cell) > this.view.size)
       throw new MalformedPageError(page.number, 'a row is larger than the database');

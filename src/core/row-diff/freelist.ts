@@ -1,19 +1,19 @@
 import { PageSet, readUint32 } from '../pages/index.ts';
-import type { DatabaseFile } from './file.ts';
-import { MalformedPageError, readPage, type Paused } from './view.ts';
+import type { BtreeFile } from './file.ts';
+import { MalformedPageError, readPage, type Pausable } from './view.ts';
 
 /** The free pages of a database. Reads the list only as far as a question requires. */
 export class Freelist {
-  readonly #file: DatabaseFile;
+  readonly #file: BtreeFile;
   readonly #pages = new PageSet();
   #nextTrunk: number;
 
-  constructor(file: DatabaseFile) {
+  constructor(file: BtreeFile) {
     this.#file = file;
     this.#nextTrunk = readUint32(file.header, 32);
   }
 
-  *has(page: number): Paused<boolean> {
+  *has(page: number): Pausable<boolean> {
     const { view, usable } = this.#file;
     while (!this.#pages.has(page) && this.#nextTrunk !== 0) {
       const trunk = this.#nextTrunk;

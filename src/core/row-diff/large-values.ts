@@ -5,9 +5,9 @@
 
 import { Writer } from '../../base/lib/bytes.ts';
 import { readUint32 } from '../pages/index.ts';
-import { endOfVarint, isSameRange, varint, type Cell, type DatabaseFile } from './file.ts';
+import { endOfVarint, isSameRange, varint, type Cell, type BtreeFile } from './file.ts';
 import { FIRST_BLOB, sizeOfField } from './record.ts';
-import { MalformedPageError, type PageStream, type Paused } from './view.ts';
+import { MalformedPageError, type PageStream, type Pausable } from './view.ts';
 
 /** A row above this size keeps its values above `LARGE_VALUE_BYTES` in the pages. */
 export const LARGE_ROW_BYTES: number = 1024 * 1024;
@@ -17,7 +17,7 @@ const MAX_HEADER_BYTES = 98_307;
 
 /** A position in the payload of a cell. It keeps page numbers, and never the content of a page. */
 class PayloadReader {
-  readonly #file: DatabaseFile;
+  readonly #file: BtreeFile;
   readonly #stream: PageStream;
   #page: number;
   #at: number;
@@ -25,7 +25,7 @@ class PayloadReader {
   /** The overflow page that follows `#page`. */
   #next: number;
 
-  constructor(file: DatabaseFile, stream: PageStream, page: number, at: number, end: number, next: number) {
+  constructor(file: BtreeFile, stream: PageStream, page: number, at: number, end: number, next: number) {
     this.#file = file;
     this.#stream = stream;
     this.#page = page;
@@ -52,7 +52,7 @@ class PayloadReader {
   }
 
   /** Passes the next `size` bytes to `visit`, page by page. Returns false as soon as `visit` does. */
-  *scan(size: number, visit: (bytes: Uint8Array) => boolean | void): Paused<boolean> {
+  *scan(size: number, visit: (bytes: Uint8Array) => boolean | void): Pausable<boolean> {
     for (let rest = size; rest > 0;) {
       while (!this.#stream.mayRead()) yield;
       const bytes = this.take(rest);
@@ -87,7 +87,7 @@ export class LargeValue {
   }
 
   /** Moves `reader` past the value. */
-  static *read(reader: PayloadReader, size: number, isText: boolean): Paused<LargeValue> {
+  static *read(reader: PayloadReader, size: number, isText: boolean): Pausable<LargeValue> {
     const value = new LargeValue(reader.copy(), size, isText);
     const decoder = newDecoder();
     yield* reader.scan(size, bytes => {
@@ -99,7 +99,7 @@ export class LargeValue {
   }
 
   /** `other` must be from another stream. */
-  *equals(other: LargeValue): Paused<boolean> {
+  *equals(other: LargeValue): Pausable<boolean> {
     if (other.isText !== this.isText || other.#storedBytes !== this.#storedBytes) return false;
     const theirs = other.#start.copy();
     return yield* this.#start.copy().scan(this.#storedBytes, bytes => {
@@ -138,11 +138,11 @@ export interface SplitRecord {
 
 /** Reads a cell's payload, except for its large values. The fields of `key` are always read. */
 export function* splitRecord(
-  file: DatabaseFile,
+  file: BtreeFile,
   stream: PageStream,
   { page, payloadStart, payloadEnd, payloadBytes, overflow }: Cell,
   key: readonly (number | undefined)[],
-): Paused<SplitRecord> {
+): Pausable<SplitRecord> {
   const invalid = (): Error => new MalformedPageError(page.number, 'a record is invalid');
   const reader = new PayloadReader(file, stream, page.number, payloadStart, payloadEnd, overflow);
   const typesStart = endOfVarint(page.bytes, payloadStart) - payloadStart;

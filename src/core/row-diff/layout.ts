@@ -3,9 +3,9 @@
 import { fold } from '../../base/sql/quote.ts';
 import { affinityOf, defaultOf, type Affinity } from './defaults.ts';
 import type { Field, KeyOrder } from './record.ts';
-import { isKeyword, nameOf, splitAtCommas, termsOf, type Term } from './terms.ts';
+import { isKeyword, nameOf, splitAtCommas, termsOf, type SqlTerm } from './terms.ts';
 
-export interface Column {
+export interface StoredColumn {
   readonly name: string;
   /** The declared type, without its size. */
   readonly type: string;
@@ -19,7 +19,7 @@ export interface Column {
 
 export interface Layout {
   /** In declared order. VIRTUAL generated columns are not stored, and are left out. */
-  readonly columns: readonly Column[];
+  readonly columns: readonly StoredColumn[];
   /** The primary key, as indexes into `columns`. Empty if the table has none. */
   readonly key: readonly number[];
   readonly withoutRowid: boolean;
@@ -31,7 +31,7 @@ interface Definition {
   readonly name: string;
   readonly type: string;
   readonly hasIntegerType: boolean;
-  readonly constraints: readonly Term[];
+  readonly constraints: readonly SqlTerm[];
 }
 
 interface KeyPart extends KeyOrder {
@@ -48,7 +48,7 @@ interface Key {
 const TABLE_CONSTRAINTS = ['constraint', 'primary', 'unique', 'check', 'foreign'];
 const AFTER_TYPE = [...TABLE_CONSTRAINTS, 'default', 'null', 'not', 'references', 'collate', 'as', 'deferrable'];
 
-function definitionOf([name, ...terms]: readonly Term[]): Definition {
+function definitionOf([name, ...terms]: readonly SqlTerm[]): Definition {
   const end = terms.findIndex(
     (term, i) => isKeyword(term, ...AFTER_TYPE) || (isKeyword(term, 'generated') && isKeyword(terms[i + 1], 'always')),
   );
@@ -59,12 +59,12 @@ function definitionOf([name, ...terms]: readonly Term[]): Definition {
 }
 
 /** The last COLLATE clause counts. */
-function collationIn(terms: readonly Term[]): string | undefined {
+function collationIn(terms: readonly SqlTerm[]): string | undefined {
   const position = terms.findLastIndex(term => isKeyword(term, 'collate'));
   return position === -1 ? undefined : fold(nameOf(terms[position + 1]));
 }
 
-const flat = (term: Term): Term[] => (Array.isArray(term) ? term.flatMap(flat) : [term]);
+const flat = (term: SqlTerm): SqlTerm[] => (Array.isArray(term) ? term.flatMap(flat) : [term]);
 
 function keyPart(column: Definition, collation: string | undefined, isDescending: boolean): KeyPart {
   return { column, collation: collation ?? collationIn(column.constraints) ?? 'binary', isDescending };
@@ -81,7 +81,7 @@ function columnKeys(column: Definition): Key[] {
   });
 }
 
-function tableKeys(terms: readonly Term[], columns: readonly Definition[]): Key[] {
+function tableKeys(terms: readonly SqlTerm[], columns: readonly Definition[]): Key[] {
   return terms.flatMap((term, i) => {
     const isPrimary = isKeyword(term, 'primary');
     const list = terms[i + (isPrimary ? 2 : 1)];
@@ -113,7 +113,7 @@ function storedKey(primary: Key, keys: readonly Key[]): KeyPart[] {
   return parts.filter((part, i) => parts.findIndex(other => isSamePart(part, other)) === i);
 }
 
-function defaultExpression(constraints: readonly Term[]): readonly Term[] {
+function defaultExpression(constraints: readonly SqlTerm[]): readonly SqlTerm[] {
   // A foreign key can have the action SET DEFAULT.
   const position = constraints.findLastIndex(
     (term, i) => isKeyword(term, 'default') && !isKeyword(constraints[i - 1], 'set'),
@@ -129,7 +129,7 @@ const isStored = (column: Definition): boolean =>
 export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
   const terms = termsOf(sql);
   const body = terms.findIndex(term => Array.isArray(term));
-  const items = splitAtCommas(body === -1 ? [] : (terms[body] as Term[]));
+  const items = splitAtCommas(body === -1 ? [] : (terms[body] as SqlTerm[]));
   const hasOption = (option: string): boolean => terms.slice(body + 1).some(term => isKeyword(term, option));
   const withoutRowid = hasOption('without');
   const declared = items.filter(([first]) => !isKeyword(first, ...TABLE_CONSTRAINTS)).map(definitionOf);
@@ -140,7 +140,7 @@ export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
   const keyColumns = leading.map(part => part.column);
   const fields = [...keyColumns, ...stored.filter(column => !keyColumns.includes(column))];
   const alias = !withoutRowid && primary?.isIntegerKey === true ? primary.parts[0]!.column : undefined;
-  const columns = stored.map((column): Column => {
+  const columns = stored.map((column): StoredColumn => {
     const { name, type, constraints } = column;
     const affinity = hasOption('strict') && fold(type) === 'any' ? 'blob' : affinityOf(type);
     const field = column === alias ? undefined : fields.indexOf(column);

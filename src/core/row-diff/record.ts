@@ -1,10 +1,10 @@
 /** Decodes and orders records, as in section 2 of SQLite's file format. */
 
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
-import { endOfVarint, varint, type Cell, type DatabaseFile } from './file.ts';
-import { MalformedPageError, type Paused } from './view.ts';
+import { endOfVarint, varint, type Cell, type BtreeFile } from './file.ts';
+import { MalformedPageError, type Pausable } from './view.ts';
 
-export type Value = null | bigint | number | string | Uint8Array;
+export type FieldValue = null | bigint | number | string | Uint8Array;
 /** A value as it is stored. Text stays in bytes, because SQLite orders it by them and does not require valid UTF-8. */
 export type Field = null | bigint | number | { readonly text: Uint8Array } | Uint8Array;
 
@@ -56,14 +56,14 @@ export function decodeRecord(record: Uint8Array, limit: number = Infinity): Fiel
 }
 
 /** Reads a cell's payload, and checks that it is a record. */
-export function* readRecord(file: DatabaseFile, cell: Cell): Paused<Uint8Array> {
+export function* readRecord(file: BtreeFile, cell: Cell): Pausable<Uint8Array> {
   const record = yield* file.payload(cell);
   if (decodeRecord(record) === undefined) throw new MalformedPageError(cell.page.number, 'a record is invalid');
   return record;
 }
 
 /** Returns the first fields of a cell. Reads overflow pages only if these fields reach into them. */
-export function* readKey(file: DatabaseFile, cell: Cell, count: number): Paused<Field[]> {
+export function* readKey(file: BtreeFile, cell: Cell, count: number): Pausable<Field[]> {
   const local = cell.page.bytes.subarray(cell.payloadStart, cell.payloadEnd);
   return decodeRecord(local, count) ?? decodeRecord(yield* readRecord(file, cell), count)!;
 }
@@ -71,7 +71,7 @@ export function* readKey(file: DatabaseFile, cell: Cell, count: number): Paused<
 export const isText = (field: Field): field is { readonly text: Uint8Array } =>
   typeof field === 'object' && field !== null && !(field instanceof Uint8Array);
 
-export const valueOf = (field: Field): Value => (isText(field) ? decodeUtf8(field.text) : field);
+export const valueOf = (field: Field): FieldValue => (isText(field) ? decodeUtf8(field.text) : field);
 
 type Collation = (a: Uint8Array, b: Uint8Array) => number;
 

@@ -3,10 +3,18 @@
 import assert from 'node:assert/strict';
 import type { BlockingFile } from '../../base/lib/blocking-file.ts';
 import { quoteName } from '../../base/sql/quote.ts';
-import { Flush, PageFile, type Hold } from '../pages/index.ts';
-import type { Connection } from '../sqlite/index.ts';
+import { Flush, PageFile, type VersionHold } from '../pages/index.ts';
+import type { SqlConnection } from '../sqlite/index.ts';
 import { run, type World, type Value as SqlValue } from '../sqlite/sqlite.test.helpers.ts';
-import { readSchema, valuesOf, type PageView, type Paused, type Row, type Value, type Version } from './index.ts';
+import {
+  readSchema,
+  valuesOf,
+  type PageView,
+  type Pausable,
+  type DiffRow,
+  type FieldValue,
+  type Version,
+} from './index.ts';
 
 function memoryFile(): BlockingFile {
   let bytes = new Uint8Array(0);
@@ -22,7 +30,7 @@ function memoryFile(): BlockingFile {
   };
 }
 
-export function finish<T>(work: Paused<T>): T {
+export function finish<T>(work: Pausable<T>): T {
   for (;;) {
     const { done, value } = work.next();
     if (done === true) return value;
@@ -33,17 +41,17 @@ export const versionOf = (view: PageView): Version => ({ view, schema: finish(re
 
 export const withoutPauses = <T>(items: Iterable<T | undefined>): T[] => [...items].filter(item => item !== undefined);
 
-export function spell(value: Value | SqlValue): string {
+export function spell(value: FieldValue | SqlValue): string {
   if (value instanceof Uint8Array) return `blob ${Buffer.from(value).toString('latin1')}`;
   if (value === null) return 'null null';
   return `${{ bigint: 'integer', number: 'real', string: 'text' }[typeof value as string]} ${value}`;
 }
 
-export const rowText = (row: Row): string => [row.table.name, row.rowid, ...valuesOf(row).map(spell)].join('|');
+export const rowText = (row: DiffRow): string => [row.table.name, row.rowid, ...valuesOf(row).map(spell)].join('|');
 
 export class Subject {
   readonly world: World;
-  readonly connection: Connection;
+  readonly connection: SqlConnection;
   /** The number of pages that views have returned. */
   reads = 0;
 
@@ -76,7 +84,7 @@ export class Subject {
     flush.close();
   }
 
-  hold(mustPause: () => boolean = () => false): Version & { hold: Hold } {
+  hold(mustPause: () => boolean = () => false): Version & { hold: VersionHold } {
     const { store } = this.world;
     const hold = store.hold(store.committed);
     const page = (number: number): Uint8Array | undefined => {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { attempt, numbers, World } from '../sqlite/sqlite.test.helpers.ts';
-import { byPrimaryKey, changedTables, diffRows, EMPTY, PageHints, valuesOf, type RowChange } from './index.ts';
+import { byPrimaryKey, changedTables, diffRows, EMPTY, PageHints, valuesOf, type RowDelta } from './index.ts';
 import { rowText, Subject, versionOf, withoutPauses } from './row-diff.test.helpers.ts';
 
 const world = await World.create();
 
-function changesOf(subject: Subject, sql: string, hints: PageHints = new PageHints()): RowChange[] {
+function changesOf(subject: Subject, sql: string, hints: PageHints = new PageHints()): RowDelta[] {
   const before = subject.hold();
   const changed = new Set(subject.run(sql));
   const after = subject.hold();

@@ -3,12 +3,12 @@
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { isSameBytes } from './file.ts';
 import type { LargeValue } from './large-values.ts';
-import { decodeRecord, isText, valueOf, type Field, type Value } from './record.ts';
-import type { Table } from './schema.ts';
+import { decodeRecord, isText, valueOf, type Field, type FieldValue } from './record.ts';
+import type { DiffTable } from './schema.ts';
 
-export interface Row {
+export interface DiffRow {
   /** The table in the row's version of the schema. */
-  readonly table: Table;
+  readonly table: DiffTable;
   /** Undefined in a WITHOUT ROWID table. */
   readonly rowid: bigint | undefined;
   readonly record: Uint8Array;
@@ -23,22 +23,22 @@ export interface LargeValues {
   readonly recordBytes: number;
 }
 
-export interface RowChange {
+export interface RowDelta {
   /** Undefined for an inserted row. */
-  readonly before: Row | undefined;
+  readonly before: DiffRow | undefined;
   /** Undefined for a deleted row. */
-  readonly after: Row | undefined;
+  readonly after: DiffRow | undefined;
 }
 
-export interface KeyedChange extends RowChange {
+export interface KeyedChange extends RowDelta {
   readonly kind: 'insert' | 'update' | 'delete';
   readonly table: string;
   /** The primary key, or the rowid if the table has none. */
-  readonly key: readonly Value[];
+  readonly key: readonly FieldValue[];
 }
 
 /** Like `valuesOf`, with text as its stored bytes. */
-export function fieldsOf({ table, rowid, record }: Row): Field[] {
+export function fieldsOf({ table, rowid, record }: DiffRow): Field[] {
   const fields = decodeRecord(record)!;
   return table.columns.map(({ field, missing, affinity }) => {
     if (field === undefined) return rowid!;
@@ -49,15 +49,15 @@ export function fieldsOf({ table, rowid, record }: Row): Field[] {
 }
 
 /** Returns the value of each of the table's `columns`. */
-export const valuesOf = (row: Row): Value[] => fieldsOf(row).map(valueOf);
+export const valuesOf = (row: DiffRow): FieldValue[] => fieldsOf(row).map(valueOf);
 
-function keyOf(row: Row): Field[] {
+function keyOf(row: DiffRow): Field[] {
   if (row.table.key.length === 0) return [row.rowid!];
   const fields = fieldsOf(row);
   return row.table.key.map(column => fields[column] ?? null);
 }
 
-function spell(field: Field): string {
+function fieldKey(field: Field): string {
   if (isText(field)) return `text ${encodeHex(field.text)}`;
   return field instanceof Uint8Array ? `blob ${encodeHex(field)}` : `${typeof field} ${field}`;
 }
@@ -67,10 +67,10 @@ function isSameField(a: Field, b: Field): boolean {
   return a instanceof Uint8Array ? b instanceof Uint8Array && isSameBytes(a, b) : a === b;
 }
 
-export const hasSameLargeValues = (a: Row, b: Row): boolean =>
+export const hasSameLargeValues = (a: DiffRow, b: DiffRow): boolean =>
   (a.large ?? b.large)?.values.every((_, i) => a.large?.values[i] === b.large?.values[i]) ?? true;
 
-export function hasSameValues(a: Row, b: Row): boolean {
+export function hasSameValues(a: DiffRow, b: DiffRow): boolean {
   const [these, those] = [fieldsOf(a), fieldsOf(b)];
   const isSame = these.length === those.length && these.every((field, i) => isSameField(field, those[i]!));
   return isSame && hasSameLargeValues(a, b);
@@ -80,13 +80,13 @@ export function hasSameValues(a: Row, b: Row): boolean {
  * Identifies rows by their declared primary key, because REPLACE and VACUUM can give a row another rowid. A changed key
  * becomes a delete and an insert. Deletes come first, so that keys stay unique while the changes are applied in order.
  */
-export function byPrimaryKey(changes: Iterable<RowChange>): KeyedChange[] {
-  const pairs = new Map<string, { table: string; key: Field[]; before?: Row; after?: Row }>();
-  const add = (row: Row | undefined, side: keyof RowChange): void => {
+export function byPrimaryKey(changes: Iterable<RowDelta>): KeyedChange[] {
+  const pairs = new Map<string, { table: string; key: Field[]; before?: DiffRow; after?: DiffRow }>();
+  const add = (row: DiffRow | undefined, side: keyof RowDelta): void => {
     if (row === undefined) return;
     const key = keyOf(row);
     // Several rows of a table with rowids can have NULL in their primary key.
-    const identity = `${key.map(spell).join()},${key.includes(null) ? row.rowid : ''};${row.table.name}`;
+    const identity = `${key.map(fieldKey).join()},${key.includes(null) ? row.rowid : ''};${row.table.name}`;
     pairs.set(identity, { table: row.table.name, key, ...pairs.get(identity), [side]: row });
   };
   for (const { before, after } of changes) {

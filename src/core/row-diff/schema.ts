@@ -4,13 +4,13 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { fold } from '../../base/sql/quote.ts';
 import { isUtf16, readUint32 } from '../pages/index.ts';
 import { TreeCursor } from './cursor.ts';
-import { DatabaseFile } from './file.ts';
+import { BtreeFile } from './file.ts';
 import { layoutOf, type Layout } from './layout.ts';
 import { decodeRecord, valueOf } from './record.ts';
 import { isKeyword, nameOf, termsOf } from './terms.ts';
-import type { PageView, Paused } from './view.ts';
+import type { PageView, Pausable } from './view.ts';
 
-export interface Table extends Layout {
+export interface DiffTable extends Layout {
   readonly name: string;
   readonly root: number;
   readonly sql: string;
@@ -18,15 +18,15 @@ export interface Table extends Layout {
   readonly kind: 'ordinary' | 'shadow' | 'internal';
 }
 
-export interface Schema {
+export interface DiffSchema {
   readonly cookie: number;
   /** By name. Virtual tables have no rows of their own, and are left out. */
-  readonly tables: ReadonlyMap<string, Table>;
+  readonly tables: ReadonlyMap<string, DiffTable>;
 }
 
 export interface Version {
   readonly view: PageView;
-  readonly schema: Schema;
+  readonly schema: DiffSchema;
 }
 
 /** A database without tables. Compared with it, every row is new. */
@@ -46,9 +46,9 @@ function shadowNames(name: string, sql: string): string[] {
 }
 
 /** Reuses the layouts of an `earlier` schema for the tables that have not changed. Throws DqliteError for UTF-16. */
-export function* readSchema(view: PageView, earlier?: Schema): Paused<Schema> {
+export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<DiffSchema> {
   if (view.size === 0) return EMPTY.schema;
-  const file = yield* DatabaseFile.open(view);
+  const file = yield* BtreeFile.open(view);
   // Only C dqlite creates such databases.
   if (isUtf16(file.header))
     throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but only UTF-8 is supported');
@@ -63,7 +63,7 @@ export function* readSchema(view: PageView, earlier?: Schema): Paused<Schema> {
       rows.push({ name, root: typeof root === 'bigint' ? Number(root) : 0, sql });
   }
   const shadows = new Set(rows.flatMap(({ name, root, sql }) => (root === 0 ? shadowNames(name, sql) : [])));
-  const tables = new Map<string, Table>();
+  const tables = new Map<string, DiffTable>();
   for (const row of rows.filter(({ root }) => root !== 0)) {
     const known = earlier?.tables.get(row.name);
     const layout = known?.sql === row.sql ? known : layoutOf(row.sql, readUint32(file.header, 44) >= 4);
@@ -74,7 +74,7 @@ export function* readSchema(view: PageView, earlier?: Schema): Paused<Schema> {
 }
 
 /** Returns the names of the tables that were created, dropped or altered. */
-export function changedTables(before: Schema, after: Schema): string[] {
+export function changedTables(before: DiffSchema, after: DiffSchema): string[] {
   if (before === after) return [];
   const names = new Set([...before.tables.keys(), ...after.tables.keys()]);
   return [...names].filter(name => before.tables.get(name)?.sql !== after.tables.get(name)?.sql);

@@ -3,14 +3,14 @@
 import { unquoted } from '../../base/sql/quote.ts';
 import { wordsOf, type Word } from '../../base/sql/words.ts';
 
-export type Term = Word | Term[];
+export type SqlTerm = Word | SqlTerm[];
 
-export function termsOf(sql: string): Term[] {
-  const open: Term[][] = [[]];
+export function termsOf(sql: string): SqlTerm[] {
+  const open: SqlTerm[][] = [[]];
   for (const word of wordsOf(sql)) {
     const { text } = word;
     if (text === '(') {
-      const group: Term[] = [];
+      const group: SqlTerm[] = [];
       open.at(-1)!.push(group);
       open.push(group);
     } else if (text === ')' && open.length > 1) open.pop();
@@ -19,14 +19,14 @@ export function termsOf(sql: string): Term[] {
   return open[0]!;
 }
 
-export const nameOf = (term: Term | undefined): string =>
+export const nameOf = (term: SqlTerm | undefined): string =>
   Array.isArray(term) ? nameOf(term[0]) : unquoted(term?.text ?? '');
 
-export const isKeyword = (term: Term | undefined, ...keywords: string[]): boolean =>
+export const isKeyword = (term: SqlTerm | undefined, ...keywords: string[]): boolean =>
   term !== undefined && !Array.isArray(term) && keywords.includes(term.keyword);
 
-export function splitAtCommas(terms: readonly Term[]): Term[][] {
-  const items: Term[][] = [[]];
+export function splitAtCommas(terms: readonly SqlTerm[]): SqlTerm[][] {
+  const items: SqlTerm[][] = [[]];
   for (const term of terms) {
     if (!Array.isArray(term) && term.text === ',') items.push([]);
     else items.at(-1)!.push(term);

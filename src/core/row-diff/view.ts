@@ -19,7 +19,7 @@ export interface PageStream {
 }
 
 /** A computation that yields whenever a view pauses it. It asks for the same page again when it is resumed. */
-export type Paused<T> = Generator<undefined, T, void>;
+export type Pausable<T> = Generator<undefined, T, void>;
 
 export interface PageNumbers extends Iterable<number> {
   has(page: number): boolean;
@@ -33,7 +33,7 @@ export class MalformedPageError extends Error {
   }
 }
 
-export function* readPage(view: PageView, page: number): Paused<Uint8Array> {
+export function* readPage(view: PageView, page: number): Pausable<Uint8Array> {
   if (page < 1 || page > view.size) throw new MalformedPageError(page, `the database has ${view.size} pages`);
   for (;;) {
     const bytes = view.page(page);

@@ -3,10 +3,10 @@
 import type { Clock, Connection, ConnectionHandlers, Listener, Net } from '../../base/host/types.ts';
 import { SQLITE_AUTH, SQLITE_BUSY } from '../../base/lib/sqlite-codes.ts';
 import { Multiplexer } from '../../protocol/multiplex/index.ts';
-import type { Failure } from './gateway-node.ts';
+import type { RequestFailure } from './gateway-node.ts';
 import { RequestMemory } from './request-memory.ts';
 import { Inbound, type ClientHandler } from './inbound.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
 export interface AcceptorOptions {
   readonly net: Net;
@@ -20,7 +20,7 @@ export interface AcceptorOptions {
    * Creates the handler for a rejected client. The handler responds to the first request with the reason, but still
    * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
    */
-  readonly refuse: (inbound: Inbound, reason: Failure) => ClientHandler;
+  readonly refuse: (inbound: Inbound, reason: RequestFailure) => ClientHandler;
   /**
    * Returns why the client on this connection must be rejected, for instance because of its certificate. Returns
    * undefined for a client that is accepted. The acceptor itself checks `maxConnections`.
@@ -54,7 +54,7 @@ export class Acceptor {
   /** The number of connections that have switched to raft or HTTP. */
   #peers = 0;
   /** The number of sockets that have accepted channels. The channels count as connections instead of the socket. */
-  #carriers = 0;
+  #muxSockets = 0;
   #isLeaving = false;
   readonly #memory: RequestMemory;
   readonly #listeners: Listener[] = [];
@@ -65,7 +65,7 @@ export class Acceptor {
   }
 
   get connectionCount(): number {
-    return this.#connections.size - this.#carriers;
+    return this.#connections.size - this.#muxSockets;
   }
 
   /** Whether any request is running, or has arrived and waits for its turn. */
@@ -115,7 +115,7 @@ export class Acceptor {
     const { clock, maxRequestBytes, handler, refuse, complain } = this.#options;
     const refusal = this.#refusal(connection, siblings?.accepted === 0);
     const counted = refusal === undefined ? siblings : undefined;
-    if (counted !== undefined && counted.accepted++ === 0) this.#carriers++;
+    if (counted !== undefined && counted.accepted++ === 0) this.#muxSockets++;
     let isRefused = refusal !== undefined;
     let isPeer = false;
     const inbound = new Inbound(connection, {
@@ -134,7 +134,7 @@ export class Acceptor {
       multiplex: socket => this.#multiplex(socket),
       closed: gone => {
         this.#connections.delete(gone);
-        if (counted !== undefined && --counted.accepted === 0) this.#carriers--;
+        if (counted !== undefined && --counted.accepted === 0) this.#muxSockets--;
         if (isRefused) this.#refusals--;
         if (isPeer) this.#peers--;
       },
@@ -144,7 +144,7 @@ export class Acceptor {
     return inbound;
   }
 
-  #multiplex(socket: Connection): Successor {
+  #multiplex(socket: Connection): ProtocolHandler {
     const { clock, complain } = this.#options;
     const count = { accepted: 0 };
     return new Multiplexer(socket, clock, {
@@ -157,7 +157,7 @@ export class Acceptor {
   }
 
   /** `replacesSocket`: the connection is its socket's only channel, so the number of connections stays the same. */
-  #refusal(connection: Connection, replacesSocket: boolean): Failure | undefined {
+  #refusal(connection: Connection, replacesSocket: boolean): RequestFailure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;

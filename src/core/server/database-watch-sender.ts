@@ -1,30 +1,30 @@
 /** Sends the names of changed databases to a client (wire spec section 3.30). */
 
-import { SqliteError, UnreadAnswer } from '../engine/index.ts';
+import { SqlError, UnreadResponse } from '../engine/index.ts';
 import { DatabaseWatch, type DatabaseWatchSink, type Feeds } from '../feed/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { Writer } from '../../base/lib/bytes.ts';
 import { databaseWatchDefect, type DatabaseChanges, type DatabaseWatchOptions } from '../../protocol/feed-position.ts';
 import { SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
-import { encodeResponse, writeEmpty, writeFailure, type Request } from '../../protocol/wire/index.ts';
-import { feedsOf, MAX_PENDING_BYTES, parsed } from './feed-sender.ts';
+import { encodeResponse, writeEmpty, writeFailure, type WireRequest } from '../../protocol/wire/index.ts';
+import { feedsOf, MAX_PENDING_BYTES, parseJson } from './feed-sender.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
-export class DatabaseWatchSender implements Successor, DatabaseWatchSink {
+export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
   readonly #connection: Connection;
   readonly #watch: DatabaseWatch;
-  readonly #unread: UnreadAnswer;
+  readonly #unread: UnreadResponse;
 
-  /** Returns a function that must be called immediately with the connection. Throws SqliteError. */
+  /** Returns a function that must be called immediately with the connection. Throws SqlError. */
   static prepare(
     node: GatewayNode,
     { user }: Requester,
-    { json }: Extract<Request, { kind: 'watch' }>,
+    { json }: Extract<WireRequest, { kind: 'watch' }>,
   ): (connection: Connection) => DatabaseWatchSender {
-    const options = parsed(json) as DatabaseWatchOptions;
-    const defect = databaseWatchDefect(options);
-    if (defect !== undefined) throw new SqliteError(SQLITE_MISUSE, `WATCH without a database name: ${defect}`);
+    const options = parseJson(json) as DatabaseWatchOptions;
+    const problem = databaseWatchDefect(options);
+    if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, `WATCH without a database name: ${problem}`);
     const feeds = feedsOf(node);
     const refusal = feeds.refusal();
     if (refusal !== undefined) throw refusal;
@@ -33,7 +33,7 @@ export class DatabaseWatchSender implements Successor, DatabaseWatchSink {
 
   private constructor(connection: Connection, feeds: Feeds, user: string, options: DatabaseWatchOptions) {
     this.#connection = connection;
-    this.#unread = new UnreadAnswer(feeds.node.engine.unread, () => this.close());
+    this.#unread = new UnreadResponse(feeds.node.engine.unread, () => this.close());
     this.#watch = new DatabaseWatch(feeds, user, options, this);
   }
 
@@ -49,7 +49,7 @@ export class DatabaseWatchSender implements Successor, DatabaseWatchSink {
     if (this.#connection.pendingBytes > MAX_PENDING_BYTES) this.#unread.set(this.#connection.pendingBytes);
   }
 
-  end({ code, message }: SqliteError): void {
+  end({ code, message }: SqlError): void {
     const writer = new Writer();
     writeFailure(writer, code, message);
     this.#connection.send(writer.written());

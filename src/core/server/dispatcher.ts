@@ -17,12 +17,12 @@ import {
 import {
   bytesKey,
   missingDatabase,
-  nameDefect,
+  nameError,
   executionRequest,
   noDatabase,
   noStatement,
-  SqliteError,
-  type Answer,
+  SqlError,
+  type ResponseSink,
   type RowSource,
   type Session,
 } from '../engine/index.ts';
@@ -32,17 +32,17 @@ import {
   writeEmpty,
   writeFailure,
   writeResult,
-  type Request,
+  type WireRequest,
 } from '../../protocol/wire/index.ts';
-import { CopySender } from './copy-sender.ts';
-import { answerDriverRequest } from './driver-requests.ts';
+import { MirrorSender } from './mirror-sender.ts';
+import { handleDriverRequest } from './driver-requests.ts';
 import { DatabaseWatchSender } from './database-watch-sender.ts';
-import { DumpStream, type PieceSource } from './dump.ts';
-import { agree, type Agreement } from './features.ts';
+import { DumpStream, type ChunkSource } from './dump.ts';
+import { negotiate, type Negotiated } from './features.ts';
 import { FeedSender, retain } from './feed-sender.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { LiveSender } from './live-sender.ts';
-import { answerNodeRequest } from './node-requests.ts';
+import { handleNodeRequest } from './node-requests.ts';
 import { prepareRefusal } from './prepare-refusal.ts';
 import { FileReceiver } from './receiver.ts';
 import type { ClientStream } from './stream.ts';
@@ -53,9 +53,9 @@ const HEARTBEAT_TIMEOUT_MS = 15_000;
 const MAX_TIME_MS = 2 ** 31 - 1;
 
 /** The requests that switch a connection to a protocol that channels do not carry. */
-const TAKEOVERS = new Set<Request['kind']>(['connect', 'http', 'follow', 'multiplex']);
+const TAKEOVERS = new Set<WireRequest['kind']>(['connect', 'http', 'follow', 'multiplex']);
 
-type StatementRequest = Extract<Request, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
+type StatementRequest = Extract<WireRequest, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
 
 const BEGIN_IMMEDIATE = encodeUtf8('BEGIN IMMEDIATE');
 
@@ -63,14 +63,14 @@ const BEGIN_IMMEDIATE = encodeUtf8('BEGIN IMMEDIATE');
 export interface Responder {
   readonly isGone: boolean;
   /** Sends the response that has been encoded in the node's output buffer. */
-  sendAnswer(): void;
-  stream(source: PieceSource): void;
+  sendResponse(): void;
+  stream(source: ChunkSource): void;
   rows(source: RowSource): void;
 }
 
-export class Dispatcher implements Answer {
+export class Dispatcher implements ResponseSink {
   session: Session | undefined = undefined;
-  request: Request | undefined = undefined;
+  request: WireRequest | undefined = undefined;
   readonly #responder: Responder;
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
@@ -79,9 +79,9 @@ export class Dispatcher implements Answer {
   /**
    * The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards.
    */
-  #agreement: Omit<Agreement, 'granted'>;
+  #negotiated: Omit<Negotiated, 'granted'>;
   /** Set if the client uses local reads. Must be called when the client disconnects. */
-  #readerGone: (() => void) | undefined = undefined;
+  #removeLocalReader: (() => void) | undefined = undefined;
   /** The name of the database that the client opened last, as a byte string. */
   #key: string | undefined = undefined;
   readonly #receiver: FileReceiver;
@@ -98,9 +98,9 @@ export class Dispatcher implements Answer {
     this.#requester = requester;
     this.#receiver = new FileReceiver(node.engine, requester.user);
     const dialect = { storedValues: false, strictNames: !node.doubleQuotedStrings };
-    this.#agreement = {
+    this.#negotiated = {
       dialect,
-      statesKeptRows: false,
+      reportsKeptRows: false,
       hasLockTimeout: false,
       reportsTransaction: false,
       hasLazyBegin: false,
@@ -109,19 +109,19 @@ export class Dispatcher implements Answer {
 
   close(): void {
     this.#receiver.close();
-    this.#readerGone?.();
+    this.#removeLocalReader?.();
     this.session?.forget(noDatabase());
   }
 
   /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */
   reportTransaction(): void {
     const { session } = this;
-    if (!this.#agreement.reportsTransaction || session === undefined || session.isClosed) return;
+    if (!this.#negotiated.reportsTransaction || session === undefined || session.isClosed) return;
     setTransactionStatus(this.#node.writer, session.transactionStatus);
   }
 
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
-  dispatch(request: Request): void {
+  dispatch(request: WireRequest): void {
     this.request = request;
     const node = this.#node;
     if (this.#inbound.isChannel && TAKEOVERS.has(request.kind)) {
@@ -133,10 +133,10 @@ export class Dispatcher implements Answer {
     switch (request.kind) {
       case 'client': {
         node.greeted(request.id);
-        const agreement = agree(request.id, request.features, node.clusterId());
-        if (agreement !== undefined) this.#agreement = agreement;
-        if (agreement?.dialect.isLocal === true) this.#readerGone ??= node.readerCame();
-        const { features, cluster } = agreement?.granted ?? {};
+        const negotiated = negotiate(request.id, request.features, node.clusterId());
+        if (negotiated !== undefined) this.#negotiated = negotiated;
+        if (negotiated?.dialect.isLocal === true) this.#removeLocalReader ??= node.addLocalReader();
+        const { features, cluster } = negotiated?.granted ?? {};
         return this.#respond({ kind: 'welcome', heartbeatTimeoutMs: HEARTBEAT_TIMEOUT_MS, features, cluster });
       }
       case 'epoch':
@@ -149,13 +149,13 @@ export class Dispatcher implements Answer {
       case 'querySql':
       case 'exec':
       case 'query': {
-        const begins = this.#agreement.hasLazyBegin && this.#inbound.transactionStatus === 'open';
+        const begins = this.#negotiated.hasLazyBegin && this.#inbound.transactionStatus === 'open';
         return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request)));
       }
       case 'finalize':
         return this.#attempt(() => this.#finalize(request.database, request.statement));
       case 'interrupt':
-        return this.#answerEmpty();
+        return this.#respondEmpty();
       case 'connect':
         return this.#inbound.takeOver(connection =>
           node.peerConnected(connection, { id: request.id, address: request.address }, request.cluster),
@@ -175,9 +175,9 @@ export class Dispatcher implements Answer {
       case 'session':
       case 'tag':
       case 'outcome':
-        return this.#whenServing(() => this.#answerDriver(request));
+        return this.#whenServing(() => this.#handleDriver(request));
       case 'follow':
-        return this.#attempt(() => this.#inbound.takeOver(CopySender.prepare(node, this.#requester, request)));
+        return this.#attempt(() => this.#inbound.takeOver(MirrorSender.prepare(node, this.#requester, request)));
       case 'watch':
         return this.#attempt(() => this.#watch(request));
       case 'live':
@@ -188,26 +188,26 @@ export class Dispatcher implements Answer {
         // Unreachable: `decodeRequest` rejects this request.
         return this.fail(DQLITE_PARSE, 'unrecognized request type');
       case 'readIndex':
-        if (this.#answerIndexUnderLock(request.id)) return;
+        if (this.#sendIndexUnderLock(request.id)) return;
         break;
       case 'leader':
         this.#hasClaimedToLead = node.leader()?.id === node.id;
         break;
       default:
     }
-    return answerNodeRequest(request, node, this.#requester, this.#legacy, this.#respond);
+    return handleNodeRequest(request, node, this.#requester, this.#legacy, this.#respond);
   }
 
   /**
-   * Answers READINDEX for a transaction that holds the write lock while the database has no uncommitted changes. No
+   * Handles READINDEX for a transaction that holds the write lock while the database has no uncommitted changes. No
    * leadership check is needed, because the transaction's first read and its COMMIT perform one. Returns false for any
    * other READINDEX.
    */
-  #answerIndexUnderLock(member: bigint): boolean {
+  #sendIndexUnderLock(member: bigint): boolean {
     const node = this.#node;
     const session = this.#openSession();
     if (session?.ownsWriteLock !== true || session.client.database.hasUncommitted) return false;
-    if (!node.getsData(member)) return false;
+    if (!node.receivesLog(member)) return false;
     const index = node.commitIndex();
     // A 0.3.0 client skips waiting for this index if its own node still claims to be the leader. Assume that the client
     // has caught up only if that node knows the current leader.
@@ -220,7 +220,7 @@ export class Dispatcher implements Answer {
   #dump(name: Uint8Array): void {
     const { engine, archived } = this.#node;
     const key = bytesKey(name);
-    const send = (refusal?: SqliteError): void => {
+    const send = (refusal?: SqlError): void => {
       if (this.#responder.isGone) return;
       if (refusal !== undefined) return this.failed(refusal);
       this.#attempt(() =>
@@ -231,12 +231,12 @@ export class Dispatcher implements Answer {
     else send();
   }
 
-  /** Runs `work`, and sends any SqliteError that it throws as the response. */
+  /** Runs `work`, and sends any SqlError that it throws as the response. */
   #attempt(work: () => void): void {
     try {
       work();
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       this.failed(error);
     }
   }
@@ -247,8 +247,8 @@ export class Dispatcher implements Answer {
    */
   #whenServing(work: () => void): void {
     const { engine } = this.#node;
-    if (this.#agreement.dialect.isLocal === true) {
-      if (this.#node.getsData(this.#node.id)) return engine.whenReadable(() => this.#responder.isGone || work());
+    if (this.#negotiated.dialect.isLocal === true) {
+      if (this.#node.receivesLog(this.#node.id)) return engine.whenReadable(() => this.#responder.isGone || work());
       return this.fail(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
     }
     if (engine.isReady) return work();
@@ -266,7 +266,7 @@ export class Dispatcher implements Answer {
     }
     this.#epoch = parseEpoch(text);
     if (this.#epoch === undefined) return this.fail(SQLITE_MISUSE, 'invalid epoch: expected NAME:NUMBER');
-    return this.#answerEmpty();
+    return this.#respondEmpty();
   }
 
   #multiplex(): void {
@@ -278,32 +278,32 @@ export class Dispatcher implements Answer {
     this.#inbound.multiplex();
   }
 
-  #open(request: Extract<Request, { kind: 'open' }>): void {
+  #open(request: Extract<WireRequest, { kind: 'open' }>): void {
     const { name, flags } = request;
     if (this.#openSession() !== undefined) {
       return this.fail(SQLITE_BUSY, 'a database for this connection is already open');
     }
-    const defect = nameDefect(name);
-    if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
+    const problem = nameError(name);
+    if (problem !== undefined) return this.fail(SQLITE_CANTOPEN, problem);
     this.#key = bytesKey(name);
     const { user, peer } = this.#requester;
     this.#node.archived?.prepare(this.#key);
-    if (this.#agreement.dialect.mustExist === true && !this.#requireDatabase(this.#key, request)) return;
-    this.session = this.#node.engine.open(this.#key, { ...this.#agreement.dialect, epoch: this.#epoch }, user, peer);
-    if (this.#agreement.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
+    if (this.#negotiated.dialect.mustExist === true && !this.#requireDatabase(this.#key, request)) return;
+    this.session = this.#node.engine.open(this.#key, { ...this.#negotiated.dialect, epoch: this.#epoch }, user, peer);
+    if (this.#negotiated.hasLockTimeout) this.session.client.lockTimeoutMs = Math.min(Number(flags), MAX_TIME_MS);
     return this.#respond({ kind: 'db', database: 0 });
   }
 
   /** Returns true if the database exists. Otherwise it rejects the request, or repeats it once that is certain. */
-  #requireDatabase(key: string, request: Extract<Request, { kind: 'open' }>): boolean {
+  #requireDatabase(key: string, request: Extract<WireRequest, { kind: 'open' }>): boolean {
     const { engine, clock, archived } = this.#node;
-    engine.rights.check(this.#requester.user, key, 'read');
+    engine.permissions.check(this.#requester.user, key, 'read');
     const database = engine.databases.get(key);
-    const missing = (): SqliteError => missingDatabase(decodeUtf8(request.name));
+    const missing = (): SqlError => missingDatabase(decodeUtf8(request.name));
     if (database?.isExistenceUncertain === true)
       database.whenAllCommitted(() => clock.defer(() => this.#responder.isGone || this.dispatch(request)));
     else if (archived !== undefined || engine.catalog.exists(key)) return true;
-    else if (this.#agreement.dialect.isLocal === true) this.failed(missing());
+    else if (this.#negotiated.dialect.isLocal === true) this.failed(missing());
     // A deposed leader may not have the database yet.
     else engine.whenSendable(error => this.failed(error ?? missing()));
     return false;
@@ -332,7 +332,7 @@ export class Dispatcher implements Answer {
   /** Returns undefined after it has rejected the request. */
   #sessionOf(request: StatementRequest): Session | undefined {
     const session = request.database === 0 ? this.#openSession() : undefined;
-    if (session === undefined) this.failed(this.#node.engine.rights.whyClosed(this.#requester.user, this.#key));
+    if (session === undefined) this.failed(this.#node.engine.permissions.whyClosed(this.#requester.user, this.#key));
     return session;
   }
 
@@ -366,39 +366,39 @@ export class Dispatcher implements Answer {
     const session = database === 0 ? this.#openSession() : undefined;
     if (session === undefined) return this.failed(noDatabase());
     session.finalize(statement);
-    return this.#answerEmpty();
+    return this.#respondEmpty();
   }
 
-  #shipPages(request: Extract<Request, { kind: 'changes' }>): void {
+  #shipPages(request: Extract<WireRequest, { kind: 'changes' }>): void {
     const session = request.database === 0 ? this.#openSession() : undefined;
     if (session === undefined) throw noDatabase();
     session.shipPages(request, this.#node.commitIndex());
-    this.#answerEmpty();
+    this.#respondEmpty();
   }
 
-  #answerDriver(request: Parameters<typeof answerDriverRequest>[0]): void {
+  #handleDriver(request: Parameters<typeof handleDriverRequest>[0]): void {
     const session = this.#openSession();
     if (session === undefined || session.isLocal) return this.failed(noDatabase());
-    answerDriverRequest(request, session, this.#node, this.#respond);
+    handleDriverRequest(request, session, this.#node, this.#respond);
   }
 
-  #watch(request: Extract<Request, { kind: 'watch' }>): void {
+  #watch(request: Extract<WireRequest, { kind: 'watch' }>): void {
     const sender = request.name.length === 0 ? DatabaseWatchSender : FeedSender;
     this.#inbound.takeOver(sender.prepare(this.#node, this.#requester, request));
   }
 
-  #serveLive(request: Extract<Request, { kind: 'live' }>): void {
-    const { strictNames } = this.#agreement.dialect;
+  #serveLive(request: Extract<WireRequest, { kind: 'live' }>): void {
+    const { strictNames } = this.#negotiated.dialect;
     this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, strictNames));
   }
 
-  #receive(piece: Extract<Request, { kind: 'upload' }>): void {
-    this.#receiver.add(piece, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
+  #receive(chunk: Extract<WireRequest, { kind: 'upload' }>): void {
+    this.#receiver.add(chunk, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
   }
 
-  #fork({ name, source }: Extract<Request, { kind: 'fork' }>): void {
-    const defect = nameDefect(name) ?? nameDefect(source);
-    if (defect !== undefined) return this.fail(SQLITE_CANTOPEN, defect);
+  #fork({ name, source }: Extract<WireRequest, { kind: 'fork' }>): void {
+    const problem = nameError(name) ?? nameError(source);
+    if (problem !== undefined) return this.fail(SQLITE_CANTOPEN, problem);
     this.#node.engine.forks.request({
       source: bytesKey(source),
       target: bytesKey(name),
@@ -422,12 +422,12 @@ export class Dispatcher implements Answer {
 
   result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void {
     writeResult(this.#node.writer, lastInsertId, changes, newRowids);
-    this.#responder.sendAnswer();
+    this.#responder.sendResponse();
   }
 
-  failed(error: SqliteError): void {
-    writeFailure(this.#node.writer, error.code, error.message, error.keptRows && this.#agreement.statesKeptRows);
-    this.#responder.sendAnswer();
+  failed(error: SqlError): void {
+    writeFailure(this.#node.writer, error.code, error.message, error.keptRows && this.#negotiated.reportsKeptRows);
+    this.#responder.sendResponse();
   }
 
   rows(source: RowSource): void {
@@ -437,16 +437,16 @@ export class Dispatcher implements Answer {
   readonly #respond: Respond = response => {
     if (!('kind' in response)) return this.fail(response.code, response.message);
     encodeResponse(this.#node.writer, response);
-    this.#responder.sendAnswer();
+    this.#responder.sendResponse();
   };
 
-  #answerEmpty(): void {
+  #respondEmpty(): void {
     writeEmpty(this.#node.writer);
-    this.#responder.sendAnswer();
+    this.#responder.sendResponse();
   }
 
   fail(code: number, message: string): void {
     writeFailure(this.#node.writer, code, message);
-    this.#responder.sendAnswer();
+    this.#responder.sendResponse();
   }
 }

@@ -1,23 +1,23 @@
 /**
- * Answers the requests that let a driver preserve one logical SQLite connection across leader changes: SESSION, TAG and
+ * Handles the requests that let a driver preserve one logical SQLite connection across leader changes: SESSION, TAG and
  * OUTCOME (wire spec sections 3.27 to 3.29).
  */
 
 import { noDatabase, Session } from '../engine/index.ts';
-import { outcomeState, sessionOption, type Request } from '../../protocol/wire/index.ts';
+import { outcomeState, sessionOption, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
-type DriverRequest = Extract<Request, { kind: 'session' | 'tag' | 'outcome' }>;
+type DriverRequest = Extract<WireRequest, { kind: 'session' | 'tag' | 'outcome' }>;
 
 /** The node must be the leader. Calls `respond` once, possibly later. */
-export function answerDriverRequest(
+export function handleDriverRequest(
   request: DriverRequest,
   session: Session,
   node: GatewayNode,
   respond: Respond,
 ): void {
   const { client } = session;
-  if (request.kind === 'outcome') return answerOutcome(request, session, node, respond);
+  if (request.kind === 'outcome') return handleOutcome(request, session, node, respond);
   if (request.kind === 'session') {
     client.keepsIdleLock = (request.options & sessionOption.keepsIdleLock) !== 0;
     client.takeCounters({ ...request, totalChanges: client.totalChanges });
@@ -29,8 +29,8 @@ export function answerDriverRequest(
 }
 
 /** "Not committed" must be final, so first make sure that no part of the request can still commit. */
-function answerOutcome(
-  request: Extract<Request, { kind: 'outcome' }>,
+function handleOutcome(
+  request: Extract<WireRequest, { kind: 'outcome' }>,
   session: Session,
   node: GatewayNode,
   respond: Respond,
@@ -48,9 +48,9 @@ function answerOutcome(
     const refusal = error ?? engine.writeRefusal();
     if (refusal !== undefined) return respond(refusal);
     const found = engine.receipts.find(database.key, request, request.since);
-    const answer = { kind: 'outcome', index: node.commitIndex() } as const;
+    const response = { kind: 'outcome', index: node.commitIndex() } as const;
     if (typeof found === 'string')
-      return respond({ ...answer, state: outcomeState[found], tail: 0, response: new Uint8Array() });
-    return respond({ ...answer, state: outcomeState.committed, tail: found.tail, response: found.response });
+      return respond({ ...response, state: outcomeState[found], tail: 0, response: new Uint8Array() });
+    return respond({ ...response, state: outcomeState.committed, tail: found.tail, response: found.response });
   });
 }

@@ -1,11 +1,11 @@
 /**
- * Answers DUMP: sends a database as a file, piece by piece (wire spec section 4.5). C dqlite's clients expect a second
+ * Handles DUMP: sends a database as a file, chunk by chunk (wire spec section 4.5). C dqlite's clients expect a second
  * file, the WAL. It is empty, because the first file has everything.
  */
 
 import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError, type DatabaseImage, type RowSource } from '../engine/index.ts';
+import { SqlError, type DatabaseImage, type RowSource } from '../engine/index.ts';
 import { MAX_BODY_WORDS, responseType, writeHeader } from '../../protocol/wire/index.ts';
 
 /** C dqlite shortens file names to this many bytes. */
@@ -13,20 +13,20 @@ const MAX_FILE_NAME_SIZE = 1019;
 const WAL_SUFFIX = encodeUtf8('-wal');
 
 /** A response that is sent in chunks: rows or a dump. Unless `mayStop` is set, only a disconnect can cut it short. */
-export type PieceSource = Omit<RowSource, 'whenSendable'>;
+export type ChunkSource = Omit<RowSource, 'whenSendable'>;
 
 export type DumpedDatabase = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'release'>;
 
-export class DumpStream implements PieceSource {
+export class DumpStream implements ChunkSource {
   readonly #image: DumpedDatabase;
   readonly #pages: Iterator<Uint8Array>;
   /** A dump is one message, which must be complete. */
   readonly mayStop = false;
   #started = false;
 
-  /** Throws SqliteError if there is no database. */
+  /** Throws SqlError if there is no database. */
   static of(image: DumpedDatabase | undefined): DumpStream {
-    if (image === undefined) throw new SqliteError(DQLITE_NOTFOUND, 'database does not exists');
+    if (image === undefined) throw new SqlError(DQLITE_NOTFOUND, 'database does not exists');
     return new DumpStream(image);
   }
 
@@ -69,7 +69,7 @@ export class DumpStream implements PieceSource {
     writer.textBytes(walName(name));
     const suffix = writer.offset - body - prefix + 8;
     writer.offset = body + prefix;
-    // From 32 GiB on, only the file sizes say where the message ends.
+    // From 32 GiB on, only the file sizes show where the message ends.
     writer.view.setUint32(header, Math.min((prefix + size + suffix) / 8, MAX_BODY_WORDS), true);
   }
 }

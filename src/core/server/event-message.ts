@@ -2,13 +2,13 @@
 
 import {
   LargeValue,
-  oncePer,
+  memoize,
   slicesOfValue,
   type FeedEvent,
   type FeedValue,
-  type Table,
+  type DiffTable,
   type TableChanges,
-  type Value,
+  type FieldValue,
 } from '../feed/index.ts';
 import { encodeUtf8, pad8, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
 import { beginRow, encodeResponse, setColumnType, valueType, writeColumns } from '../../protocol/wire/index.ts';
@@ -72,7 +72,7 @@ class RowWriter {
   }
 }
 
-export const eventMessage: (event: FeedEvent) => Encoded = oncePer(({ tables, ...event }: FeedEvent) => {
+export const eventMessage: (event: FeedEvent) => Encoded = memoize(({ tables, ...event }: FeedEvent) => {
   const header: EventHeader = {
     ...event,
     tables: tables.map(({ after, changes }) => ({
@@ -102,11 +102,11 @@ export function* slicesOf({ bytes, large }: Encoded): Generator<Uint8Array, void
 
 type Columns = readonly { readonly name: string; readonly type: string }[];
 
-const keyColumns = ({ key, columns }: Table): Columns =>
+const keyColumns = ({ key, columns }: DiffTable): Columns =>
   key.length === 0 ? [{ name: 'rowid', type: '' }] : key.map(column => columns[column]!);
 
 /** Four row sets: the keys of deleted rows, the other keys, the old rows and the new rows. */
-const tableRows = oncePer(({ before, after, changes }: TableChanges) => {
+const tableRows = memoize(({ before, after, changes }: TableChanges) => {
   const values = changes.flatMap(change => [...(change.before ?? []), ...(change.after ?? [])]);
   const out = new RowWriter(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));
   const { writer } = out;
@@ -152,7 +152,7 @@ const sizeOf = (value: FeedValue): number => (lengthOf(value) > SLICE_BYTES ? 0 
 const typeOf = ({ isText, hasNul }: LargeValue): WireValue['type'] =>
   !isText ? valueType.blob : hasNul ? valueType.countedText : valueType.text;
 
-function wireValue(value: Value): WireValue {
+function wireValue(value: FieldValue): WireValue {
   if (value === null) return { type: valueType.null, value };
   if (typeof value === 'bigint') return { type: valueType.integer, value };
   if (typeof value === 'number') return { type: valueType.float, value };

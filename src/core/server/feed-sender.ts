@@ -1,31 +1,31 @@
 /** Sends a change feed to a client (wire spec section 3.30), and answers RETAIN (section 3.31). */
 
-import { bytesKey, SqliteError, UnreadAnswer } from '../engine/index.ts';
+import { bytesKey, SqlError, UnreadResponse } from '../engine/index.ts';
 import type { FeedEvent, Feeds, FeedSink, FeedSubscription } from '../feed/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { Writer } from '../../base/lib/bytes.ts';
 import type { FeedOptions } from '../../protocol/feed-position.ts';
 import { SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
-import { encodeResponse, writeEmpty, writeFailure, type Request } from '../../protocol/wire/index.ts';
+import { encodeResponse, writeEmpty, writeFailure, type WireRequest } from '../../protocol/wire/index.ts';
 import { eventMessage, slicesOf } from './event-message.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
 /** The feed pauses while more than this many bytes are pending. */
 export const MAX_PENDING_BYTES: number = 64 * 1024;
 
-export class FeedSender implements Successor, FeedSink {
+export class FeedSender implements ProtocolHandler, FeedSink {
   #connection!: Connection;
   readonly #subscription: FeedSubscription;
-  readonly #unread: UnreadAnswer;
+  readonly #unread: UnreadResponse;
   /** The rest of an event with large values, and the memory that it keeps in use. */
   #rest: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
 
-  /** Returns a function that must be called immediately with the connection. Throws SqliteError. */
+  /** Returns a function that must be called immediately with the connection. Throws SqlError. */
   static prepare(
     node: GatewayNode,
     { user }: Requester,
-    request: Extract<Request, { kind: 'watch' }>,
+    request: Extract<WireRequest, { kind: 'watch' }>,
   ): (connection: Connection) => FeedSender {
     const sender = new FeedSender(node, user, request);
     return connection => {
@@ -34,18 +34,22 @@ export class FeedSender implements Successor, FeedSink {
     };
   }
 
-  private constructor(node: GatewayNode, user: string, { name, notBefore, json }: Extract<Request, { kind: 'watch' }>) {
-    const { tables, after, initial, ...others } = parsed(json) as FeedOptions;
+  private constructor(
+    node: GatewayNode,
+    user: string,
+    { name, notBefore, json }: Extract<WireRequest, { kind: 'watch' }>,
+  ) {
+    const { tables, after, initial, ...others } = parseJson(json) as FeedOptions;
     const [unknown] = Object.keys(others);
     if (unknown !== undefined) {
       const name = JSON.stringify(unknown.slice(0, 100));
-      throw new SqliteError(SQLITE_MISUSE, `unknown option ${name} in WATCH: valid options are tables, after, initial`);
+      throw new SqlError(SQLITE_MISUSE, `unknown option ${name} in WATCH: valid options are tables, after, initial`);
     }
     this.#subscription = feedsOf(node).subscribe(
       { key: bytesKey(name), user, tables, after, initial, notBefore },
       this,
     );
-    this.#unread = new UnreadAnswer(node.engine.unread, () => this.close());
+    this.#unread = new UnreadResponse(node.engine.unread, () => this.close());
   }
 
   get isFull(): boolean {
@@ -75,7 +79,7 @@ export class FeedSender implements Successor, FeedSink {
     this.#connection.send(writer.written());
   }
 
-  end({ code, message }: SqliteError): void {
+  end({ code, message }: SqlError): void {
     // Nothing can follow half an event. The client reconnects, and gets the error then.
     if (this.#rest !== undefined) return this.close();
     const writer = new Writer();
@@ -106,26 +110,26 @@ export class FeedSender implements Successor, FeedSink {
   }
 }
 
-/** Throws SqliteError. */
+/** Throws SqlError. */
 export function retain(node: GatewayNode, { user }: Requester, json: string): { kind: 'empty' } {
-  const keys = parsed(json);
+  const keys = parseJson(json);
   if (!Array.isArray(keys) || !keys.every(key => typeof key === 'string' && /^[^\u0100-\uffff]*$/.test(key)))
-    throw new SqliteError(SQLITE_MISUSE, 'RETAIN must contain a JSON array of database names');
+    throw new SqlError(SQLITE_MISUSE, 'RETAIN must contain a JSON array of database names');
   for (const key of keys as string[]) feedsOf(node).retain(key, user);
   return { kind: 'empty' };
 }
 
 export function feedsOf({ feeds }: GatewayNode): Feeds {
-  if (feeds === undefined) throw new SqliteError(SQLITE_READONLY, 'a restore point has no change feed');
+  if (feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no change feed');
   return feeds;
 }
 
-export function parsed(json: string): object {
+export function parseJson(json: string): object {
   try {
     const value: unknown = JSON.parse(json);
     if (typeof value === 'object' && value !== null) return value;
   } catch {
     // Reported below.
   }
-  throw new SqliteError(SQLITE_MISUSE, 'the request does not contain a JSON object or array');
+  throw new SqlError(SQLITE_MISUSE, 'the request does not contain a JSON object or array');
 }

@@ -4,11 +4,11 @@ import type { Engine } from '../engine/index.ts';
 import type { Feeds } from '../feed/index.ts';
 import type { Clock, Connection } from '../../base/host/types.ts';
 import type { Writer } from '../../base/lib/bytes.ts';
-import type { Request, Response } from '../../protocol/wire/index.ts';
-import type { Change, Configuration, Entry, RaftErrorCode, ServerId } from '../raft/index.ts';
+import type { WireRequest, WireResponse } from '../../protocol/wire/index.ts';
+import type { MembershipChange, Configuration, RaftEntry, RaftErrorCode, ServerId } from '../raft/index.ts';
 import type { DumpedDatabase } from './dump.ts';
 import type { Leases } from './leases.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
 /** The identity of a connection's client. */
 export interface Requester {
@@ -19,18 +19,18 @@ export interface Requester {
 }
 
 /** The content of a FAILURE response. */
-export interface Failure {
+export interface RequestFailure {
   readonly code: number;
   readonly message: string;
 }
 
 /** Sends the response to the running request. */
-export type Respond = (response: Response | Failure) => void;
+export type Respond = (response: WireResponse | RequestFailure) => void;
 
 export interface GatewayNode {
   readonly id: ServerId;
   readonly engine: Engine;
-  /** Set if the databases are in an archive instead of the engine. Its methods throw SqliteError. */
+  /** Set if the databases are in an archive instead of the engine. Its methods throw SqlError. */
   readonly archived?: {
     /** Must be called before the engine opens a database. */
     prepare(key: string): void;
@@ -54,33 +54,33 @@ export interface GatewayNode {
   /** The last committed entry that this node knows of. */
   commitIndex(): number;
   /** Reads stored entries after the given one, up to `last`. Returns undefined if the log does not continue that entry. */
-  readLog?(after: { index: number; term: number }, last: number, maxBytes: number): Promise<Entry[]> | undefined;
+  readLog?(after: { index: number; term: number }, last: number, maxBytes: number): Promise<RaftEntry[]> | undefined;
   /** The last entry that this node has applied. */
   appliedIndex(): number;
   /** Calls `listener` whenever entries were applied, until the returned function is called. */
   whenApplied(listener: () => void): () => void;
   /** Whether the leader sends all data to a member: it is a voter or a standby. */
-  getsData(id: ServerId): boolean;
+  receivesLog(id: ServerId): boolean;
   /**
    * Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term.
    */
   knowsThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
-  change(change: Change, finished: (error: RaftErrorCode | undefined) => void): void;
+  change(change: MembershipChange, finished: (error: RaftErrorCode | undefined) => void): void;
   transfer(target: ServerId, finished: (error: RaftErrorCode | undefined) => void): void;
   /** Takes over the connection of a peer, which now sends raft messages. `cluster` identifies the peer's cluster. */
   peerConnected(
     connection: Connection,
     peer: { readonly id: ServerId; readonly address: string },
     cluster: string | undefined,
-  ): Successor;
+  ): ProtocolHandler;
   /** Takes over a connection that now carries HTTP. */
-  httpConnected(connection: Connection): Successor;
+  httpConnected(connection: Connection): ProtocolHandler;
   /** Logs a client's administrative request. `isRefused` is true if it lacked permission. */
-  administered(by: Requester, request: Request, isRefused: boolean): void;
+  administered(by: Requester, request: WireRequest, isRefused: boolean): void;
   /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
-  rightsObstacles(): Promise<readonly string[]>;
+  permissionObstacles(): Promise<readonly string[]>;
   /** Returns why a future leader might accept writes to a frozen database, or undefined. */
   freezeObstacle?(): string | undefined;
   /** Called when a client has sent CLIENT with this id. */
@@ -88,9 +88,9 @@ export interface GatewayNode {
   /**
    * Called when a client enables local reads. Returns a function that must be called once, when the client disconnects.
    */
-  readerCame(): () => void;
-  /** Answers FOUND (wire spec section 3.17). */
-  found(question: number, finished: (refusal?: Failure) => void): void;
+  addLocalReader(): () => void;
+  /** Handles FOUND (wire spec section 3.17). */
+  found(question: number, finished: (refusal?: RequestFailure) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
   /** Compares the archive with the databases. Calls back with the result as JSON, or with an error message. */

@@ -5,33 +5,33 @@
  * Pipelined requests wait in the receive buffer, with two exceptions:
  * - An INTERRUPT that directly follows the running request cancels it, if the request is streaming rows or waiting for
  *   the write lock. Only the INTERRUPT gets a response.
- * - While a finished read waits for the leadership check, the queries behind it can start (`outlet.ts`).
+ * - While a finished read waits for the leadership check, the queries behind it can start (`response-queue.ts`).
  */
 
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError, type RowSource } from '../engine/index.ts';
+import { SqlError, type RowSource } from '../engine/index.ts';
 import {
   decodeRequest,
   requestType,
   UnsupportedRequestError,
   writeFailure,
   type Frame,
-  type Request,
+  type WireRequest,
 } from '../../protocol/wire/index.ts';
 import { Dispatcher, type Responder } from './dispatcher.ts';
-import type { PieceSource } from './dump.ts';
+import type { ChunkSource } from './dump.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
-import { Outlet, type HeldAnswer } from './outlet.ts';
+import { ResponseQueue, type HeldResponse } from './response-queue.ts';
 import type { ClientStream } from './stream.ts';
 
 /** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
-const PIECE_SIZE = 64 * 1024;
+const CHUNK_SIZE = 64 * 1024;
 /**
  * Only large rows produce a chunk above this size. Such a chunk is rejected while the memory limit for unread responses
  * is exceeded.
  */
-const MAX_SMALL_PIECE = 2 * PIECE_SIZE;
+const MAX_SMALL_CHUNK = 2 * CHUNK_SIZE;
 /**
  * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
  * keep a read thread busy.
@@ -45,10 +45,10 @@ export class Gateway implements Responder {
   readonly #node: GatewayNode;
   readonly #dispatcher: Dispatcher;
   /** The response that is being streamed. */
-  #source: PieceSource | undefined = undefined;
-  readonly #outlet: Outlet;
+  #source: ChunkSource | undefined = undefined;
+  readonly #responses: ResponseQueue;
   /**
-   * Set while a finished read waits for the leadership check. Calling it queues the read's response in `#outlet`, so
+   * Set while a finished read waits for the leadership check. Calling it queues the read's response in `#responses`, so
    * that the next request can start.
    */
   #setAside: (() => void) | undefined = undefined;
@@ -61,8 +61,8 @@ export class Gateway implements Responder {
     this.#inbound = inbound;
     this.#node = node;
     this.#dispatcher = new Dispatcher(this, inbound, node, legacy, requester);
-    this.#outlet = new Outlet(inbound, node.engine, node.writer, () => {
-      if (this.#outlet.isCongested) this.drained();
+    this.#responses = new ResponseQueue(inbound, node.engine, node.writer, () => {
+      if (this.#responses.isCongested) this.drained();
       else if (!this.#inbound.busy) this.#process();
     });
   }
@@ -71,15 +71,15 @@ export class Gateway implements Responder {
 
   readable(): void {
     if (!this.#inbound.busy) this.#process();
-    else if (!this.#runAhead()) this.#lookForInterrupt();
+    else if (!this.#runAhead()) this.#checkForInterrupt();
   }
 
   drained(): void {
-    if (!this.#outlet.isCongested) return;
-    this.#outlet.isCongested = false;
-    this.#outlet.countUnread(0);
+    if (!this.#responses.isCongested) return;
+    this.#responses.isCongested = false;
+    this.#responses.countUnread(0);
     if (this.#source === undefined) this.#next();
-    else this.#sendPiece(this.#source);
+    else this.#sendChunk(this.#source);
   }
 
   ended(): void {
@@ -92,7 +92,7 @@ export class Gateway implements Responder {
 
   closed(): void {
     this.isGone = true;
-    this.#outlet.close();
+    this.#responses.close();
     const source = this.#source;
     this.#source = undefined;
     source?.close();
@@ -105,7 +105,7 @@ export class Gateway implements Responder {
   }
 
   refused(message: string): void {
-    if (this.#outlet.holdsAnswers) return this.#inbound.drop();
+    if (this.#responses.holdsResponses) return this.#inbound.drop();
     this.#finishWith(SQLITE_TOOBIG, message);
   }
 
@@ -123,7 +123,7 @@ export class Gateway implements Responder {
     this.#processing = true;
     for (
       let served = 0;
-      !this.#inbound.busy && !this.isGone && (!this.#outlet.holdsAnswers || this.#mayRunAhead());
+      !this.#inbound.busy && !this.isGone && (!this.#responses.holdsResponses || this.#mayRunAhead());
       served++
     ) {
       if (served === REQUESTS_PER_TURN) {
@@ -137,8 +137,8 @@ export class Gateway implements Responder {
       this.#serve(frame);
     }
     this.#processing = false;
-    if (this.#inbound.busy) this.#lookForInterrupt();
-    else if (this.isGone || this.#outlet.holdsAnswers) return;
+    if (this.#inbound.busy) this.#checkForInterrupt();
+    else if (this.isGone || this.#responses.holdsResponses) return;
     else if (this.#clientEnded) this.#inbound.finish();
     // If the client has just sent a request, it takes this error as the response, which tells it that the request had
     // no effect. A client that holds the write lock may finish its transaction first.
@@ -148,7 +148,7 @@ export class Gateway implements Responder {
 
   /** Whether the next request is a query that may run while earlier responses are held back. */
   #mayRunAhead(): boolean {
-    if (!this.#outlet.mayHoldMore) return false;
+    if (!this.#responses.mayHoldMore) return false;
     const type = this.#inbound.peek()?.type;
     return type === requestType.query || type === requestType.querySql;
   }
@@ -166,7 +166,7 @@ export class Gateway implements Responder {
       this.#dispatcher.fail(DQLITE_PARSE, 'the request has no body');
       return;
     }
-    let request: Request;
+    let request: WireRequest;
     try {
       request = decodeRequest(frame.type, frame.schema, frame.body);
     } catch (error) {
@@ -180,9 +180,9 @@ export class Gateway implements Responder {
 
   // --- Responses ------------------------------------------------------------------------------------------------
 
-  stream(source: PieceSource): void {
+  stream(source: ChunkSource): void {
     this.#source = source;
-    this.#sendPiece(source);
+    this.#sendChunk(source);
   }
 
   rows(source: RowSource): void {
@@ -192,12 +192,12 @@ export class Gateway implements Responder {
     const done = this.#fill(source);
     // All connections share one output buffer, so copy the first chunk if it cannot be sent yet.
     let first: Uint8Array | undefined = undefined;
-    let held: HeldAnswer | undefined = undefined;
+    let held: HeldResponse | undefined = undefined;
     let isSendable = false;
     source.whenSendable(error => {
       isSendable = true;
-      if (held !== undefined) return this.isGone || this.#outlet.release(held, error);
-      this.#outlet.countUnread(0);
+      if (held !== undefined) return this.isGone || this.#responses.release(held, error);
+      this.#responses.countUnread(0);
       if (this.#source !== source) return; // interrupted, or the client disconnected
       this.#setAside = undefined;
       if (error !== undefined) {
@@ -208,34 +208,34 @@ export class Gateway implements Responder {
         return;
       }
       if (first !== undefined) writer.raw(first);
-      this.#pieceReady(source, done);
+      this.#chunkReady(source, done);
     });
     if (isSendable) return;
     const bytes = writer.copy();
     first = bytes;
     writer.clear();
-    if (bytes.length > MAX_SMALL_PIECE) return this.#outlet.countUnread(bytes.length);
+    if (bytes.length > MAX_SMALL_CHUNK) return this.#responses.countUnread(bytes.length);
     if (!done || !source.mayStop) return;
     this.#setAside = () => {
       this.#setAside = undefined;
       this.#source = undefined;
-      held = this.#outlet.hold(bytes, false);
+      held = this.#responses.hold(bytes, false);
       source.close();
     };
     this.#runAhead();
   }
 
   /** Writes the next chunk of a response, or a FAILURE after an error. Returns whether it was the last chunk. */
-  #fill(source: PieceSource): boolean {
+  #fill(source: ChunkSource): boolean {
     const { writer } = this.#node;
     try {
-      const isComplete = source.fill(writer, PIECE_SIZE);
-      if (writer.offset > MAX_SMALL_PIECE && source.mayStop) this.#outlet.admit();
+      const isComplete = source.fill(writer, CHUNK_SIZE);
+      if (writer.offset > MAX_SMALL_CHUNK && source.mayStop) this.#responses.admit();
       // A dump is one message in several chunks, so its last chunk has no header.
       if (isComplete && this.#dispatcher.request?.kind !== 'dump') this.#dispatcher.reportTransaction();
       return isComplete;
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       if (source.mayStop) {
         writeFailure(writer, error.code, error.message);
         this.#dispatcher.reportTransaction();
@@ -244,40 +244,40 @@ export class Gateway implements Responder {
     }
   }
 
-  #sendPiece(source: PieceSource): void {
-    if (this.#source === source) this.#pieceReady(source, this.#fill(source));
+  #sendChunk(source: ChunkSource): void {
+    if (this.#source === source) this.#chunkReady(source, this.#fill(source));
   }
 
   /**
    * Sends the chunk in the output buffer, and schedules the next chunk. That happens after other connections have had a
    * turn or, under backpressure, when the socket has drained.
    */
-  #pieceReady(source: PieceSource, done: boolean): void {
-    this.#outlet.send();
+  #chunkReady(source: ChunkSource, done: boolean): void {
+    this.#responses.send();
     if (done) {
       this.#source = undefined;
       source.close();
-      return this.sendAnswer();
+      return this.sendResponse();
     }
     // Pause the stream while earlier responses are held back, or its rows would pile up in memory.
-    if (this.#outlet.holdsAnswers) this.#outlet.isCongested = true;
-    if (this.#outlet.mustWait() || this.#outlet.isCongested) return;
-    if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendPiece(source));
-    else source.whenMore(() => this.#sendPiece(source));
+    if (this.#responses.holdsResponses) this.#responses.isCongested = true;
+    if (this.#responses.mustWait() || this.#responses.isCongested) return;
+    if (source.whenMore === undefined) this.#node.clock.defer(() => this.#sendChunk(source));
+    else source.whenMore(() => this.#sendChunk(source));
   }
 
   /** Sends the rest of the response, then serves the next request. */
-  sendAnswer(): void {
+  sendResponse(): void {
     const { writer } = this.#node;
     if (this.isGone) {
       writer.clear();
       return;
     }
     this.#dispatcher.reportTransaction();
-    this.#outlet.send();
+    this.#responses.send();
     this.#dispatcher.request = undefined;
     // Stop serving a client that is not reading its responses, because they could exhaust memory.
-    if (!this.#outlet.mustWait()) this.#next();
+    if (!this.#responses.mustWait()) this.#next();
   }
 
   #next(): void {
@@ -287,14 +287,14 @@ export class Gateway implements Responder {
   }
 
   /** Tries to stop the running request if the next message is an INTERRUPT. */
-  #lookForInterrupt(): void {
+  #checkForInterrupt(): void {
     if (this.#inbound.peek()?.type !== requestType.interrupt) return;
     this.#setAside = undefined;
     const source = this.#source;
     if (source !== undefined) {
       if (!source.mayStop) return;
       this.#source = undefined;
-      this.#outlet.isCongested = false;
+      this.#responses.isCongested = false;
       source.close();
     } else if (this.#dispatcher.session?.interrupt() !== 'stopped') {
       return;

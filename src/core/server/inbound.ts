@@ -3,7 +3,7 @@
  * `ClientHandler` takes the messages one by one. Reading pauses when too many bytes are buffered.
  */
 
-import { ABANDONED, SMALL_REQUEST_BYTES, type RequestMemory, type Sender } from './request-memory.ts';
+import { ABANDONED, SMALL_REQUEST_BYTES, type RequestMemory, type RequestSender } from './request-memory.ts';
 import type { Clock, Connection, ConnectionHandlers, Timer } from '../../base/host/types.ts';
 import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
 import { Channel } from '../../protocol/multiplex/index.ts';
@@ -15,7 +15,7 @@ import {
   type FrameHeader,
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
 /** Serves one client. */
 export interface ClientHandler {
@@ -54,7 +54,7 @@ export interface InboundOptions {
   /** Called when the connection switches to raft or HTTP. */
   readonly takenOver: () => void;
   /** Called when the connection switches to multiplexing. Returns the handler of its frames. */
-  readonly multiplex: (socket: Connection) => Successor;
+  readonly multiplex: (socket: Connection) => ProtocolHandler;
   readonly closed: (inbound: Inbound) => void;
 }
 
@@ -69,7 +69,7 @@ const SPEAKS_TLS =
 /** The first four characters of HTTP requests. */
 const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
 const SPEAKS_HTTP = 'the client sent HTTP to the dqlite protocol port: use the --http address';
-const HTTP_ANSWER = encodeUtf8(
+const HTTP_RESPONSE = encodeUtf8(
   'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
     'This port serves the dqlite protocol. For HTTP, start the node with --http and use that address.\n',
 );
@@ -79,7 +79,7 @@ const GREETING_MS = 10_000;
 /** After `finish`, the other end has this long to close the connection. The timer restarts while output is pending. */
 const LINGER_MS = 30_000;
 
-export class Inbound implements ConnectionHandlers, Sender {
+export class Inbound implements ConnectionHandlers, RequestSender {
   readonly connection: Connection;
   readonly #options: InboundOptions;
   #parser: FrameParser;
@@ -93,7 +93,7 @@ export class Inbound implements ConnectionHandlers, Sender {
   #servedBytes = 0;
   /** The client holds memory because it is still sending a large request or is not reading its response. */
   #isSending = false;
-  #successor: Successor | undefined = undefined;
+  #protocol: ProtocolHandler | undefined = undefined;
   /** Drops the connection if the client is idle, because the number of connections is limited. */
   #deadline: Timer;
   /** Whether the handler is busy. Further messages are buffered while it is. */
@@ -145,7 +145,7 @@ export class Inbound implements ConnectionHandlers, Sender {
   }
 
   /** Passes the connection to the successor that `begin` returns: for raft after CONNECT, or for HTTP. */
-  takeOver(begin: (connection: Connection) => Successor): void {
+  takeOver(begin: (connection: Connection) => ProtocolHandler): void {
     this.#options.takenOver();
     this.#switchTo(begin);
   }
@@ -154,18 +154,18 @@ export class Inbound implements ConnectionHandlers, Sender {
     this.#switchTo(this.#options.multiplex);
   }
 
-  #switchTo(begin: (connection: Connection) => Successor): void {
+  #switchTo(begin: (connection: Connection) => ProtocolHandler): void {
     const rest = this.#parser.rest();
     this.#deadline.cancel();
     this.#stopReading();
-    this.#successor = begin(this.connection);
-    if (rest.length > 0) this.#successor.received(rest);
-    if (this.#ended) this.#successor.close();
+    this.#protocol = begin(this.connection);
+    if (rest.length > 0) this.#protocol.received(rest);
+    if (this.#ended) this.#protocol.close();
   }
 
   /** Called at shutdown. Connections that have switched to raft or HTTP stay open. */
   leave(): void {
-    if (this.#successor === undefined && !this.#finished) this.#handler?.leave();
+    if (this.#protocol === undefined && !this.#finished) this.#handler?.leave();
   }
 
   /** Whether a request may still be waiting for its response. */
@@ -187,7 +187,7 @@ export class Inbound implements ConnectionHandlers, Sender {
   }
 
   received(bytes: Uint8Array): void {
-    this.#successor?.received(bytes);
+    this.#protocol?.received(bytes);
     if (this.#finished) return;
     this.#parser.push(bytes);
     this.#account();
@@ -196,7 +196,7 @@ export class Inbound implements ConnectionHandlers, Sender {
       this.#handler?.refused('pending requests on this node exceed the memory limit');
       return;
     }
-    if (this.#handler === undefined && !this.#shakeHands()) return;
+    if (this.#handler === undefined && !this.#readHandshake()) return;
     this.#handler?.readable();
     this.regulate();
   }
@@ -220,13 +220,13 @@ export class Inbound implements ConnectionHandlers, Sender {
 
   drained(): void {
     if (this.busy) this.#stopSending();
-    if (this.#successor !== undefined) this.#successor.drained?.();
+    if (this.#protocol !== undefined) this.#protocol.drained?.();
     else this.#handler?.drained();
   }
 
   ended(): void {
     this.#ended = true;
-    if (this.#successor !== undefined) this.#successor.close();
+    if (this.#protocol !== undefined) this.#protocol.close();
     else if (this.#handler === undefined) this.drop();
     else if (!this.#finished) this.#handler.ended();
   }
@@ -234,7 +234,7 @@ export class Inbound implements ConnectionHandlers, Sender {
   closed(): void {
     this.#deadline.cancel();
     this.#stopReading();
-    this.#successor?.close();
+    this.#protocol?.close();
     this.#handler?.closed();
     this.#options.closed(this);
   }
@@ -243,7 +243,7 @@ export class Inbound implements ConnectionHandlers, Sender {
    * Reads the protocol version, then creates the handler. Returns false if the version has not arrived yet or is
    * unknown. If it is unknown, the client is dropped.
    */
-  #shakeHands(): boolean {
+  #readHandshake(): boolean {
     const version = this.#parser.handshake();
     if (version === undefined) return false;
     if (version !== protocolVersion.current && version !== protocolVersion.legacy) {
@@ -253,7 +253,7 @@ export class Inbound implements ConnectionHandlers, Sender {
       const reason = isHttp ? SPEAKS_HTTP : 'the client is not using the dqlite protocol';
       this.#options.unknown(isTls ? SPEAKS_TLS : reason);
       if (isHttp) {
-        this.connection.send(HTTP_ANSWER);
+        this.connection.send(HTTP_RESPONSE);
         this.finish();
       } else {
         this.drop();
@@ -307,11 +307,11 @@ export class Inbound implements ConnectionHandlers, Sender {
     const nowMs = clock.monotonicMs();
     this.#isSending = true;
     memory.continues(this, this.#parser.bufferedBytes, nowMs);
-    return memory.isKept(nowMs);
+    return memory.isWithinLimit(nowMs);
   }
 
   /** Records that the running request is blocked until the client reads more of its response. */
-  waitsForReader(): void {
+  blockedOnReader(): void {
     if (this.#servedBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
     const { memory, clock } = this.#options;
     this.#isSending = true;

@@ -1,6 +1,8 @@
-/** Answers LEASE: runs the arbiter of each application, and commits its decisions (design rules, "Application leases"). */
+/**
+ * Handles LEASE: runs the arbiter of each application, and commits its decisions (design rules, "Application leases").
+ */
 
-import { advanceEpoch, notLeader, SqliteError, type Engine } from '../engine/index.ts';
+import { advanceEpoch, notLeader, SqlError, type Engine } from '../engine/index.ts';
 import type { Clock, Logger } from '../../base/host/types.ts';
 import { Arbiter, type ApplicationStatus, type Assignment, type LeaseAnswer } from '../../protocol/lease/index.ts';
 import type { LeaseRequest, LeaseTimes, Renewal } from '../../protocol/lease/index.ts';
@@ -57,17 +59,17 @@ export class Leases {
   }
 
   /** The client must be an administrator. Calls `respond` once, possibly later. */
-  answer(request: LeaseRequest, respond: (result: LeaseAnswer | SqliteError) => void): void {
+  answer(request: LeaseRequest, respond: (result: LeaseAnswer | SqlError) => void): void {
     const { engine } = this.#node;
     let answer: LeaseAnswer;
     try {
       if (!engine.isReady) throw notLeader();
       answer = request.kind === 'renew' ? this.#renew(request) : this.#move(request.application, request.address);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return respond(error);
     }
-    // A deposed leader must not extend a lease. An outdated answer to a standby is harmless.
+    // A deposed leader must not extend a lease. An outdated response to a standby is harmless.
     if (request.kind === 'renew' && !answer.isHolder) return respond(answer);
     return engine.whenSendable(error => respond(error ?? answer));
   }
@@ -75,7 +77,7 @@ export class Leases {
   #renew(renewal: Renewal): LeaseAnswer {
     const { application: name, address, supervisor } = renewal;
     const { clock, times } = this.#node;
-    if (!this.#node.isMember(address)) throw new SqliteError(SQLITE_BUSY, `${address} is not a member of the cluster`);
+    if (!this.#node.isMember(address)) throw new SqlError(SQLITE_BUSY, `${address} is not a member of the cluster`);
     const assignment = this.#assignmentOf(name);
     const nowMs = clock.monotonicMs();
     let application = this.#current().get(name);
@@ -90,7 +92,7 @@ export class Leases {
       this.#applications.set(name, application);
     }
     const refusal = application.arbiter.heard(renewal, nowMs);
-    if (refusal !== undefined) throw new SqliteError(SQLITE_MISUSE, refusal);
+    if (refusal !== undefined) throw new SqlError(SQLITE_MISUSE, refusal);
     const isHolder = assignment.supervisor === supervisor;
     const answer = { ...this.#statusOf(application)!, isHolder };
     this.#decide(application);
@@ -105,12 +107,12 @@ export class Leases {
     if (status === undefined || other !== undefined) {
       const names = all.map(application => application.name).join(', ');
       const message = all.length === 0 ? 'no machine runs "dqlite-node run"' : `name one of the applications: ${names}`;
-      throw new SqliteError(SQLITE_ERROR, message);
+      throw new SqlError(SQLITE_ERROR, message);
     }
     const application = this.#applications.get(status.name)!;
     const nowMs = this.#node.clock.monotonicMs();
     const refusal = status.obstacle ?? application.arbiter.move(address, this.#assignmentOf(status.name), nowMs);
-    if (refusal !== undefined) throw new SqliteError(SQLITE_ERROR, refusal);
+    if (refusal !== undefined) throw new SqlError(SQLITE_ERROR, refusal);
     return { ...(this.#statusOf(application) ?? status), isHolder: false };
   }
 
@@ -158,7 +160,7 @@ export class Leases {
 
   #assignmentOf(name: string): Assignment {
     const assignment = this.#node.engine.epochs.of(name);
-    if (assignment === undefined) throw new SqliteError(SQLITE_ERROR, 'the epochs of applications cannot be read');
+    if (assignment === undefined) throw new SqlError(SQLITE_ERROR, 'the epochs of applications cannot be read');
     return assignment;
   }
 

@@ -1,15 +1,15 @@
 /** Serves all live queries of a client on one connection (wire spec section 3.33). */
 
-import { bytesKey, nameDefect, notLeader, SqliteError, UnreadAnswer } from '../engine/index.ts';
+import { bytesKey, nameError, notLeader, SqlError, UnreadResponse } from '../engine/index.ts';
 import type { LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
 import { DecodeError, Writer } from '../../base/lib/bytes.ts';
 import { formatToken, isForeign, parseToken } from '../../protocol/read-token.ts';
 import { SQLITE_CANTOPEN, SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { decodeRequest, encodeResponse, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../protocol/wire/index.ts';
-import { MessageTooLargeError, writeEmpty, writeFailure, type Request } from '../../protocol/wire/index.ts';
+import { MessageTooLargeError, writeEmpty, writeFailure, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
 /** Results and requests wait while more than this many bytes are pending. */
 const MAX_PENDING_BYTES = 64 * 1024;
@@ -17,7 +17,7 @@ const MAX_PENDING_BYTES = 64 * 1024;
 const DIALECT = { storedValues: true, strictNames: false, isLocal: true };
 const NO_ROWS = new Uint8Array();
 
-type LiveRequest = Extract<Request, { kind: 'live' }>;
+type LiveRequest = Extract<WireRequest, { kind: 'live' }>;
 
 interface Query extends LiveSubscriber {
   digest: string;
@@ -27,7 +27,7 @@ interface Query extends LiveSubscriber {
   subscription: LiveSubscription | undefined;
 }
 
-export class LiveSender implements Successor {
+export class LiveSender implements ProtocolHandler {
   readonly #connection: Connection;
   readonly #node: GatewayNode;
   readonly #user: string;
@@ -39,21 +39,21 @@ export class LiveSender implements Successor {
   readonly #queries = new Map<number, Query>();
   /** The queries whose next result is wanted, but which wait for log entries or for the client to read. */
   readonly #held = new Set<Query>();
-  readonly #unread: UnreadAnswer;
+  readonly #unread: UnreadResponse;
   readonly #ends: (() => void)[];
   #isClosed = false;
 
-  /** Returns a function that must be called immediately with the connection. Throws SqliteError. */
+  /** Returns a function that must be called immediately with the connection. Throws SqlError. */
   static prepare(
     node: GatewayNode,
     { user, peer }: Requester,
     { action, name }: LiveRequest,
     strictNames: boolean,
   ): (connection: Connection) => LiveSender {
-    if (action !== liveAction.open) throw new SqliteError(SQLITE_MISUSE, 'the first LIVE request must open a database');
-    if (node.feeds === undefined) throw new SqliteError(SQLITE_READONLY, 'a restore point has no live queries');
-    const defect = nameDefect(name);
-    if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
+    if (action !== liveAction.open) throw new SqlError(SQLITE_MISUSE, 'the first LIVE request must open a database');
+    if (node.feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no live queries');
+    const problem = nameError(name);
+    if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const refusal = node.feeds.refusal();
     if (refusal !== undefined) throw refusal;
     const session = node.engine.open(bytesKey(name), DIALECT, user, peer);
@@ -67,9 +67,9 @@ export class LiveSender implements Successor {
     this.#key = session.client.database.key;
     this.#session = session;
     this.#strictNames = strictNames;
-    this.#unread = new UnreadAnswer(node.engine.unread, () => this.close());
-    const attended = node.feeds!.attend({ beat: () => this.#beat(), end: error => this.#end(error) });
-    this.#ends = [attended, node.readerCame(), node.whenApplied(() => this.#release())];
+    this.#unread = new UnreadResponse(node.engine.unread, () => this.close());
+    const attended = node.feeds!.addHeartbeatStream({ beat: () => this.#beat(), end: error => this.#end(error) });
+    this.#ends = [attended, node.addLocalReader(), node.whenApplied(() => this.#release())];
     this.#respond(0, 0, '', NO_ROWS);
   }
 
@@ -88,7 +88,7 @@ export class LiveSender implements Successor {
       }
     } catch (error) {
       if (!(error instanceof DecodeError || error instanceof MessageTooLargeError)) throw error;
-      this.#end(new SqliteError(SQLITE_MISUSE, `invalid LIVE request: ${error.message}`));
+      this.#end(new SqlError(SQLITE_MISUSE, `invalid LIVE request: ${error.message}`));
     }
     if (!this.#isClosed && this.#isFull) this.#connection.pause();
   }
@@ -122,7 +122,7 @@ export class LiveSender implements Successor {
     try {
       query.subscription = this.#node.engine.live.subscribe(this.#session.client.database, text, parameters, query);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return this.#failed(id, error);
     }
     this.#queries.set(id, query);
@@ -149,14 +149,14 @@ export class LiveSender implements Successor {
     try {
       this.#node.engine.unread.admit(rows.length);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return this.#failed(id, error);
     }
     query.digest = digest;
     this.#respond(id, 0, digest, rows);
   }
 
-  #failed(id: number, { code, message }: SqliteError): void {
+  #failed(id: number, { code, message }: SqlError): void {
     this.#remove(id);
     if (this.#isPermitted()) this.#respond(id, code, message.replaceAll('\0', ''), NO_ROWS);
   }
@@ -179,7 +179,7 @@ export class LiveSender implements Successor {
 
   /** Ends the connection if the client has lost its permission. */
   #isPermitted(): boolean {
-    const refusal = this.#node.engine.rights.refusal(this.#user, this.#key, 'read');
+    const refusal = this.#node.engine.permissions.refusal(this.#user, this.#key, 'read');
     if (refusal !== undefined || this.#session.isClosed) this.#end(refusal ?? notLeader());
     return !this.#isClosed;
   }
@@ -192,7 +192,7 @@ export class LiveSender implements Successor {
     try {
       for (const query of this.#held) if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return this.#end(error);
     }
     this.#release();
@@ -205,7 +205,7 @@ export class LiveSender implements Successor {
     this.#release();
   }
 
-  #end(error: SqliteError): void {
+  #end(error: SqlError): void {
     if (this.#isClosed) return;
     this.#stop(error);
     const writer = new Writer();
@@ -220,7 +220,7 @@ export class LiveSender implements Successor {
     this.#connection.destroy();
   }
 
-  #stop(error: SqliteError): void {
+  #stop(error: SqlError): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const id of this.#queries.keys()) this.#remove(id);

@@ -1,30 +1,30 @@
-/** Answers LOG: the committed commands of one database after an entry (wire spec section 3.39). */
+/** Handles LOG: the committed commands of one database after an entry (wire spec section 3.39). */
 
 import { bytesKey } from '../engine/index.ts';
 import { Writer } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_IOERR_READ, SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
-import type { Request } from '../../protocol/wire/index.ts';
+import type { WireRequest } from '../../protocol/wire/index.ts';
 import { decodeCommand, framesSize } from '../disk-format/index.ts';
-import type { Entry } from '../raft/index.ts';
+import type { RaftEntry } from '../raft/index.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 
 /** One request reads about this much of the log. */
-const MAX_BYTES = 1024 * 1024;
+const MAX_LOG_BYTES = 1024 * 1024;
 
-export function answerLog(
-  { cluster, index, term, name }: Extract<Request, { kind: 'log' }>,
+export function handleLog(
+  { cluster, index, term, name }: Extract<WireRequest, { kind: 'log' }>,
   node: GatewayNode,
   { user }: Requester,
   respond: Respond,
 ): void {
   const key = bytesKey(name);
   // The log has deleted rows.
-  const refusal = node.engine.rights.refusal(user, key, 'owner');
+  const refusal = node.engine.permissions.refusal(user, key, 'owner');
   if (refusal !== undefined) return respond(refusal);
   const committed = node.commitIndex();
   const isSameHistory = index <= committed && (node.clusterId() ?? cluster) === cluster;
-  const reading = isSameHistory ? node.readLog?.({ index, term }, committed, MAX_BYTES) : undefined;
+  const reading = isSameHistory ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
   if (reading === undefined) {
     return respond({ code: SQLITE_NOTFOUND, message: `the log does not continue entry ${index} of term ${term}` });
   }
@@ -43,7 +43,7 @@ export function answerLog(
     );
 }
 
-function commandsOf(entries: readonly Entry[], key: string): Uint8Array {
+function commandsOf(entries: readonly RaftEntry[], key: string): Uint8Array {
   const writer = new Writer();
   for (const { type, data } of entries) {
     const command = type === 'command' ? decodeCommand(data) : undefined;

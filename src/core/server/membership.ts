@@ -7,9 +7,9 @@ import {
   SQLITE_IOERR_NOT_LEADER,
 } from '../../base/lib/sqlite-codes.ts';
 import type { RaftErrorCode } from '../raft/index.ts';
-import type { Failure } from './gateway-node.ts';
+import type { RequestFailure } from './gateway-node.ts';
 
-const FAILURES: Readonly<Record<RaftErrorCode, Failure>> = {
+const FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
   notLeader: { code: SQLITE_IOERR_NOT_LEADER, message: 'server is not the leader' },
   leadershipLost: { code: SQLITE_IOERR_LEADERSHIP_LOST, message: 'server has lost leadership' },
   cannotChange: { code: SQLITE_BUSY, message: 'a configuration change is already in progress' },
@@ -30,4 +30,4 @@ const FAILURES: Readonly<Record<RaftErrorCode, Failure>> = {
   },
 };
 
-export const membershipFailure = (error: RaftErrorCode): Failure => FAILURES[error];
+export const membershipFailure = (error: RaftErrorCode): RequestFailure => FAILURES[error];

@@ -1,19 +1,19 @@
 /** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
 
-import { bytesKey, lacksRight, reportStatistics, SqliteError } from '../engine/index.ts';
+import { bytesKey, accessDenied, reportStatistics, SqlError } from '../engine/index.ts';
 import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
 import { unreachable } from '../../base/lib/assert.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_MISUSE, SQLITE_PROTOCOL } from '../../base/lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
-import { clientRole, type Request } from '../../protocol/wire/index.ts';
+import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import type { RaftErrorCode } from '../raft/index.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
-import { answerLog } from './log-request.ts';
+import { handleLog } from './log-request.ts';
 import { membershipFailure } from './membership.ts';
-import { answerRights } from './rights-requests.ts';
-import { answerWitnessSync, setWitness } from './witness-requests.ts';
+import { handlePermissions } from './permission-requests.ts';
+import { handleWitnessSync, setWitness } from './witness-requests.ts';
 
 /** The roles, in the order of their numbers in the client protocol. */
 const ROLES = ['voter', 'standby', 'spare'] as const;
@@ -58,31 +58,31 @@ function isAdministration(request: NodeRequest): boolean {
   }
 }
 
-type NodeRequest = Extract<Request, { kind: NodeRequestKind }>;
+type NodeRequest = Extract<WireRequest, { kind: NodeRequestKind }>;
 
 /** Calls `respond` once, possibly later. `legacy` is true if the client uses the first version of the protocol. */
-export function answerNodeRequest(
+export function handleNodeRequest(
   request: NodeRequest,
   node: GatewayNode,
   requester: Requester,
   legacy: boolean,
   respond: Respond,
 ): void {
-  if (!isAdministration(request)) return answer(request, node, requester, legacy, respond);
+  if (!isAdministration(request)) return handle(request, node, requester, legacy, respond);
   // A new leader must first learn which permissions are committed.
   return node.engine.whenReady(() => {
-    const isRefused = !node.engine.rights.mayAdminister(requester.user);
+    const isRefused = !node.engine.permissions.mayAdminister(requester.user);
     // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster.
-    // Supervisors send LEASE ten times per second, so `answerLease` logs only a move.
+    // Supervisors send LEASE ten times per second, so `handleLease` logs only a move.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
     if (isRefused || isToBeLogged) node.administered(requester, request, isRefused);
-    if (!isRefused) return answer(request, node, requester, legacy, respond);
-    return respond(lacksRight('', 'admin'));
+    if (!isRefused) return handle(request, node, requester, legacy, respond);
+    return respond(accessDenied('', 'admin'));
   });
 }
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one case for each request
-function answer(
+function handle(
   request: NodeRequest,
   node: GatewayNode,
   requester: Requester,
@@ -138,40 +138,40 @@ function answer(
     case 'report':
       return respond({ kind: 'report', json: node.report() });
     case 'databases':
-      return node.engine.whenCurrent(() => answerDatabases(node, requester, respond));
+      return node.engine.whenCurrent(() => handleDatabases(node, requester, respond));
     case 'statistics':
-      return answerStatistics(request.json, node, requester, respond);
+      return handleStatistics(request.json, node, requester, respond);
     case 'log':
-      return node.engine.whenCurrent(() => answerLog(request, node, requester, respond), bytesKey(request.name));
+      return node.engine.whenCurrent(() => handleLog(request, node, requester, respond), bytesKey(request.name));
     case 'prove':
       return node.prove((json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
     case 'readIndex':
-      return node.engine.whenCurrent(() => answerReadIndex(node, request.id, respond));
+      return node.engine.whenCurrent(() => handleReadIndex(node, request.id, respond));
     case 'rights':
       // A deposed leader would list outdated grants, and validate a change against them.
       return node.engine.whenSendable(refusal => {
         if (refusal !== undefined) return respond(refusal);
-        return answerRights(request.change, node, requester.user, result => {
+        return handlePermissions(request.change, node, requester.user, result => {
           if (typeof result === 'string') respond({ kind: 'report', json: result });
           else respond(result);
         });
       });
     case 'lease':
-      return answerLease(request, node, requester, respond);
+      return handleLease(request, node, requester, respond);
     case 'witness':
       return setWitness(node, request.location, error => respond(error ?? { kind: 'report', json: '{}' }));
     case 'witnessSync':
-      return answerWitnessSync(node, request.json, requester, respond);
+      return handleWitnessSync(node, request.json, requester, respond);
     default:
       return unreachable(request);
   }
 }
 
-function answerLease(
-  request: Extract<Request, { kind: 'lease' }>,
+function handleLease(
+  request: Extract<WireRequest, { kind: 'lease' }>,
   node: GatewayNode,
   requester: Requester,
   respond: Respond,
@@ -185,13 +185,13 @@ function answerLease(
   }
   if (lease.kind === 'move') node.administered(requester, request, false);
   node.leases.answer(lease, result =>
-    respond(result instanceof SqliteError ? result : { kind: 'report', json: JSON.stringify(result) }),
+    respond(result instanceof SqlError ? result : { kind: 'report', json: JSON.stringify(result) }),
   );
 }
 
 /** A deposed leader may be missing entries, so leadership is confirmed after the commit index is read. */
-function answerReadIndex(node: GatewayNode, id: bigint, respond: Respond): void {
-  if (!node.getsData(id)) {
+function handleReadIndex(node: GatewayNode, id: bigint, respond: Respond): void {
+  if (!node.receivesLog(id)) {
     return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
   }
   const index = node.commitIndex();
@@ -199,7 +199,7 @@ function answerReadIndex(node: GatewayNode, id: bigint, respond: Respond): void 
 }
 
 /** Every member answers with its own statistics. */
-function answerStatistics(json: string, node: GatewayNode, { user }: Requester, respond: Respond): void {
+function handleStatistics(json: string, node: GatewayNode, { user }: Requester, respond: Respond): void {
   const { engine } = node;
   let filter: StatisticsFilter & { readonly reset?: unknown };
   try {
@@ -210,20 +210,19 @@ function answerStatistics(json: string, node: GatewayNode, { user }: Requester, 
     return respond({ code: SQLITE_MISUSE, message: `invalid statistics request: ${messageOf(error)}` });
   }
   if (filter.reset === true) {
-    if (!engine.rights.mayAdminister(user)) return respond(lacksRight('', 'admin'));
+    if (!engine.permissions.mayAdminister(user)) return respond(accessDenied('', 'admin'));
     engine.statistics.reset();
     return respond({ kind: 'report', json: '{}' });
   }
   const address = node.configuration().servers.find(({ id }) => id === node.id)?.address ?? '';
   reportStatistics(engine, user, filter, address).then(
     report => respond({ kind: 'report', json: JSON.stringify(report) }),
-    (error: unknown) =>
-      respond(error instanceof SqliteError ? error : { code: SQLITE_ERROR, message: messageOf(error) }),
+    (error: unknown) => respond(error instanceof SqlError ? error : { code: SQLITE_ERROR, message: messageOf(error) }),
   );
 }
 
 /** Lists the databases that the client may read, as JSON. */
-function answerDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
+function handleDatabases({ engine }: GatewayNode, { user }: Requester, respond: Respond): void {
   const readable = engine.readableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }

@@ -1,7 +1,7 @@
 /** Limits prepared statements, because a client may forget to finalize them. */
 
 import type { Engine, Session } from '../engine/index.ts';
-import { ALWAYS_FREE } from './request-memory.ts';
+import { GUARANTEED_SHARES } from './request-memory.ts';
 
 /** Returns why the client cannot prepare another statement of `length` bytes, or undefined. */
 export function prepareRefusal(
@@ -15,6 +15,6 @@ export function prepareRefusal(
   }
   if (preparedBytes + length <= maxPreparedBytes) return undefined;
   // One client must not keep others from preparing theirs.
-  if (session.preparedBytes + length <= maxPreparedBytes / ALWAYS_FREE) return undefined;
+  if (session.preparedBytes + length <= maxPreparedBytes / GUARANTEED_SHARES) return undefined;
   return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize unused statements`;
 }

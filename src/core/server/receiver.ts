@@ -1,9 +1,9 @@
-/** Answers UPLOAD: takes an SQLite file in pieces, one a request (wire spec section 3.23). */
+/** Handles UPLOAD: receives an SQLite file, one chunk per request (wire spec section 3.23). */
 
-import { bytesKey, nameDefect, SqliteError, type Engine, type Upload } from '../engine/index.ts';
+import { bytesKey, nameError, SqlError, type Engine, type Upload } from '../engine/index.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import { uploadOption, type Request } from '../../protocol/wire/index.ts';
+import { uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
 
 export class FileReceiver {
   readonly #engine: Engine;
@@ -11,7 +11,7 @@ export class FileReceiver {
   /** Undefined between two files. */
   #upload: Upload | undefined = undefined;
 
-  /** `user`: the name under which the client has its rights. */
+  /** `user` is the identity that the client's permissions are granted to. */
   constructor(engine: Engine, user: string) {
     this.#engine = engine;
     this.#user = user;
@@ -21,14 +21,14 @@ export class FileReceiver {
     return this.#upload !== undefined;
   }
 
-  /** Takes a piece. Calls back, perhaps at once, when the client may send the next one. Throws SqliteError. */
+  /** Takes a chunk. Calls back, possibly synchronously, when the client may send the next one. Throws SqlError. */
   add(
-    { name, options, content }: Extract<Request, { kind: 'upload' }>,
+    { name, options, content }: Extract<WireRequest, { kind: 'upload' }>,
     epoch: Epoch | undefined,
-    answer: (error: SqliteError | undefined) => void,
+    answer: (error: SqlError | undefined) => void,
   ): void {
-    const defect = nameDefect(name);
-    if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
+    const problem = nameError(name);
+    if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
     const isLast = (options & uploadOption.last) !== 0;
     this.#upload ??= this.#engine.upload(bytesKey(name), this.#user, (options & uploadOption.replace) !== 0, epoch);
     this.#upload.add(content, isLast, error => {

@@ -19,10 +19,10 @@ test('under memory pressure, a client that trickles bytes loses its request whil
   for (let second = 0; second <= 20; second++) {
     memory.continues(slow, 500 * KIB + second, second * 1000);
     memory.continues(steady, 500 * KIB + second * 8 * KIB, second * 1000);
-    assert.ok(memory.isKept(second * 1000));
+    assert.ok(memory.isWithinLimit(second * 1000));
   }
   assert.deepEqual(abandoned, []);
   memory.used += KIB;
-  assert.ok(memory.isKept(20_000));
+  assert.ok(memory.isWithinLimit(20_000));
   assert.deepEqual(abandoned, ['slow']);
 });

@@ -5,7 +5,7 @@
  */
 
 /** A client whose large request cannot finish until the client sends or reads more. */
-export interface Sender {
+export interface RequestSender {
   /** Ends the request, because others need its memory. Must free the memory at once. */
   abandon(): void;
 }
@@ -13,13 +13,13 @@ export interface Sender {
 /** Requests up to this size are never rejected, because the connection limit bounds their total memory. */
 export const SMALL_REQUEST_BYTES: number = 64 * 1024;
 /** Each client is guaranteed 1/n of the memory limit for stored SQL strings, where n is this value. */
-export const ALWAYS_FREE = 1024;
+export const GUARANTEED_SHARES = 1024;
 /** If others need the memory, a client that sends less than `MIN_PROGRESS_BYTES` in this time loses its request. */
-const PATIENCE_MS = 10_000;
+const STALL_MS = 10_000;
 const MIN_PROGRESS_BYTES = SMALL_REQUEST_BYTES;
 /** The error message for an aborted request. */
 export const ABANDONED: string =
-  `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${PATIENCE_MS / 1000} s in the middle of ` +
+  `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${STALL_MS / 1000} s in the middle of ` +
   'a request, and other clients need the memory';
 
 interface Progress {
@@ -32,7 +32,7 @@ export class RequestMemory {
   /** In bytes. */
   used = 0;
   /** The clients that the node is waiting on to send or read more, longest stalled first. */
-  readonly #senders = new Map<Sender, Progress>();
+  readonly #senders = new Map<RequestSender, Progress>();
 
   /** `limit`: in bytes. */
   constructor(limit: number) {
@@ -40,7 +40,7 @@ export class RequestMemory {
   }
 
   /** Records that the client must send or read more. `size` is the number of request bytes received. */
-  continues(sender: Sender, size: number, nowMs: number): void {
+  continues(sender: RequestSender, size: number, nowMs: number): void {
     const before = this.#senders.get(sender);
     if (before !== undefined && size < before.size + MIN_PROGRESS_BYTES) return;
     this.#senders.delete(sender);
@@ -48,14 +48,14 @@ export class RequestMemory {
   }
 
   /** Must be called when the request has arrived or ended. */
-  ended(sender: Sender): void {
+  ended(sender: RequestSender): void {
     this.#senders.delete(sender);
   }
 
   /** Returns whether usage is within the limit, after aborting stalled requests if necessary. */
-  isKept(nowMs: number): boolean {
+  isWithinLimit(nowMs: number): boolean {
     for (const [sender, { sinceMs }] of this.#senders) {
-      if (this.used <= this.#limit || nowMs - sinceMs < PATIENCE_MS) break;
+      if (this.used <= this.#limit || nowMs - sinceMs < STALL_MS) break;
       this.#senders.delete(sender);
       sender.abandon();
     }

@@ -5,7 +5,7 @@ import type { Connection } from '../../base/host/types.ts';
 import type { Frame, FrameHeader, TransactionStatus } from '../../protocol/wire/index.ts';
 
 /** Handles a connection after it has changed to another protocol. */
-export interface Successor {
+export interface ProtocolHandler {
   received(bytes: Uint8Array): void;
   /** The operating system has accepted all bytes. */
   drained?(): void;
@@ -30,10 +30,10 @@ export interface ClientStream {
   send(writer: Writer): void;
   /** Pauses or resumes reading, depending on how much waits. Call this after `busy` was cleared. */
   regulate(): void;
-  /** Notes that the running request goes on only when the client has read more of its answer. */
-  waitsForReader(): void;
+  /** Records that the running request continues only when the client has read more of its response. */
+  blockedOnReader(): void;
   /** Passes the connection to the successor that `begin` returns, because another protocol follows. */
-  takeOver(begin: (connection: Connection) => Successor): void;
+  takeOver(begin: (connection: Connection) => ProtocolHandler): void;
   /** Treats all further bytes as the frames of channels. */
   multiplex(): void;
   /** Closes the connection after all bytes were sent. */

@@ -1,10 +1,10 @@
-/** Answers WITNESS and WITNESSSYNC (wire spec sections 3.50 and 3.51). */
+/** Handles WITNESS and WITNESSSYNC (wire spec sections 3.50 and 3.51). */
 
 import { MEMBER } from '../engine/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
-import type { Failure, GatewayNode, Requester, Respond } from './gateway-node.ts';
+import type { RequestFailure, GatewayNode, Requester, Respond } from './gateway-node.ts';
 
 /** What these requests need from the node. A restore point has no `witness`. */
 export interface WitnessNode extends Pick<GatewayNode, 'engine'> {
@@ -16,13 +16,13 @@ export interface WitnessNode extends Pick<GatewayNode, 'engine'> {
   };
 }
 
-const UNSUPPORTED: Failure = { code: SQLITE_ERROR, message: 'this server does not support a witness' };
+const UNSUPPORTED: RequestFailure = { code: SQLITE_ERROR, message: 'this server does not support a witness' };
 
 /** Sets or moves the witness. An empty location turns it off. The client must be an administrator. */
 export function setWitness(
   { engine, witness }: WitnessNode,
   location: string,
-  finished: (error?: Failure) => void,
+  finished: (error?: RequestFailure) => void,
 ): void {
   if (witness === undefined) return finished(UNSUPPORTED);
   const invalid = location === '' ? undefined : witnessLocationError(location);
@@ -40,7 +40,7 @@ export function setWitness(
   });
 }
 
-export function answerWitnessSync({ witness }: WitnessNode, json: string, { user }: Requester, respond: Respond): void {
+export function handleWitnessSync({ witness }: WitnessNode, json: string, { user }: Requester, respond: Respond): void {
   if (user !== MEMBER) return respond({ code: SQLITE_PERM, message: 'only members can send WITNESSSYNC' });
   if (witness === undefined) return respond(UNSUPPORTED);
   void witness.answer(json).then(answer => respond({ kind: 'report', json: answer }));

@@ -1,22 +1,22 @@
 import assert from 'node:assert/strict';
 import { before, beforeEach, describe, test } from 'node:test';
 import { SQLITE_AUTH, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
-import { FACT_CHECK, FACT_DEFINES, FACT_LONG, FACT_ONLY_TEMPORARY, FACT_PRAGMA, FACT_RANDOM } from './authorizer.ts';
+import { STMT_CHECK, STMT_DEFINES, STMT_LONG, STMT_ONLY_TEMPORARY, STMT_PRAGMA, STMT_RANDOM } from './authorizer.ts';
 import {
-  FACT_DELETE_DATABASE,
-  FACT_JOURNAL_MODE,
-  FACT_MAY_WRITE,
-  FACT_INTROSPECTS,
-  FACT_SESSION,
-  FACT_SETTING,
-  FACT_STICKY,
-  SqliteError,
-  type Connection,
+  STMT_DELETE_DATABASE,
+  STMT_JOURNAL_MODE,
+  STMT_MAY_WRITE,
+  STMT_INTROSPECTS,
+  STMT_SESSION,
+  STMT_SETTING,
+  STMT_STICKY,
+  SqlError,
+  type SqlConnection,
 } from './index.ts';
 import { attempt, commitAll, failure, prepare, run, stateOf, trusted, value, World } from './sqlite.test.helpers.ts';
 
 let world: World;
-let session: Connection;
+let session: SqlConnection;
 
 before(async () => {
   world = await World.create();
@@ -152,9 +152,9 @@ describe('denied statements', () => {
     assert.equal(trusted(session, 'SELECT count(*) FROM sqlite_dbpage').length, 1);
     session.execute('PRAGMA cache_size = 100000');
     assert.equal(failure(session, 'SELECT * FROM sqlite_dbpage').code, SQLITE_AUTH);
-    assert.throws(() => session.execute('nonsense'), SqliteError);
+    assert.throws(() => session.execute('nonsense'), SqlError);
     assert.equal(failure(session, 'SELECT * FROM sqlite_dbpage').code, SQLITE_AUTH);
-    assert.throws(() => session.prepareOwn('nonsense'), SqliteError);
+    assert.throws(() => session.prepareInternal('nonsense'), SqlError);
     assert.equal(failure(session, 'SELECT * FROM sqlite_dbpage').code, SQLITE_AUTH);
   });
 });
@@ -238,14 +238,14 @@ describe('allowed statements', () => {
 });
 
 describe('statement flags', () => {
-  const S = FACT_SESSION;
-  const P = FACT_SESSION | FACT_PRAGMA;
-  const STICKY = FACT_SESSION | FACT_STICKY;
-  const TEMPORARY = STICKY | FACT_ONLY_TEMPORARY;
-  const table: readonly (readonly [sql: string, facts: number])[] = [
+  const S = STMT_SESSION;
+  const P = STMT_SESSION | STMT_PRAGMA;
+  const STICKY = STMT_SESSION | STMT_STICKY;
+  const TEMPORARY = STICKY | STMT_ONLY_TEMPORARY;
+  const table: readonly (readonly [sql: string, sqlFlags: number])[] = [
     ['SELECT * FROM t', 0],
     ['SELECT * FROM v', 0],
-    ["SELECT * FROM f WHERE f MATCH 'x'", FACT_LONG],
+    ["SELECT * FROM f WHERE f MATCH 'x'", STMT_LONG],
     ['SELECT * FROM r', 0],
     ['SELECT * FROM dbstat', 0],
     ['SELECT * FROM sqlite_schema', 0],
@@ -253,21 +253,21 @@ describe('statement flags', () => {
     ['INSERT INTO t(b) VALUES (1) RETURNING a', 0],
     ['UPDATE t SET b = 1', 0],
     ['DELETE FROM t', 0],
-    ['CREATE TABLE u(a)', FACT_DEFINES],
-    ['CREATE INDEX ta ON t(a)', FACT_DEFINES],
-    ['CREATE VIEW w AS SELECT 1', FACT_DEFINES],
-    ['CREATE TRIGGER tr AFTER INSERT ON t BEGIN DELETE FROM t; END', FACT_DEFINES],
-    ['CREATE VIRTUAL TABLE g USING fts5(x)', FACT_DEFINES],
+    ['CREATE TABLE u(a)', STMT_DEFINES],
+    ['CREATE INDEX ta ON t(a)', STMT_DEFINES],
+    ['CREATE VIEW w AS SELECT 1', STMT_DEFINES],
+    ['CREATE TRIGGER tr AFTER INSERT ON t BEGIN DELETE FROM t; END', STMT_DEFINES],
+    ['CREATE VIRTUAL TABLE g USING fts5(x)', STMT_DEFINES],
     ['DROP TABLE t', 0],
-    ['ALTER TABLE t ADD COLUMN c', FACT_DEFINES],
-    ['ALTER TABLE t RENAME TO tt', S | FACT_DEFINES],
-    ['ALTER TABLE t RENAME COLUMN b TO bb', S | FACT_DEFINES],
-    ['ALTER TABLE t DROP COLUMN b', S | FACT_DEFINES],
+    ['ALTER TABLE t ADD COLUMN c', STMT_DEFINES],
+    ['ALTER TABLE t RENAME TO tt', S | STMT_DEFINES],
+    ['ALTER TABLE t RENAME COLUMN b TO bb', S | STMT_DEFINES],
+    ['ALTER TABLE t DROP COLUMN b', S | STMT_DEFINES],
     // It creates the table for its results.
-    ['ANALYZE', FACT_DEFINES],
+    ['ANALYZE', STMT_DEFINES],
     ['REINDEX', 0],
     ['VACUUM', 0],
-    ['SELECT random(), abs(-1)', FACT_RANDOM],
+    ['SELECT random(), abs(-1)', STMT_RANDOM],
     ['BEGIN', S],
     ['BEGIN IMMEDIATE', S],
     ['COMMIT', S],
@@ -279,25 +279,25 @@ describe('statement flags', () => {
     ['SELECT id FROM last', S],
     ['SELECT CHANGES(), total_changes()', S],
     ['INSERT INTO t(b) VALUES (last_insert_rowid())', S],
-    ['SELECT * FROM sqlite_stmt', S | FACT_INTROSPECTS],
-    ["SELECT * FROM pragma_table_info('t')", S | FACT_INTROSPECTS],
-    ['SELECT * FROM pragma_foreign_keys', S | FACT_INTROSPECTS],
+    ['SELECT * FROM sqlite_stmt', S | STMT_INTROSPECTS],
+    ["SELECT * FROM pragma_table_info('t')", S | STMT_INTROSPECTS],
+    ['SELECT * FROM pragma_foreign_keys', S | STMT_INTROSPECTS],
     ['CREATE TEMP TABLE x(a)', TEMPORARY],
     ['CREATE TABLE temp.x(a)', TEMPORARY],
     ['CREATE TEMP TABLE x AS SELECT 1', TEMPORARY],
     ['CREATE TEMP VIEW x AS SELECT 1', TEMPORARY],
     // SQLite says of this one that it writes the schema of the table.
     ['CREATE TEMP TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY],
-    ['CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY | FACT_DEFINES],
+    ['CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY | STMT_DEFINES],
     ['CREATE VIRTUAL TABLE temp.g USING fts5(x)', TEMPORARY],
     ['SELECT * FROM temp.sqlite_schema', S],
     ['SELECT * FROM sqlite_temp_schema', S],
     ["ATTACH '' AS other", STICKY],
     ['DETACH other', STICKY],
-    ['PRAGMA foreign_keys = OFF', STICKY | FACT_SETTING],
-    ['PRAGMA cache_size = 100', STICKY | FACT_SETTING],
-    ['PRAGMA recursive_triggers = ON', STICKY | FACT_SETTING],
-    ['PRAGMA defer_foreign_keys = ON', STICKY | FACT_SETTING],
+    ['PRAGMA foreign_keys = OFF', STICKY | STMT_SETTING],
+    ['PRAGMA cache_size = 100', STICKY | STMT_SETTING],
+    ['PRAGMA recursive_triggers = ON', STICKY | STMT_SETTING],
+    ['PRAGMA defer_foreign_keys = ON', STICKY | STMT_SETTING],
     ['PRAGMA case_sensitive_like = ON', STICKY],
     ['PRAGMA unheard_of = 5', STICKY],
     ['PRAGMA foreign_keys', P],
@@ -305,43 +305,43 @@ describe('statement flags', () => {
     ['PRAGMA table_info(t)', P],
     ['PRAGMA user_version', P],
     ['PRAGMA user_version = 5', P],
-    ['PRAGMA integrity_check', FACT_LONG | FACT_CHECK],
-    ['PRAGMA quick_check(t)', FACT_LONG | FACT_CHECK],
-    ['PRAGMA foreign_key_check', FACT_LONG | FACT_CHECK],
-    ['SELECT * FROM pragma_integrity_check', FACT_LONG | FACT_CHECK],
+    ['PRAGMA integrity_check', STMT_LONG | STMT_CHECK],
+    ['PRAGMA quick_check(t)', STMT_LONG | STMT_CHECK],
+    ['PRAGMA foreign_key_check', STMT_LONG | STMT_CHECK],
+    ['SELECT * FROM pragma_integrity_check', STMT_LONG | STMT_CHECK],
     ['PRAGMA incremental_vacuum(5)', P],
     ['PRAGMA auto_vacuum', P],
-    ['PRAGMA auto_vacuum = 1', P | FACT_MAY_WRITE],
-    ['PRAGMA optimize', P | FACT_MAY_WRITE],
-    ['PRAGMA optimize(0xffff)', P | FACT_MAY_WRITE],
-    ['SELECT * FROM pragma_optimize', P | FACT_MAY_WRITE],
-    ['PRAGMA journal_mode', S | FACT_JOURNAL_MODE],
-    ['PRAGMA main.journal_mode', S | FACT_JOURNAL_MODE],
-    ['PRAGMA delete_database', S | FACT_DELETE_DATABASE],
+    ['PRAGMA auto_vacuum = 1', P | STMT_MAY_WRITE],
+    ['PRAGMA optimize', P | STMT_MAY_WRITE],
+    ['PRAGMA optimize(0xffff)', P | STMT_MAY_WRITE],
+    ['SELECT * FROM pragma_optimize', P | STMT_MAY_WRITE],
+    ['PRAGMA journal_mode', S | STMT_JOURNAL_MODE],
+    ['PRAGMA main.journal_mode', S | STMT_JOURNAL_MODE],
+    ['PRAGMA delete_database', S | STMT_DELETE_DATABASE],
     ['EXPLAIN SELECT * FROM t', 0],
     ['EXPLAIN BEGIN', S],
   ];
 
   test('each statement on a dedicated connection gets the expected flags', () => {
     run(session, "ATTACH '' AS elsewhere");
-    for (const [sql, facts] of table) {
+    for (const [sql, sqlFlags] of table) {
       const statement = prepare(session, sql);
-      assert.equal(statement.facts, facts, sql);
-      assert.equal(session.facts, facts, sql);
+      assert.equal(statement.sqlFlags, sqlFlags, sql);
+      assert.equal(session.sqlFlags, sqlFlags, sql);
       statement.finalize();
     }
   });
 
   test('a stateful statement fails to compile on a shared connection, and the reason is reported', () => {
     const shared = world.connect({ role: 'shared', view: 'committed' });
-    for (const [sql, facts] of table) {
-      if ((facts & FACT_SESSION) === 0) {
+    for (const [sql, sqlFlags] of table) {
+      if ((sqlFlags & STMT_SESSION) === 0) {
         prepare(shared, sql).finalize();
-        assert.equal(shared.facts, facts, sql);
+        assert.equal(shared.sqlFlags, sqlFlags, sql);
       } else {
         const error = failure(shared, sql);
         assert.match(error.message, /not authorized|prohibited/, sql);
-        assert.equal(shared.facts & FACT_SESSION, FACT_SESSION, sql);
+        assert.equal(shared.sqlFlags & STMT_SESSION, STMT_SESSION, sql);
       }
     }
   });
@@ -350,24 +350,24 @@ describe('statement flags', () => {
     run(session, 'CREATE TEMP TABLE x(a); CREATE TEMP VIEW xv AS SELECT * FROM t; CREATE TEMP TABLE t2(a)');
     for (const sql of ['SELECT * FROM x', 'INSERT INTO x VALUES (1)', 'DROP TABLE x', 'CREATE INDEX temp.xi ON x(a)']) {
       const statement = prepare(session, sql);
-      assert.equal(statement.facts & STICKY, STICKY, sql);
+      assert.equal(statement.sqlFlags & STICKY, STICKY, sql);
       statement.finalize();
     }
     const untouched = prepare(session, 'SELECT * FROM t');
-    assert.equal(untouched.facts, 0);
+    assert.equal(untouched.sqlFlags, 0);
     untouched.finalize();
   });
 
   test('a read-only statement does not try to write unless it is flagged as a possible writer', () => {
-    session.file.ticket = false;
-    for (const [sql, facts] of table) {
+    session.file.hasWritePermit = false;
+    for (const [sql, sqlFlags] of table) {
       if (!/^(SELECT|PRAGMA|EXPLAIN)/.test(sql)) continue;
       const statement = prepare(session, sql);
       statement.finalize();
       session.file.published = 0;
       const { code } = attempt(session, sql);
       const refused = code === SQLITE_BUSY || code === SQLITE_BUSY_SNAPSHOT;
-      if (statement.isReadOnly && (facts & FACT_MAY_WRITE) === 0) assert.ok(!refused, `${sql} needs the write lock`);
+      if (statement.isReadOnly && (sqlFlags & STMT_MAY_WRITE) === 0) assert.ok(!refused, `${sql} needs the write lock`);
       assert.equal(session.file.published, 0, sql);
     }
   });

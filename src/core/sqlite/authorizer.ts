@@ -5,8 +5,8 @@
  * Some actions are denied, with the error 23 `not authorized`: those that would break replication or reach outside the
  * database (wire spec section 6.2; design rules, "Hostile SQL" and "The page store and its VFS").
  *
- * The authorizer also collects facts: whether the statement uses or changes state of a client's own connection.
- * Autocommit reads without such facts run on connections that all clients share.
+ * The authorizer also collects flags: whether the statement uses or changes state of a client's dedicated connection.
+ * Autocommit reads without such flags run on connections that all clients share.
  */
 
 import { SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
@@ -37,53 +37,53 @@ import type { Pointer } from './internals/wasm.ts';
 
 const ACTION_CREATE_VTABLE = 29;
 
-/** The statement needs the client's own connection. */
-export const FACT_SESSION = 1;
-/** The statement leaves state on the client's own connection: temporary objects or settings. */
-export const FACT_STICKY = 2;
+/** The statement needs the client's dedicated connection. */
+export const STMT_SESSION = 1;
+/** The statement leaves state on the client's dedicated connection: temporary objects or settings. */
+export const STMT_STICKY = 2;
 /** The statement is `PRAGMA journal_mode` without a value. dqlite answers `wal`. */
-export const FACT_JOURNAL_MODE = 4;
+export const STMT_JOURNAL_MODE = 4;
 /** The statement is `PRAGMA delete_database` (wire spec section 5.12). */
-export const FACT_DELETE_DATABASE = 8;
+export const STMT_DELETE_DATABASE = 8;
 
 /** The statement may write although SQLite calls it read-only (design rules, "Write tickets"). */
-export const FACT_MAY_WRITE = 16;
+export const STMT_MAY_WRITE = 16;
 
 /** The statement is a pragma. SQLite may already determine its result when it compiles. */
-export const FACT_PRAGMA = 32;
+export const STMT_PRAGMA = 32;
 
 /** What the statement writes is in the client's temporary tables: it does not need the write lock of the database. */
-export const FACT_ONLY_TEMPORARY = 64;
+export const STMT_ONLY_TEMPORARY = 64;
 
 /** The statement uses random numbers: it returns something else each time. */
-export const FACT_RANDOM = 128;
+export const STMT_RANDOM = 128;
 
 /** The statement reads a full-text table, or checks the whole database: it always runs on a runner. */
-export const FACT_LONG = 256;
+export const STMT_LONG = 256;
 
 /** The statement adds a definition to the schema of the database, or changes one. */
-export const FACT_DEFINES = 512;
+export const STMT_DEFINES = 512;
 
-/** The statement changes a setting of the connection that `Connection.flags` has, or one that changes no results. */
-export const FACT_SETTING = 1024;
+/** The statement changes a setting of the connection that `SqlConnection.flags` has, or one that changes no results. */
+export const STMT_SETTING = 1024;
 
 /** The statement checks the database, and would report a page that it could not read as damage. */
-export const FACT_CHECK = 2048;
+export const STMT_CHECK = 2048;
 
 /** The statement may change rows of other tables by the actions of foreign keys, such as ON DELETE CASCADE. */
-export const FACT_KEY_ACTION = 4096;
+export const STMT_KEY_ACTION = 4096;
 
 /** The statement updates definitions in `sqlite_schema` (design rules, "Schema edits"). */
-export const FACT_EDITS_SCHEMA = 8192;
+export const STMT_EDITS_SCHEMA = 8192;
 
 /** The statement reads `sqlite_stmt` or a pragma table, whose rows can differ between connections. */
-export const FACT_INTROSPECTS = 16_384;
+export const STMT_INTROSPECTS = 16_384;
 
 /** Allows such statements on a connection. SQLite ignores this pragma, as it does all unknown ones. */
 const SCHEMA_EDITS = 'dqlite_writable_schema';
 
-/** Facts that do not matter for where an autocommit write runs. */
-export const HARMLESS_FACTS: number = FACT_RANDOM | FACT_LONG | FACT_CHECK | FACT_KEY_ACTION;
+/** Flags that do not matter for where an autocommit write runs. */
+export const HARMLESS_FLAGS: number = STMT_RANDOM | STMT_LONG | STMT_CHECK | STMT_KEY_ACTION;
 
 /** Actions that write nothing, or whose schema does not matter. */
 const NO_WRITES: ReadonlySet<number> = new Set([
@@ -158,7 +158,7 @@ const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
 /** Pragmas that read the whole database. */
 const CHECKS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
 
-/** Settings in `Connection.flags`, and the size of the page cache. */
+/** Settings in `SqlConnection.flags`, and the size of the page cache. */
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
   'cache_size',
   'defer_foreign_keys',
@@ -172,30 +172,30 @@ const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
 /** Functions whose value depends on the connection. */
 const SESSION_FUNCTIONS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
 
-export interface Verdict {
+export interface Authorization {
   /** SQLITE_OK or AUTHORIZER_DENY. */
   readonly answer: number;
-  readonly facts: number;
+  readonly sqlFlags: number;
 }
 
-const ALLOWED: Verdict = { answer: SQLITE_OK, facts: 0 };
-const DENIED: Verdict = { answer: AUTHORIZER_DENY, facts: 0 };
-const SESSION: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION };
-const INTROSPECTS: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_INTROSPECTS };
-const PRAGMA: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_PRAGMA };
-const MAY_WRITE: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_PRAGMA | FACT_MAY_WRITE };
-const DEFINES: Verdict = { answer: SQLITE_OK, facts: FACT_DEFINES };
-const CHECK: Verdict = { answer: SQLITE_OK, facts: FACT_LONG | FACT_CHECK };
-const RANDOM: Verdict = { answer: SQLITE_OK, facts: FACT_RANDOM };
-const STICKY: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_STICKY };
-const SETTING: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_STICKY | FACT_SETTING };
-const TEMPORARY: Verdict = { answer: SQLITE_OK, facts: FACT_SESSION | FACT_STICKY | FACT_ONLY_TEMPORARY };
+const ALLOWED: Authorization = { answer: SQLITE_OK, sqlFlags: 0 };
+const DENIED: Authorization = { answer: AUTHORIZER_DENY, sqlFlags: 0 };
+const SESSION: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION };
+const INTROSPECTS: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_INTROSPECTS };
+const PRAGMA: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA };
+const MAY_WRITE: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_PRAGMA | STMT_MAY_WRITE };
+const DEFINES: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_DEFINES };
+const CHECK: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_LONG | STMT_CHECK };
+const RANDOM: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_RANDOM };
+const STICKY: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY };
+const SETTING: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY | STMT_SETTING };
+const TEMPORARY: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY | STMT_ONLY_TEMPORARY };
 
 /**
- * Returns the answer and the facts for one action. The arguments are those of SQLite's callback, and can be null
+ * Returns the decision and the flags for one action. The arguments are those of SQLite's callback, and can be null
  * pointers.
  */
-export function authorize(heap: Heap, action: number, first: Pointer, second: Pointer, schema: Pointer): Verdict {
+export function authorize(heap: Heap, action: number, first: Pointer, second: Pointer, schema: Pointer): Authorization {
   switch (action) {
     case ACTION_READ:
       return table(heap, first, schema, STICKY);
@@ -208,7 +208,7 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_DELETE:
       return table(heap, first, schema, TEMPORARY);
     case ACTION_FUNCTION:
-      return ofFunction(lowercase(heap, second));
+      return authorizeFunction(lowercase(heap, second));
     case ACTION_PRAGMA:
       return pragma(lowercase(heap, first), second === 0 ? undefined : lowercase(heap, second));
     case ACTION_TRANSACTION:
@@ -238,13 +238,13 @@ export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, va
 }
 
 /** Replaces `authorize` for changes while the schema is unprotected. Only the text of definitions may change. */
-export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Verdict {
+export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Authorization {
   const isAllowed =
     action === ACTION_UPDATE && lowercase(heap, name) === 'sqlite_master' && lowercase(heap, column) === 'sql';
-  return isAllowed ? { answer: SQLITE_OK, facts: FACT_SESSION | FACT_DEFINES | FACT_EDITS_SCHEMA } : DENIED;
+  return isAllowed ? { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DEFINES | STMT_EDITS_SCHEMA } : DENIED;
 }
 
-function ofFunction(name: string): Verdict {
+function authorizeFunction(name: string): Authorization {
   if (SESSION_FUNCTIONS.has(name)) return SESSION;
   return name === 'random' || name === 'randomblob' ? RANDOM : ALLOWED;
 }
@@ -255,17 +255,17 @@ export function writesDatabase(heap: Heap, action: number, schema: Pointer): boo
 }
 
 /** Returns whether a pragma changes a setting of the connection. */
-export function isSetting(action: number, value: Pointer, { facts }: Verdict): boolean {
-  return action === ACTION_PRAGMA && value !== 0 && (facts & FACT_STICKY) !== 0;
+export function isSetting(action: number, value: Pointer, { sqlFlags }: Authorization): boolean {
+  return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_STICKY) !== 0;
 }
 
-function pragma(name: string, value: string | undefined): Verdict {
+function pragma(name: string, value: string | undefined): Authorization {
   if (DENIED_PRAGMAS.has(name)) return DENIED;
   if (value !== undefined && READ_ONLY_PRAGMAS.has(name)) return DENIED;
   if (name === 'cache_size' && value !== undefined && cacheBytes(value) > MAX_CACHE_BYTES) return DENIED;
   if (CHECKS.has(name)) return CHECK;
-  if (name === 'journal_mode') return { answer: SQLITE_OK, facts: FACT_SESSION | FACT_JOURNAL_MODE };
-  if (name === 'delete_database') return { answer: SQLITE_OK, facts: FACT_SESSION | FACT_DELETE_DATABASE };
+  if (name === 'journal_mode') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_JOURNAL_MODE };
+  if (name === 'delete_database') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DELETE_DATABASE };
   if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return MAY_WRITE;
   // Its value has a meaning only on one connection.
   if (name === 'data_version') return STICKY;
@@ -283,7 +283,7 @@ function cacheBytes(value: string): number {
 }
 
 /** `temporary`: the verdict for a temporary table. */
-function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Verdict): Verdict {
+function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Authorization): Authorization {
   // Make a string only for names that begin with S or P. Most tables have other names, and need no string.
   const c = heap.bytes[name]! | 0x20;
   if (c === 0x73 || c === 0x70) {

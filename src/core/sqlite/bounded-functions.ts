@@ -10,9 +10,9 @@ import { limitFullText, replaceBuiltIn, wildcards, type SqlFunction } from './in
 import { TYPE_BLOB, TYPE_TEXT } from './constants.ts';
 import type { Heap } from './internals/heap.ts';
 import { matches, Stopped, type PatternRules } from './pattern.ts';
-import { refuseCall } from './refuse-call.ts';
+import { failCall } from './refuse-call.ts';
 import { characterEnd, codePoint } from './string-search.ts';
-import type { Instance } from './internals/instance.ts';
+import type { WasmInstance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 /**
@@ -34,18 +34,18 @@ export interface BoundedFunctionsOptions {
   /** The longest pattern that SQLite accepts, in bytes. */
   readonly maxPatternLength: number;
   /** Returns whether the statement may continue. */
-  readonly mayGoOn: () => boolean;
+  readonly mayContinue: () => boolean;
   /** Receives errors that should be impossible. */
   readonly failed: (error: unknown) => void;
 }
 
 export class BoundedFunctions {
-  readonly #instance: Instance;
+  readonly #instance: WasmInstance;
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #options: BoundedFunctionsOptions;
 
-  constructor(instance: Instance, options: BoundedFunctionsOptions) {
+  constructor(instance: WasmInstance, options: BoundedFunctionsOptions) {
     this.#instance = instance;
     this.#exports = instance.exports;
     this.#heap = instance.heap;
@@ -56,7 +56,7 @@ export class BoundedFunctions {
   install(): void {
     const replace = (names: readonly string[], call: (original: SqlFunction) => SqlFunction): void =>
       replaceBuiltIn(this.#instance, this.#heap, names, call);
-    limitFullText(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayGoOn);
+    limitFullText(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayContinue);
     replace(['like', 'glob'], original => this.#like(original));
     replace(['json_patch', 'jsonb_patch'], original => this.#patch(original));
     replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#paths(original, 1));
@@ -90,7 +90,7 @@ export class BoundedFunctions {
   #match(context: Pointer, pattern: Pointer, text: Pointer, rules: PatternRules): void {
     const [patternBytes, textBytes] = this.#texts([pattern, text]);
     if (patternBytes === undefined || textBytes === undefined) return this.#exports.sqlite3_result_error_nomem(context);
-    const isMatch = matches(textBytes, patternBytes, rules, this.#options.mayGoOn);
+    const isMatch = matches(textBytes, patternBytes, rules, this.#options.mayContinue);
     this.#exports.sqlite3_result_int(context, isMatch ? 1 : 0);
   }
 
@@ -130,7 +130,7 @@ export class BoundedFunctions {
     return (context, count, values) => {
       const paths = (count - 1) / argumentsPerPath;
       if (paths > FEW_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
-        return refuseCall(
+        return failCall(
           this.#instance,
           context,
           'too many paths for a JSON value of this size: evaluating them would take too long',
@@ -158,7 +158,7 @@ export class BoundedFunctions {
       const { sqlite3_value_bytes: size } = this.#exports;
       const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
       if (isLarge && this.#members(target) * this.#members(patch) > MAX_MEMBER_PAIRS) {
-        return refuseCall(this.#instance, context, 'too many JSON members: merging them would take too long');
+        return failCall(this.#instance, context, 'too many JSON members: merging them would take too long');
       }
       return original(context, count, values);
     };

@@ -1,5 +1,5 @@
 /**
- * Input that exhausts the native stack: SQLite refuses it, or the instance breaks, and nothing else does (design rules,
+ * Input that exhausts the native stack: SQLite rejects it, or the instance breaks, and nothing else does (design rules,
  * "Broken WASM instances").
  */
 
@@ -9,7 +9,7 @@ import { describe, test } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { cascade, generatedColumns } from './deep-stack.test.helpers.ts';
-import { Connection, InstanceBroken, Sqlite } from './index.ts';
+import { SqlConnection, InstanceBroken, Sqlite } from './index.ts';
 import {
   attempt,
   checkIntegrity,
@@ -138,7 +138,7 @@ describe('extreme input that SQLite handles itself', () => {
 
 describe('a crashed SQLite instance', () => {
   /** Breaks the instance while a connection compiles. */
-  const exhaust = (sqlite: Sqlite, connection: Connection): void => {
+  const exhaust = (sqlite: Sqlite, connection: SqlConnection): void => {
     assert.throws(
       () => withLittleStack(() => sqlite.run(() => generatedColumns(connection, 900))),
       (error: unknown) => error instanceof InstanceBroken && error.cause instanceof RangeError,
@@ -189,9 +189,9 @@ describe('a crashed SQLite instance', () => {
   test('does not affect other instances, even those that share its page store', async () => {
     const world = await World.create();
     const other = await Sqlite.create(new TestEnvironment(), testLimits);
-    const connection = new Connection(other, world.store, 'session');
-    connection.lookAt('newest');
-    connection.file.ticket = true;
+    const connection = new SqlConnection(other, world.store, 'session');
+    connection.selectView('newest');
+    connection.file.hasWritePermit = true;
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     const breaking = world.connect();
     exhaust(world.sqlite, breaking);

@@ -6,12 +6,12 @@
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
 import { PAGE_SIZE } from '../pages/index.ts';
-import type { Connection } from './index.ts';
+import type { SqlConnection } from './index.ts';
 import { attempt, commitAll, run, World } from './sqlite.test.helpers.ts';
-import type { Fault } from './vfs.ts';
+import type { VfsFault } from './vfs.ts';
 
 let world: World;
-let connection: Connection;
+let connection: SqlConnection;
 let sequence: string[] = [];
 
 const LOCKS = ['NONE', 'SHARED', 'RESERVED', 'PENDING', 'EXCLUSIVE'];
@@ -23,7 +23,7 @@ const CONTROLS: Readonly<Record<number, string>> = {
   22: 'COMMIT_PHASETWO',
 };
 
-const record: Fault = (callback, argument, isMain) => {
+const record: VfsFault = (callback, argument, isMain) => {
   const place = argument % PAGE_SIZE === 0 ? `page ${argument / PAGE_SIZE + 1}` : `byte ${argument}`;
   const name = isMain ? callback : `temporary ${callback}`;
   if (callback === 'lock' || callback === 'unlock') sequence.push(`${name} ${LOCKS[argument]}`);
@@ -108,14 +108,14 @@ test('a failed INSERT and a ROLLBACK write no pages', () => {
 });
 
 test('a write without the write permit stops at the RESERVED lock', () => {
-  connection.file.ticket = false;
+  connection.file.hasWritePermit = false;
   assert.deepEqual(callbacks('INSERT INTO t VALUES (9, 9)'), [
     'control PRAGMA',
     ...ENTER,
     'lock RESERVED',
     'unlock NONE',
   ]);
-  connection.file.ticket = true;
+  connection.file.hasWritePermit = true;
 });
 
 test('a DELETE that shrinks the database truncates it after the journal is finalized', () => {

@@ -25,8 +25,8 @@ import { fold } from '../../base/sql/quote.ts';
 import type { SqlitePages } from '../pages/index.ts';
 import {
   authorize,
-  FACT_CHECK,
-  FACT_LONG,
+  STMT_CHECK,
+  STMT_LONG,
   isSetting,
   authorizeSchemaEdit,
   isChange,
@@ -56,8 +56,8 @@ import {
 } from './constants.ts';
 import { findCounters, readCounter, writeCounter } from './internals/counters.ts';
 import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
-import { SqliteError } from './error.ts';
-import { Findings } from './findings.ts';
+import { SqlError } from './error.ts';
+import { StatementAnalysis } from './statement-analysis.ts';
 import { MainFile, type View } from './main-file.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
@@ -70,7 +70,7 @@ import type { Pointer } from './internals/wasm.ts';
  * `shared`: for autocommit reads of all clients. Statements that use or change the state of a connection do not compile
  * there. `session`: for one client.
  */
-export type Role = 'shared' | 'session';
+export type ConnectionRole = 'shared' | 'session';
 
 /** A client's values for `last_insert_rowid()`, `changes()` and `total_changes()`. */
 export interface ClientCounters {
@@ -91,7 +91,7 @@ const TEMP_CACHE_KIB = 2000;
  */
 const MAX_LOOKASIDE_CONNECTIONS = 128;
 
-/** This build of SQLite treats UTF-16 texts as UTF-8. It would fail, or write a schema that nobody can read. */
+/** This build of SQLite treats UTF-16 texts as UTF-8. It would fail, or write a schema that cannot be read. */
 const UTF16 =
   'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
   '.dump | sqlite3 new.db) and import it under another name';
@@ -108,18 +108,18 @@ const SAVEPOINT = {
 
 const STATISTICS = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
 
-export type Statement = CompiledStatement<Connection>;
+export type SqlStatement = CompiledStatement<SqlConnection>;
 
-export class Connection implements OpenConnection, StatementOwner {
+export class SqlConnection implements OpenConnection, StatementOwner {
   readonly sqlite: Sqlite;
-  readonly role: Role;
+  readonly role: ConnectionRole;
   readonly file: MainFile;
   readonly pointer: Pointer;
   readonly #budget: Budget;
   /** Pointers to SQLite's counters. */
   readonly #changes: Pointer;
   readonly #totalChanges: Pointer;
-  readonly #findings: Findings;
+  readonly #analysis: StatementAnalysis;
   /** Internal SQL is running, so the authorizer is bypassed. */
   #trusted = true;
   #compiling = false;
@@ -129,24 +129,24 @@ export class Connection implements OpenConnection, StatementOwner {
   #schemaGeneration: number | undefined = undefined;
   /** A digest of the ANALYZE statistics when the schema was first read, or read after `forgetSchema`. */
   #statistics: string | undefined = undefined;
-  #schemaProbe: Statement | undefined = undefined;
+  #schemaProbe: SqlStatement | undefined = undefined;
   readonly #virtualTables = new VirtualTables();
-  #virtualTablesProbe: Statement | undefined = undefined;
-  readonly #savepoints = new Map<keyof typeof SAVEPOINT, Statement>();
+  #virtualTablesProbe: SqlStatement | undefined = undefined;
+  readonly #savepoints = new Map<keyof typeof SAVEPOINT, SqlStatement>();
   /**
    * The statements that were compiled here and not finalized. SQLite has more, which virtual tables finalize
    * themselves.
    */
-  readonly statements: Set<Statement> = new Set();
+  readonly statements: Set<SqlStatement> = new Set();
   /** Whether the connection is closed. Its statements are then invalid. */
   closed = false;
 
-  constructor(sqlite: Sqlite, store: SqlitePages, role: Role) {
+  constructor(sqlite: Sqlite, store: SqlitePages, role: ConnectionRole) {
     this.sqlite = sqlite;
     this.role = role;
-    this.#findings = new Findings(sqlite, this.#virtualTables, role === 'shared');
+    this.#analysis = new StatementAnalysis(sqlite, this.#virtualTables, role === 'shared');
     this.file = new MainFile(store);
-    if (this.file.isUtf16) throw new SqliteError(SQLITE_ERROR, UTF16);
+    if (this.file.isUtf16) throw new SqlError(SQLITE_ERROR, UTF16);
     this.#budget = new Budget(sqlite.limits.tempBytesPerConnection, sqlite.tempBudget);
     const { exports, heap, vfs } = sqlite;
     const name = sqlite.takeScratch(8);
@@ -157,7 +157,7 @@ export class Connection implements OpenConnection, StatementOwner {
     this.pointer = heap.uint32(sqlite.out);
     if (code !== SQLITE_OK) {
       if (this.pointer !== 0) exports.sqlite3_close_v2(this.pointer);
-      throw new SqliteError(code, 'the database could not be opened');
+      throw new SqlError(code, 'the database could not be opened');
     }
     sqlite.counters ??= findCounters(exports, heap, this.pointer);
     this.#changes = this.pointer + sqlite.counters.changes;
@@ -166,7 +166,7 @@ export class Connection implements OpenConnection, StatementOwner {
     try {
       this.#setUp();
     } catch (error) {
-      if (error instanceof SqliteError) this.close();
+      if (error instanceof SqlError) this.close();
       throw error;
     }
   }
@@ -192,8 +192,8 @@ export class Connection implements OpenConnection, StatementOwner {
     );
     for (const name of sqlite.unwantedModules) exports.sqlite3_create_module(this.pointer, name, 0, 0);
     sqlite.stringFunctions.define(this.pointer);
-    this.lookEvery();
-    sqlite.valueLayout ??= findValueLayout(exports, sqlite.heap, sql => this.prepareOwn(sql));
+    this.checkClockEvery();
+    sqlite.valueLayout ??= findValueLayout(exports, sqlite.heap, sql => this.prepareInternal(sql));
     sqlite.quoteFlags ??= findQuoteFlags(exports, sqlite.heap, this.pointer, allowed =>
       configure(DOUBLE_QUOTED_STRINGS, allowed),
     );
@@ -285,7 +285,7 @@ export class Connection implements OpenConnection, StatementOwner {
    * Selects the version that the next transaction reads. SQLite reparses a changed schema when a statement starts, but
    * not when it compiles one, so `readSchema` must check the schema again.
    */
-  lookAt(view: View): void {
+  selectView(view: View): void {
     if (this.file.view === view) return;
     this.file.view = view;
     this.#schemaCookie = -1;
@@ -299,7 +299,7 @@ export class Connection implements OpenConnection, StatementOwner {
 
   /**
    * Compiles the first statement of `sql` at or after `offset`. Returns undefined if only whitespace and comments
-   * remain. Afterwards, `facts` holds the statement's flags, even after an error. With `strictNames`, a double-quoted
+   * remain. Afterwards, `sqlFlags` holds the statement's flags, even after an error. With `strictNames`, a double-quoted
    * name that matches no column is an error, not a string.
    */
   prepare(
@@ -307,14 +307,14 @@ export class Connection implements OpenConnection, StatementOwner {
     offset = 0,
     persistent = false,
     strictNames = false,
-  ): { statement: Statement | undefined; tail: number } {
+  ): { statement: SqlStatement | undefined; tail: number } {
     const { sqlite } = this;
     this.activate();
     const startMs = sqlite.restartClock();
     this.readSchema();
     const size = sql.length - offset;
     const text = sqlite.takeText(sql, offset);
-    this.#findings.clear();
+    this.#analysis.clear();
     this.#compiling = true;
     sqlite.isLimited = true;
     const flags = persistent ? PREPARE_PERSISTENT : 0;
@@ -327,12 +327,12 @@ export class Connection implements OpenConnection, StatementOwner {
     const end = sqlite.heap.uint32(sqlite.out + 4);
     if (code !== SQLITE_OK || pointer === 0 || end === text + size) sqlite.dropText();
     if (code !== SQLITE_OK) throw this.error(code);
-    const statement = pointer === 0 ? undefined : new CompiledStatement<Connection>(this, pointer, this.#findings);
+    const statement = pointer === 0 ? undefined : new CompiledStatement<SqlConnection>(this, pointer, this.#analysis);
     if (statement !== undefined) {
       this.statements.add(statement);
       statement.computedMs = sqlite.elapsedMs(startMs);
     }
-    if ((this.facts & FACT_CHECK) !== 0) this.#renewFullText();
+    if ((this.sqlFlags & STMT_CHECK) !== 0) this.#renewFullText();
     return { statement, tail: offset + end - text };
   }
 
@@ -343,18 +343,18 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /** Sets how many instructions SQLite runs between clock checks. */
-  lookEvery(instructions: number = PROGRESS_OPCODES): void {
+  checkClockEvery(instructions: number = PROGRESS_OPCODES): void {
     const { exports, progressCallback } = this.sqlite;
     exports.sqlite3_progress_handler(this.pointer, instructions, progressCallback, 0);
   }
 
-  /** The flags (FACT_*) of the last compilation, even if it failed. */
-  get facts(): number {
-    return this.#findings.facts;
+  /** The flags (STMT_*) of the last compilation, even if it failed. */
+  get sqlFlags(): number {
+    return this.#analysis.sqlFlags;
   }
 
   /** Compiles an internal statement, without authorization. */
-  prepareOwn(sql: string): Statement {
+  prepareInternal(sql: string): SqlStatement {
     this.#trusted = true;
     this.activate();
     try {
@@ -370,7 +370,7 @@ export class Connection implements OpenConnection, StatementOwner {
    * Compiles a statement that defines one of SQLite's own tables, with authorization. The text must not come from a
    * client: for others, these tables and the schema can only be changed by SQLite itself.
    */
-  prepareReserved(sql: string): Statement {
+  prepareReserved(sql: string): SqlStatement {
     this.readSchema();
     const { statement } = this.unprotected(() => this.prepare(encodeUtf8(sql)));
     assert(statement !== undefined, 'an empty statement of our own');
@@ -378,7 +378,7 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   /** Like `prepare`, for a client's UPDATE of `sqlite_schema.sql`. Any other change is denied. */
-  prepareSchemaEdit(sql: Uint8Array, offset: number): { statement: Statement | undefined; tail: number } {
+  prepareSchemaEdit(sql: Uint8Array, offset: number): { statement: SqlStatement | undefined; tail: number } {
     this.readSchema();
     this.#isCompilingEdit = true;
     try {
@@ -428,15 +428,15 @@ export class Connection implements OpenConnection, StatementOwner {
    * Ends a read transaction that is not needed. A rolled back statement on an R-Tree leaves one open, which SQLite ends
    * only with the next statement.
    */
-  letGo(): void {
+  endAccess(): void {
     if (this.autocommit && this.file.lock !== LOCK_NONE) this.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
   }
 
-  /** Begins, rolls back or releases the savepoint around a single statement. Throws SqliteError. */
+  /** Begins, rolls back or releases the savepoint around a single statement. Throws SqlError. */
   savepoint(action: keyof typeof SAVEPOINT): void {
     let statement = this.#savepoints.get(action);
     if (statement === undefined) {
-      statement = this.sqlite.aside(() => this.prepareOwn(SAVEPOINT[action]));
+      statement = this.sqlite.withoutDeadline(() => this.prepareInternal(SAVEPOINT[action]));
       this.#savepoints.set(action, statement);
     }
     const code = statement.step();
@@ -450,7 +450,7 @@ export class Connection implements OpenConnection, StatementOwner {
     try {
       this.execute('ROLLBACK');
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
     }
   }
 
@@ -470,16 +470,16 @@ export class Connection implements OpenConnection, StatementOwner {
     // them changes a setting of the connection, so such a change is denied.
     if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;
     if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#noteFullText(first);
-    return this.#findings.add(verdict, action, first, schema, trigger);
+    return this.#analysis.add(verdict, action, first, schema, trigger);
   }
 
   #noteFullText(table: Pointer): void {
     const name = this.sqlite.heap.string(table);
-    if (name !== undefined && this.#virtualTables.fullText.has(fold(name))) this.#findings.addFact(FACT_LONG);
+    if (name !== undefined && this.#virtualTables.fullText.has(fold(name))) this.#analysis.addFlag(STMT_LONG);
   }
 
   /** Returns the error of the last call. If a callback has recorded the cause, that replaces SQLite's message. */
-  error(code: number): SqliteError {
+  error(code: number): SqlError {
     const { exports, heap, vfs } = this.sqlite;
     const primary = code & 0xff;
     // Other errors have nothing to do with the recorded cause, which SQLite has handled by itself.
@@ -487,14 +487,14 @@ export class Connection implements OpenConnection, StatementOwner {
     const isLate = vfs.cause === TOO_SLOW;
     const cause = ofCallback ? vfs.cause : undefined;
     vfs.cause = undefined;
-    // The allocation was refused because of the time limit.
+    // The allocation was rejected because of the time limit.
     if (code === SQLITE_CONSTRAINT_COMMITHOOK || (isLate && (code === SQLITE_NOMEM || code === SQLITE_IOERR_NOMEM)))
-      return new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
-    if (code === SQLITE_NOMEM) return new SqliteError(code, 'out of memory');
-    if (code === SQLITE_AUTH && this.#findings.refusal !== undefined)
-      return new SqliteError(SQLITE_TOOBIG, this.#findings.refusal);
+      return new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (code === SQLITE_NOMEM) return new SqlError(code, 'out of memory');
+    if (code === SQLITE_AUTH && this.#analysis.refusal !== undefined)
+      return new SqlError(SQLITE_TOOBIG, this.#analysis.refusal);
     const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
-    return new SqliteError(code, message, exports.sqlite3_error_offset(this.pointer));
+    return new SqlError(code, message, exports.sqlite3_error_offset(this.pointer));
   }
 
   /** Releases everything in the page store, without a call into the broken instance. */
@@ -530,7 +530,7 @@ export class Connection implements OpenConnection, StatementOwner {
     this.#schemaGeneration = schemaGeneration;
     // Outside of a transaction, each read resets `defer_foreign_keys`. The client did not ask for this one.
     const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
-    this.#schemaProbe ??= this.prepareOwn('SELECT 1 FROM sqlite_schema LIMIT 0');
+    this.#schemaProbe ??= this.prepareInternal('SELECT 1 FROM sqlite_schema LIMIT 0');
     const code = this.#schemaProbe.step();
     this.#schemaProbe.reset();
     if (code !== SQLITE_DONE && code !== SQLITE_ROW) throw this.error(code);
@@ -548,12 +548,12 @@ export class Connection implements OpenConnection, StatementOwner {
   /** Like SQLite, treats statistics that cannot be read as missing. */
   #readStatistics(): string {
     try {
-      const probe = this.prepareOwn(STATISTICS);
+      const probe = this.prepareInternal(STATISTICS);
       const text = probe.step() === SQLITE_ROW ? probe.text(0) : '';
       probe.finalize();
       return text && fingerprint(encodeUtf8(text));
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return '';
     }
   }
@@ -568,7 +568,7 @@ export class Connection implements OpenConnection, StatementOwner {
   }
 
   #findVirtualTables(): void {
-    const probe = (this.#virtualTablesProbe ??= this.prepareOwn(VIRTUAL_TABLES));
+    const probe = (this.#virtualTablesProbe ??= this.prepareInternal(VIRTUAL_TABLES));
     this.#virtualTables.clear();
     while (probe.step() === SQLITE_ROW) this.#virtualTables.add(probe.text(0), probe.text(1) === '1');
     probe.reset();
@@ -584,7 +584,7 @@ export class Connection implements OpenConnection, StatementOwner {
         this.execute(sql);
       } catch (error) {
         // The check itself reports what is wrong with the table.
-        if (!(error instanceof SqliteError)) throw error;
+        if (!(error instanceof SqlError)) throw error;
       }
     }
   }

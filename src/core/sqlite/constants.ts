@@ -15,7 +15,7 @@ export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 export const FCNTL_COMMIT_PHASETWO = 22;
 
 /**
- * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no measures of its own against torn writes. With UNDELETABLE_WHEN_OPEN, a
+ * POWERSAFE_OVERWRITE and ATOMIC4K: SQLite needs no extra protection against torn writes. With UNDELETABLE_WHEN_OPEN, a
  * journal would stay open after a failed rollback, and the next transaction would play it back into a newer version.
  */
 export const DEVICE_CHARACTERISTICS: number = 0x1000 | 0x10;
@@ -35,7 +35,7 @@ export const DBCONFIG_DEFENSIVE = 1010;
 export const DBCONFIG_DQS_DML = 1013;
 export const DBCONFIG_DQS_DDL = 1014;
 
-/** Bits of `Connection.flags` (sqliteInt.h). */
+/** Bits of `SqlConnection.flags` (sqliteInt.h). */
 export const FLAG_WRITABLE_SCHEMA = 0x1;
 /** `PRAGMA defer_foreign_keys`. SQLite switches it off when a transaction ends. */
 export const FLAG_DEFER_FOREIGN_KEYS = 0x8_0000;
@@ -68,7 +68,7 @@ export const STMTSTATUS_REPREPARE = 5;
 /** Bytes of memory that a statement uses. */
 export const STMTSTATUS_MEMUSED = 99;
 
-/** What an authorizer callback is asked about, and its answers. */
+/** What an authorizer callback is asked about, and its return values. */
 export const AUTHORIZER_DENY = 1;
 /** CREATE INDEX, TABLE, TRIGGER and VIEW, and ALTER TABLE. */
 export const ACTIONS_THAT_DEFINE: readonly number[] = [1, 2, 7, 8, 26];

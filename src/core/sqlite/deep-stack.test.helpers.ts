@@ -4,18 +4,18 @@
  */
 
 import { isMainThread, parentPort } from 'node:worker_threads';
-import type { Connection } from './index.ts';
+import type { SqlConnection } from './index.ts';
 import { numbers, run, World, type Value } from './sqlite.test.helpers.ts';
 
 /** Columns generated each from the one before. */
-export function generatedColumns(connection: Connection, count: number): Value {
+export function generatedColumns(connection: SqlConnection, count: number): Value {
   const columns = Array.from({ length: count }, (_, i) => `c${i + 1} AS (c${i} + 1)`);
   run(connection, `CREATE TABLE g(c0, ${columns.join(', ')}); INSERT INTO g(c0) VALUES (0)`);
   return run(connection, `SELECT c${count} FROM g`)[0]![0]!;
 }
 
 /** Tables whose rows go with those of the table before. */
-export function cascade(connection: Connection, count: number): Value {
+export function cascade(connection: SqlConnection, count: number): Value {
   const tables = Array.from(
     { length: count },
     (_, i) => `CREATE TABLE c${i}(id INTEGER PRIMARY KEY ${i === 0 ? '' : `REFERENCES c${i - 1} ON DELETE CASCADE`})`,

@@ -1,5 +1,5 @@
 /** The failure of a statement: SQLite's extended result code, and the message for the client. */
-export class SqliteError extends Error {
+export class SqlError extends Error {
   override readonly name = 'SqliteError';
   readonly code: number;
   /** The byte offset of the error in the SQL text; -1 if there is none. */

@@ -1,13 +1,13 @@
 /**
  * Fault sweeps: for each script, each callback and each N, the Nth such callback of the script fails, until the script
  * gets by without. Afterwards the database is exactly what it was before the script or what it is after it, by all
- * pages and by what SQL reads, and the connection goes on (or says that it must not be used).
+ * pages and by what SQL reads, and the connection continues (or says that it must not be used).
  */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { SQLITE_BUSY_SNAPSHOT, SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Connection } from './index.ts';
+import { SqlError, type SqlConnection } from './index.ts';
 import { checkIntegrity, commitAll, isClean, numbers, run, stateOf, value, World } from './sqlite.test.helpers.ts';
 import type { CallbackName } from './vfs.ts';
 
@@ -118,18 +118,18 @@ before(async () => {
 
 after(() => world.closeAll());
 
-const content = (connection: Connection): unknown => [
+const content = (connection: SqlConnection): unknown => [
   run(connection, 'SELECT count(*), sum(length(k)), max(k), sum(length(v)) FROM main.t'),
   run(connection, 'SELECT name, sql FROM main.sqlite_schema ORDER BY name'),
 ];
 
 /** Runs the script as a client would: an error ends it, and the transaction with it. */
-function execute(connection: Connection, sql: string): SqliteError | undefined {
+function execute(connection: SqlConnection, sql: string): SqlError | undefined {
   try {
     run(connection, sql);
     return undefined;
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     if (!connection.autocommit) run(connection, 'ROLLBACK');
     return error;
   }
@@ -144,7 +144,7 @@ for (const [name, script] of Object.entries(scripts)) {
     const base = stateOf(store, store.newest);
 
     /** A connection with a cache full of the old state. */
-    const warm = (): Connection => {
+    const warm = (): SqlConnection => {
       const connection = world.connect({ cachePages: script.cachePages });
       if (script.hasJournalFiles === true) connection.useJournalFiles();
       content(connection);
@@ -171,7 +171,7 @@ for (const [name, script] of Object.entries(scripts)) {
             ++count === nth
               ? code
               : undefined;
-          let error: SqliteError | undefined;
+          let error: SqlError | undefined;
           try {
             error = execute(connection, script.sql);
           } finally {

@@ -1,22 +1,22 @@
 export * from './constants.ts';
 export {
-  FACT_CHECK,
-  FACT_DEFINES,
-  FACT_DELETE_DATABASE,
-  FACT_EDITS_SCHEMA,
-  FACT_INTROSPECTS,
-  FACT_LONG,
-  FACT_JOURNAL_MODE,
-  FACT_KEY_ACTION,
-  FACT_MAY_WRITE,
-  FACT_RANDOM,
-  FACT_SESSION,
-  FACT_SETTING,
-  FACT_STICKY,
-  HARMLESS_FACTS,
+  STMT_CHECK,
+  STMT_DEFINES,
+  STMT_DELETE_DATABASE,
+  STMT_EDITS_SCHEMA,
+  STMT_INTROSPECTS,
+  STMT_LONG,
+  STMT_JOURNAL_MODE,
+  STMT_KEY_ACTION,
+  STMT_MAY_WRITE,
+  STMT_RANDOM,
+  STMT_SESSION,
+  STMT_SETTING,
+  STMT_STICKY,
+  HARMLESS_FLAGS,
 } from './authorizer.ts';
-export { Connection, type ClientCounters, type Role, type Statement } from './connection.ts';
-export { InstanceBroken, SqliteError } from './error.ts';
+export { SqlConnection, type ClientCounters, type ConnectionRole, type SqlStatement } from './connection.ts';
+export { InstanceBroken, SqlError } from './error.ts';
 export type { PageSource } from './page-source.ts';
 export { ReadSet, type Dependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
@@ -33,9 +33,9 @@ export {
   type ValueLayout,
 } from './internals/value-layout.ts';
 export type { StatementWork } from './statement.ts';
-export { withStandIns } from './stand-ins.ts';
+export { withStubFunctions } from './stub-functions.ts';
 export { SharedBudget } from './temp-file.ts';
 export { TRAFFIC } from './traffic.ts';
-export type { CallbackName, Environment, Moment } from './vfs.ts';
-export { Instance } from './internals/instance.ts';
+export type { CallbackName, SqliteEnvironment, TimeAndSeed } from './vfs.ts';
+export { WasmInstance } from './internals/instance.ts';
 export type { Exports, Pointer } from './internals/wasm.ts';

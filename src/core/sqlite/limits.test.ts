@@ -9,7 +9,7 @@ import {
   SQLITE_NOMEM,
   SQLITE_TOOBIG,
 } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Connection } from './index.ts';
+import { SqlError, type SqlConnection } from './index.ts';
 import type { attempt } from './sqlite.test.helpers.ts';
 import {
   checkIntegrity,
@@ -202,8 +202,8 @@ describe('values and patterns', () => {
 describe('time limits', () => {
   const CAUSE = 'the statement ran longer than one step may take (maxStepMs)';
 
-  /** Runs SQL as the engine does: a time limit, and a clock that goes on while it runs. */
-  function timed(world: World, connection: Connection, sql: string, maxStepMs: number): ReturnType<typeof attempt> {
+  /** Runs SQL as the engine does: a time limit, and a clock that continues while it runs. */
+  function timed(world: World, connection: SqlConnection, sql: string, maxStepMs: number): ReturnType<typeof attempt> {
     return world.sqlite.run(() => {
       world.environment.tickMs = 1;
       try {
@@ -214,7 +214,7 @@ describe('time limits', () => {
           statement.finalize();
         }
       } catch (error) {
-        if (!(error instanceof SqliteError)) throw error;
+        if (!(error instanceof SqlError)) throw error;
         return { code: error.code, message: error.message };
       } finally {
         world.environment.tickMs = 0;
@@ -299,7 +299,7 @@ describe('time limits', () => {
     sqlite.onProgress = () => {
       if (++looks.count === looks.stopAt) environment.nowMs += 60_000;
     };
-    // The thread computes for as long as the clock goes on, but for the pause.
+    // The thread computes for as long as the clock continues, but for the pause.
     environment.computedMs = () => looks.count;
     const count = `SELECT count(*) FROM ${numbers(100_000)}`;
     assert.deepEqual(timed(world, connection, count, 2000), { rows: [[100_000]] });
@@ -313,7 +313,7 @@ describe('time limits', () => {
     const connection = world.connect();
     const columns = (column: (i: number) => string): string => Array.from({ length: 1500 }, (_, i) => column(i)).join();
     run(connection, `CREATE TABLE wide(${columns(i => `c${i}`)})`);
-    // More instructions than there are between two looks at the clock, and no jump: the look comes behind the commit.
+    // More instructions than there are between two clock checks, and no jump: the look comes behind the commit.
     const { published } = connection.file;
     assert.deepEqual(timed(world, connection, `INSERT INTO wide VALUES (${columns(i => `abs(${i})`)})`, 0.5), {
       rows: [],
@@ -333,7 +333,7 @@ describe('time limits', () => {
     const world = await World.create();
     const writer = world.connect();
     run(writer, Array.from({ length: 400 }, (_, i) => `CREATE TABLE t${i}(a, b)`).join(';'));
-    const reader = world.connect({ ticket: false });
+    const reader = world.connect({ hasWritePermit: false });
     const kept = prepare(reader, 'SELECT count(*) FROM t7');
     const expected = { rows: [[0]] };
     assert.deepEqual(timed(world, writer, 'SELECT count(*) FROM t7', 1000), expected);
@@ -424,7 +424,7 @@ describe('memory', () => {
           error = thrown;
         }
       }
-      assert.ok(error instanceof SqliteError && error.code === SQLITE_NOMEM, String(error));
+      assert.ok(error instanceof SqlError && error.code === SQLITE_NOMEM, String(error));
       assert.equal(sqlite.vfs.openFiles, sqlite.connections.size);
       return sqlite.connections.size;
     };
@@ -452,7 +452,7 @@ describe('memory', () => {
 describe('long SQL strings', () => {
   test('a script is copied to the heap once and runs to its end, even if other SQL is compiled in between', async () => {
     const world = await World.create();
-    const [connection, other] = [world.connect(), world.connect({ ticket: false })];
+    const [connection, other] = [world.connect(), world.connect({ hasWritePermit: false })];
     run(connection, 'CREATE TABLE t(a, b)');
     const lines = Array.from(
       { length: 2000 },

@@ -4,13 +4,13 @@
  *
  * Invariants
  * 1. `lock` is at least SHARED if and only if `pin` is set. The connection reads that version until it unlocks.
- * 2. `lock` is at least RESERVED if and only if `set` is set and not yet published. Then `ticket` is set, and `pin` was
+ * 2. `lock` is at least RESERVED if and only if `set` is set and not yet published. Then `hasWritePermit` is set, and `pin` was
  *    the newest version. The engine grants this write permit to one connection per database at a time.
  * 3. While `isPrivate` is set, invariant 2 does not hold: any number of connections may write, each on the version of
  *    its `pin`. Those writes cannot be published.
  */
 
-import { headerDefect, isUtf16, schemaCookie, sizeField } from '../pages/index.ts';
+import { headerError, isUtf16, schemaCookie, sizeField } from '../pages/index.ts';
 import type { Pin, SqlitePages, WriteSet } from '../pages/index.ts';
 import type { PageSource } from './page-source.ts';
 
@@ -28,13 +28,15 @@ export class MainFile {
   source: PageSource | undefined = undefined;
   view: View = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */
-  ticket = false;
-  /** Whether the transaction writes without the write permit (`ticket`). */
+  hasWritePermit = false;
+  /** Whether the transaction writes without the write permit (`hasWritePermit`). */
   isPrivate = false;
   lock = 0;
   pin: Pin | undefined = undefined;
   set: WriteSet | undefined = undefined;
-  /** Whether a write of this transaction was refused. SQLite now rolls back, and writes pages that nobody will read. */
+  /**
+   * Whether a write of this transaction was rejected. SQLite now rolls back, and writes pages that will never be read.
+   */
   doomed = false;
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
@@ -93,7 +95,7 @@ export class MainFile {
    * when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
    */
   headerRefusal(heap: Uint8Array, page: number): string | undefined {
-    const defect = headerDefect(heap, page);
+    const defect = headerError(heap, page);
     if (defect !== undefined) return `${defect}: this statement would make the database unreadable`;
     const shrinks = sizeField(heap, page) < this.store.sizeAt(this.version);
     return shrinks && !this.store.mayShrink ? CANNOT_SHRINK : undefined;

@@ -28,7 +28,7 @@ interface CharacterSet {
 
 const ANY = -1;
 
-/** After this many steps, about a millisecond, `mayGoOn` is called. */
+/** After this many steps, about a millisecond, `mayContinue` is called. */
 const STEPS = 2 ** 18;
 /** Searching this many bytes for the first character of a segment takes as long as one step. */
 const BYTES_PER_STEP = 8;
@@ -37,12 +37,17 @@ const BYTES_PER_STEP = 8;
 const LOWER = Uint8Array.from({ length: 256 }, (_, byte) => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte));
 const SAME = Uint8Array.from({ length: 256 }, (_, byte) => byte);
 
-/** Thrown when `mayGoOn` returns false. */
+/** Thrown when `mayContinue` returns false. */
 export class Stopped extends Error {}
 
-/** Returns whether a text matches a pattern. Throws `Stopped` as soon as `mayGoOn` returns false. */
+/** Returns whether a text matches a pattern. Throws `Stopped` as soon as `mayContinue` returns false. */
 // oxlint-disable-next-line max-lines-per-function -- one loop, whose speed decides that of LIKE
-export function matches(text: Uint8Array, pattern: Uint8Array, rules: PatternRules, mayGoOn: () => boolean): boolean {
+export function matches(
+  text: Uint8Array,
+  pattern: Uint8Array,
+  rules: PatternRules,
+  mayContinue: () => boolean,
+): boolean {
   const segments = segmentsOf(pattern, rules);
   if (segments === undefined) return false;
   const end = lengthOf(text);
@@ -53,7 +58,7 @@ export function matches(text: Uint8Array, pattern: Uint8Array, rules: PatternRul
     steps += done;
     if (steps < STEPS) return;
     steps = 0;
-    if (!mayGoOn()) throw new Stopped();
+    if (!mayContinue()) throw new Stopped();
   };
 
   /** Returns where the segment ends if it begins at `start`; -1 if the text does not match it there. */
@@ -65,7 +70,7 @@ export function matches(text: Uint8Array, pattern: Uint8Array, rules: PatternRul
         if (folded[text[offset++]!] === folded[token]) continue;
         offset = -1;
       } else {
-        offset = offset < end ? behind(text, offset, token) : -1;
+        offset = offset < end ? matchEnd(text, offset, token) : -1;
       }
       if (offset >= 0) continue;
       count(i + 1);
@@ -111,7 +116,7 @@ function isAscii(token: Token): token is number {
 }
 
 /** Returns the end of the character at `offset` if the token matches it, otherwise -1. */
-function behind(text: Uint8Array, offset: number, token: Token): number {
+function matchEnd(text: Uint8Array, offset: number, token: Token): number {
   const end = characterEnd(text, offset);
   if (token === ANY) return end;
   const code = codePoint(text, offset, end);

@@ -1,11 +1,11 @@
 /** Errors of SQL functions that are implemented here. */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import type { Instance } from './internals/instance.ts';
+import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 /** Makes the function call fail with this message. */
-export function refuseCall({ exports, heap }: Instance, context: Pointer, message: string): void {
+export function failCall({ exports, heap }: WasmInstance, context: Pointer, message: string): void {
   const bytes = encodeUtf8(message);
   const pointer = exports.sqlite3_malloc(bytes.length);
   if (pointer === 0) return exports.sqlite3_result_error_nomem(context);

@@ -3,7 +3,7 @@
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_FULL, SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
 import { DamagedSlot, PAGE_SIZE, type PageLimits, type WriteSet } from '../pages/index.ts';
-import { SqliteError } from './error.ts';
+import { SqlError } from './error.ts';
 import { isFileError } from './temp-file.ts';
 
 /** If it cannot spill, a transaction may keep this many times `spillPages` in memory: 64 MiB by default. */
@@ -49,8 +49,5 @@ export function pageFileError(error: unknown): unknown {
   if (!(error instanceof DamagedSlot || isFileError(error))) return error;
   const isFull = isFileError(error) && error.code === 'ENOSPC';
   const hint = error instanceof DamagedSlot ? '. "dqlite-node status" shows how to restore the data' : '';
-  return new SqliteError(
-    isFull ? SQLITE_FULL : SQLITE_IOERR_READ,
-    `the node's disk failed: ${messageOf(error)}${hint}`,
-  );
+  return new SqlError(isFull ? SQLITE_FULL : SQLITE_IOERR_READ, `the node's disk failed: ${messageOf(error)}${hint}`);
 }

@@ -8,20 +8,20 @@ import assert from 'node:assert/strict';
 import { sameBytes } from '../../base/host/index.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
-import { PAGE_SIZE, PagePool, PageStore, readUint32, type Batch } from '../pages/index.ts';
-import type { Statement } from './index.ts';
+import { PAGE_SIZE, PagePool, PageStore, readUint32, type PageBatch } from '../pages/index.ts';
+import type { SqlStatement } from './index.ts';
 import {
-  Connection,
+  SqlConnection,
   LOCK_NONE,
   Sqlite,
-  SqliteError,
+  SqlError,
   TYPE_BLOB,
   TYPE_FLOAT,
   TYPE_INTEGER,
   TYPE_TEXT,
-  type Environment,
+  type SqliteEnvironment,
   type Pointer,
-  type Role,
+  type ConnectionRole,
   type SqliteLimits,
   type View,
 } from './index.ts';
@@ -41,11 +41,11 @@ export const testLimits: SqliteLimits = {
   cacheKib: 1024,
 };
 
-/** A clock that stands still, or goes on by `tickMs` each time it is looked at; random numbers from a seed. */
-export class TestEnvironment implements Environment {
+/** A clock that stands still, or continues by `tickMs` each time it is looked at; random numbers from a seed. */
+export class TestEnvironment implements SqliteEnvironment {
   nowMs = 1000;
   tickMs = 0;
-  readonly sameBytes: Environment['sameBytes'] = sameBytes;
+  readonly sameBytes: SqliteEnvironment['sameBytes'] = sameBytes;
   computedMs?: () => number;
   wall: number = Date.UTC(2026, 10, 22, 12, 0, 0);
   readonly #random = new SeededRandom(1);
@@ -64,9 +64,9 @@ export class TestEnvironment implements Environment {
 }
 
 export interface ConnectOptions {
-  readonly role?: Role;
+  readonly role?: ConnectionRole;
   readonly view?: View;
-  readonly ticket?: boolean;
+  readonly hasWritePermit?: boolean;
   readonly store?: PageStore;
   /** Pages of page cache: few make SQLite spill. */
   readonly cachePages?: number;
@@ -93,11 +93,11 @@ export class World {
   }
 
   /** A connection; unless told otherwise a client's own one that may write. */
-  connect(options: ConnectOptions = {}): Connection {
+  connect(options: ConnectOptions = {}): SqlConnection {
     const { role = 'session', view = 'newest', store = this.store } = options;
-    const connection = new Connection(this.sqlite, store, role);
-    connection.lookAt(view);
-    connection.file.ticket = options.ticket ?? role === 'session';
+    const connection = new SqlConnection(this.sqlite, store, role);
+    connection.selectView(view);
+    connection.file.hasWritePermit = options.hasWritePermit ?? role === 'session';
     if (options.cachePages !== undefined) connection.execute(`PRAGMA cache_size=${options.cachePages}`);
     return connection;
   }
@@ -140,14 +140,14 @@ const decoder = new TextDecoder();
 export const utf8 = (text: string): Uint8Array => encoder.encode(text);
 
 /** Compiles one statement. */
-export function prepare(connection: Connection, sql: string): Statement {
+export function prepare(connection: SqlConnection, sql: string): SqlStatement {
   const { statement } = connection.prepare(utf8(sql));
   assert.ok(statement !== undefined, `no statement in ${sql}`);
   return statement;
 }
 
 /** The value of a column of the row that the statement has. */
-export function column(statement: Statement, index: number): Value {
+export function column(statement: SqlStatement, index: number): Value {
   return columnValue(statement.connection.sqlite, statement.pointer, index);
 }
 
@@ -171,7 +171,7 @@ function columnValue({ exports, heap }: Sqlite, pointer: Pointer, index: number)
 }
 
 /** Steps a statement to its end. Gives the rows; throws what SQLite says. */
-export function stepAll(statement: Statement): Row[] {
+export function stepAll(statement: SqlStatement): Row[] {
   const rows: Row[] = [];
   for (;;) {
     const code = statement.step();
@@ -183,7 +183,7 @@ export function stepAll(statement: Statement): Row[] {
 }
 
 /** Runs the statements of a text as a client's. Gives the rows of all of them. */
-export function run(connection: Connection, sql: string): Row[] {
+export function run(connection: SqlConnection, sql: string): Row[] {
   const text = utf8(sql.trimEnd());
   const rows: Row[] = [];
   for (let offset = 0; offset < text.length;) {
@@ -200,34 +200,34 @@ export function run(connection: Connection, sql: string): Row[] {
 }
 
 /** The first column of the first row. */
-export function value(connection: Connection, sql: string): Value | undefined {
+export function value(connection: SqlConnection, sql: string): Value | undefined {
   return run(connection, sql)[0]?.[0];
 }
 
 /** Runs a text that must fail. Gives the error. */
-export function failure(connection: Connection, sql: string): SqliteError {
+export function failure(connection: SqlConnection, sql: string): SqlError {
   try {
     run(connection, sql);
   } catch (error) {
-    assert.ok(error instanceof SqliteError, `${sql}: ${String(error)}`);
+    assert.ok(error instanceof SqlError, `${sql}: ${String(error)}`);
     return error;
   }
   return assert.fail(`${sql} was expected to fail`);
 }
 
 /** Runs a text; an error is a result too. */
-export function attempt(connection: Connection, sql: string): { rows?: Row[]; code?: number; message?: string } {
+export function attempt(connection: SqlConnection, sql: string): { rows?: Row[]; code?: number; message?: string } {
   try {
     return { rows: run(connection, sql) };
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     return { code: error.code, message: error.message };
   }
 }
 
 /** SQL of the test's own, which nobody authorizes. */
-export function trusted(connection: Connection, sql: string): Row[] {
-  const statement = connection.prepareOwn(sql);
+export function trusted(connection: SqlConnection, sql: string): Row[] {
+  const statement = connection.prepareInternal(sql);
   try {
     return stepAll(statement);
   } finally {
@@ -236,13 +236,13 @@ export function trusted(connection: Connection, sql: string): Row[] {
 }
 
 /** What a request must leave behind outside a transaction; otherwise its connection has to go. */
-export function isClean({ file }: Connection): boolean {
+export function isClean({ file }: SqlConnection): boolean {
   return file.lock === LOCK_NONE && file.pin === undefined && file.set === undefined && !file.unusable;
 }
 
-/** `PRAGMA integrity_check` on a connection of its own: full-text tables keep what they have read before. */
+/** `PRAGMA integrity_check` on a separate connection: full-text tables keep what they have read before. */
 export function checkIntegrity(world: World, view: View = 'newest', store: PageStore = world.store): void {
-  const connection = world.connect({ view, store, ticket: false });
+  const connection = world.connect({ view, store, hasWritePermit: false });
   try {
     assert.deepEqual(run(connection, 'PRAGMA integrity_check'), [['ok']]);
   } finally {
@@ -330,7 +330,7 @@ export class RawFile {
   readonly #file: Pointer;
   readonly #buffer: Pointer;
 
-  constructor(connection: Connection) {
+  constructor(connection: SqlConnection) {
     const { sqlite } = connection;
     this.#sqlite = sqlite;
     const filePointer = 7; // SQLITE_FCNTL_FILE_POINTER, answered by SQLite itself
@@ -443,7 +443,7 @@ export class FollowingDatabase {
    * Applies a batch by the rule of followers: the size is what page 1 states if it is there (design rules, "Content of
    * a batch").
    */
-  apply(batch: Batch, store: PageStore): void {
+  apply(batch: PageBatch, store: PageStore): void {
     for (const page of batch.pages) this.#pages[page - 1] = Buffer.from(store.page(page, batch.version));
     const first = this.#pages[0]!;
     if (batch.pages.includes(1)) this.#pages.length = readUint32(first, 28);

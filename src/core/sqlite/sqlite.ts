@@ -15,13 +15,13 @@ import { BoundedFunctions } from './bounded-functions.ts';
 import { STATUS_MEMORY_USED } from './constants.ts';
 import type { CounterOffsets } from './internals/counters.ts';
 import type { QuoteFlags } from './internals/double-quotes.ts';
-import { InstanceBroken, SqliteError } from './error.ts';
+import { InstanceBroken, SqlError } from './error.ts';
 import type { Heap } from './internals/heap.ts';
 import { StringFunctions } from './string-functions.ts';
 import { Budget } from './temp-file.ts';
 import type { ValueLayout } from './internals/value-layout.ts';
-import { Vfs, type Environment, type Moment } from './vfs.ts';
-import { Instance } from './internals/instance.ts';
+import { Vfs, type SqliteEnvironment, type TimeAndSeed } from './vfs.ts';
+import { WasmInstance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 /** The maximum size of a LIKE or GLOB pattern, in bytes. SQLite's recursive matcher overflows the stack at 24 kB. */
@@ -32,7 +32,7 @@ const UNWANTED_MODULES = ['bytecode', 'tables_used'];
 
 /** A connection, as its instance sees it. */
 export interface OpenConnection {
-  /** Returns the authorizer's answer. */
+  /** Returns the authorizer's decision. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number;
   /** Frees SQLite's nonessential memory. */
   shrink(): void;
@@ -68,7 +68,7 @@ export interface SqliteLimits {
  * for transactions, which an I/O or memory error could roll back. `memory`, the default, fails allocations. `pages`
  * also fails page reads, which is the only way to stop one long instruction such as `count(*)`.
  */
-export type LateRefusal = 'nothing' | 'memory' | 'pages';
+export type TimeoutScope = 'nothing' | 'memory' | 'pages';
 
 export interface TimeLimits {
   /** How long each compilation and each step may run; 0 means no limit. */
@@ -76,18 +76,18 @@ export interface TimeLimits {
   /** The time for the first step, if that is less. */
   readonly grantedMs?: number | undefined;
   /** If undefined, the enclosing setting applies. */
-  readonly refusal?: LateRefusal | undefined;
+  readonly refusal?: TimeoutScope | undefined;
 }
 
 /** The size of the scratch memory, which is never freed. It is enough for most parameters and SQL texts. */
 const SCRATCH_SIZE = 64 * 1024;
-/** SQLite looks at the clock far more often than this, unless the process is stopped. */
+/** SQLite checks the clock far more often than this, unless the process is stopped. */
 const STOPPED_MS = 200;
 /**
  * After a denied allocation, SQLite gets a grace period to roll back or to continue without the memory. The grace
  * period is the time limit divided by this number.
  */
-const REPRIEVES = 4;
+const GRACE_DIVISOR = 4;
 /**
  * SQLite calls the progress handler after this many instructions of its virtual machine. That costs nothing measurable.
  */
@@ -99,13 +99,13 @@ const SEED_BYTES = 44;
 const SEEDS_BYTES = 100 * SEED_BYTES;
 
 export class Sqlite {
-  readonly instance: Instance = new Instance();
+  readonly instance: WasmInstance = new WasmInstance();
   readonly exports: Exports;
   readonly heap: Heap;
   readonly vfs: Vfs;
   readonly limits: SqliteLimits;
   tempBudget: Budget;
-  readonly environment: Environment;
+  readonly environment: SqliteEnvironment;
   /** Pointers to the callbacks that each connection installs. */
   readonly progressCallback: Pointer;
   readonly authorizerCallback: Pointer;
@@ -141,9 +141,9 @@ export class Sqlite {
   /** Allocations fail after the deadline. */
   #refusesMemory = true;
   /** The time limit made an operation fail in the last `limited` call. SQLite may have ignored the failure. */
-  wasLate: boolean = false;
+  timedOut: boolean = false;
   /** The time of the last clock check during a statement. */
-  lookedAtMs: number = 0;
+  clockCheckedMs: number = 0;
   /** When the last timed compilation or run ended. */
   timedUntilMs: number = 0;
   /** For tests: called at each clock check while a statement runs. */
@@ -156,11 +156,11 @@ export class Sqlite {
   #textPointer: Pointer = 0;
 
   /** For callers that replace an instance later, outside the failed call. */
-  static async create(environment: Environment, limits: SqliteLimits): Promise<Sqlite> {
+  static async create(environment: SqliteEnvironment, limits: SqliteLimits): Promise<Sqlite> {
     return new Sqlite(environment, limits);
   }
 
-  constructor(environment: Environment, limits: SqliteLimits) {
+  constructor(environment: SqliteEnvironment, limits: SqliteLimits) {
     const { instance } = this;
     this.exports = instance.exports;
     this.environment = environment;
@@ -180,21 +180,21 @@ export class Sqlite {
     this.nullCallback = instance.install(() => {}, 'v(pip)');
     this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
     // SQLite may have ignored a failure that the time limit caused. Such a change must not commit.
-    this.commitCallback = instance.install((_context: Pointer) => (this.wasLate ? 1 : 0), 'i(p)');
+    this.commitCallback = instance.install((_context: Pointer) => (this.timedOut ? 1 : 0), 'i(p)');
     const failed = (error: unknown): void => {
       this.vfs.defect = error;
     };
-    const mayGoOn = (): boolean => this.#progress() === 0;
-    const isReplayable = (): boolean => this.vfs.moment !== undefined;
+    const mayContinue = (): boolean => this.#progress() === 0;
+    const isReplayable = (): boolean => this.vfs.timeAndSeed !== undefined;
     this.stringFunctions = new StringFunctions(
       instance,
       limits.maxValueBytes,
       environment,
       failed,
-      mayGoOn,
+      mayContinue,
       isReplayable,
     );
-    new BoundedFunctions(instance, { maxPatternLength: MAX_PATTERN_LENGTH, mayGoOn, failed }).install();
+    new BoundedFunctions(instance, { maxPatternLength: MAX_PATTERN_LENGTH, mayContinue, failed }).install();
     this.authorizerCallback = instance.install(
       (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>
         this.#authorize(action, first, second, schema, trigger),
@@ -220,7 +220,7 @@ export class Sqlite {
   }
 
   /** Returns the current time and a new random seed. */
-  moment(): Moment {
+  timeAndSeed(): TimeAndSeed {
     const { environment } = this;
     if (this.#seeds.length === 0) {
       this.#seeds = new Uint8Array(SEEDS_BYTES);
@@ -232,14 +232,14 @@ export class Sqlite {
   }
 
   /** Runs `work` so that SQL functions see the time and the random numbers of a moment. */
-  at<T>(moment: Moment, work: () => T): T {
-    this.vfs.moment = moment;
+  at<T>(timeAndSeed: TimeAndSeed, work: () => T): T {
+    this.vfs.timeAndSeed = timeAndSeed;
     // Without arguments, this makes SQLite reseed its generator.
     this.exports.sqlite3_randomness(0, 0);
     try {
       return work();
     } finally {
-      this.vfs.moment = undefined;
+      this.vfs.timeAndSeed = undefined;
       this.exports.sqlite3_randomness(0, 0);
     }
   }
@@ -264,7 +264,7 @@ export class Sqlite {
 
   /**
    * Runs work that steps statements, under time limits. `work` receives the current time on the monotonic clock.
-   * Afterwards, `wasLate` shows whether a limit was hit. The elapsed time is added to `timed`.
+   * Afterwards, `timedOut` shows whether a limit was hit. The elapsed time is added to `timed`.
    */
   limited<T>(
     { maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits,
@@ -280,7 +280,7 @@ export class Sqlite {
     }
     this.#maxStepMs = maxStepMs;
     vfs.cause = undefined;
-    this.wasLate = false;
+    this.timedOut = false;
     const startMs = this.#grant(grantedMs);
     // Overwriting the total keeps nested calls from counting twice.
     const beforeMs = timed?.computedMs ?? 0;
@@ -301,15 +301,15 @@ export class Sqlite {
   }
 
   /** Runs internal work during a client's statement, without changing its deadline. */
-  aside<T>(work: () => T): T {
-    const { deadlineMs, lookedAtMs } = this;
+  withoutDeadline<T>(work: () => T): T {
+    const { deadlineMs, clockCheckedMs } = this;
     const grantedMs = this.#grantedMs;
     const computedMs = this.#computedMs;
     try {
       return work();
     } finally {
       this.deadlineMs = deadlineMs;
-      this.lookedAtMs = lookedAtMs;
+      this.clockCheckedMs = clockCheckedMs;
       this.#grantedMs = grantedMs;
       this.#computedMs = computedMs;
     }
@@ -324,16 +324,16 @@ export class Sqlite {
     this.#grantedMs = ms;
     this.vfs.hasWaited = false;
     this.#computedMs = undefined;
-    this.lookedAtMs = this.environment.monotonicMs();
-    this.deadlineMs = ms === 0 ? Infinity : this.lookedAtMs + ms;
-    return this.lookedAtMs;
+    this.clockCheckedMs = this.environment.monotonicMs();
+    this.deadlineMs = ms === 0 ? Infinity : this.clockCheckedMs + ms;
+    return this.clockCheckedMs;
   }
 
   /** Returns memory for `size` bytes, for a call that copies them at once. Then call `giveScratch`. */
   takeScratch(size: number): Pointer {
     if (size <= SCRATCH_SIZE) return this.#scratch;
     const pointer = this.exports.sqlite3_malloc(size);
-    if (pointer === 0) throw new SqliteError(SQLITE_NOMEM, 'out of memory');
+    if (pointer === 0) throw new SqlError(SQLITE_NOMEM, 'out of memory');
     return pointer;
   }
 
@@ -375,7 +375,7 @@ export class Sqlite {
       // client would get an error for a committed change.
       if (!this.#isLate() || this.vfs.hasPublished) return 0;
       this.vfs.cause = TOO_SLOW;
-      this.wasLate = true;
+      this.timedOut = true;
       return 1;
     } catch (error) {
       this.vfs.defect = error;
@@ -384,9 +384,9 @@ export class Sqlite {
   }
 
   #isLate(): boolean {
-    const lastMs = this.lookedAtMs;
-    this.lookedAtMs = this.environment.monotonicMs();
-    return this.lookedAtMs >= this.deadlineMs && !this.#hasWaited(this.lookedAtMs - lastMs);
+    const lastMs = this.clockCheckedMs;
+    this.clockCheckedMs = this.environment.monotonicMs();
+    return this.clockCheckedMs >= this.deadlineMs && !this.#hasWaited(this.clockCheckedMs - lastMs);
   }
 
   /**
@@ -404,7 +404,7 @@ export class Sqlite {
     this.#computedMs ??= computedMs;
     const restMs = this.#grantedMs - (computedMs - this.#computedMs);
     if (restMs <= 0) return false;
-    this.deadlineMs = this.lookedAtMs + restMs;
+    this.deadlineMs = this.clockCheckedMs + restMs;
     return true;
   }
 
@@ -415,9 +415,9 @@ export class Sqlite {
   #mayAllocate(): boolean {
     if (!this.isLimited || !this.#refusesMemory || !this.#isLate() || this.vfs.hasPublished) return true;
     this.vfs.cause = TOO_SLOW;
-    this.wasLate = true;
+    this.timedOut = true;
     // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
-    this.deadlineMs = this.lookedAtMs + this.#grantedMs / REPRIEVES;
+    this.deadlineMs = this.clockCheckedMs + this.#grantedMs / GRACE_DIVISOR;
     return false;
   }
 

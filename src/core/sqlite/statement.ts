@@ -1,7 +1,7 @@
 /** A compiled statement. Pointers that its methods return are valid until the next call into SQLite. */
 
 import { SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
-import { FACT_MAY_WRITE, FACT_ONLY_TEMPORARY } from './authorizer.ts';
+import { STMT_MAY_WRITE, STMT_ONLY_TEMPORARY } from './authorizer.ts';
 import {
   STMTSTATUS_AUTOINDEX,
   STMTSTATUS_FULLSCAN_STEP,
@@ -10,11 +10,11 @@ import {
   STMTSTATUS_SORT,
   TRANSIENT,
 } from './constants.ts';
-import type { Findings } from './findings.ts';
+import type { StatementAnalysis } from './statement-analysis.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
-/** Memory that statements use beside their instructions, for each column of the result, and for each instruction. */
+/** Memory that statements use besides their instructions, for each column of the result, and for each instruction. */
 const STATEMENT_BYTES = 1500;
 const COLUMN_BYTES = 400;
 const INSTRUCTION_BYTES = 34;
@@ -41,8 +41,8 @@ export interface StatementWork {
 export class CompiledStatement<Owner extends StatementOwner> {
   readonly connection: Owner;
   readonly pointer: Pointer;
-  /** The facts from the authorizer (FACT_*). */
-  readonly facts: number;
+  /** The flags from the authorizer (STMT_*). */
+  readonly sqlFlags: number;
   /** Whether SQLite calls the statement read-only. Some pragmas write nevertheless (design rules, "Write tickets"). */
   readonly isReadOnly: boolean;
   /** The statement may write to the database, and not only to temporary tables. */
@@ -65,16 +65,16 @@ export class CompiledStatement<Owner extends StatementOwner> {
   constructor(
     connection: Owner,
     pointer: Pointer,
-    { facts, insertsOneRow }: Pick<Findings, 'facts' | 'insertsOneRow'>,
+    { sqlFlags, insertsOneRow }: Pick<StatementAnalysis, 'sqlFlags' | 'insertsOneRow'>,
   ) {
     const { exports } = connection.sqlite;
     this.connection = connection;
     this.pointer = pointer;
-    this.facts = facts;
+    this.sqlFlags = sqlFlags;
     this.insertsOneRow = insertsOneRow;
     this.isReadOnly = exports.sqlite3_stmt_readonly(pointer) !== 0;
-    const isOnlyTemporary = (facts & FACT_ONLY_TEMPORARY) !== 0;
-    this.needsLock = (!this.isReadOnly && !isOnlyTemporary) || (facts & FACT_MAY_WRITE) !== 0;
+    const isOnlyTemporary = (sqlFlags & STMT_ONLY_TEMPORARY) !== 0;
+    this.needsLock = (!this.isReadOnly && !isOnlyTemporary) || (sqlFlags & STMT_MAY_WRITE) !== 0;
     this.parameterCount = exports.sqlite3_bind_parameter_count(pointer);
   }
 
@@ -167,7 +167,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   }
 
   /**
-   * Returns the name of a parameter with its mark, such as `:name` or `?3`; undefined for a `?` or an unused number.
+   * Returns the name of a parameter with its prefix, such as `:name` or `?3`; undefined for a `?` or an unused number.
    */
   parameterName(index: number): string | undefined {
     const { exports, heap } = this.connection.sqlite;
@@ -184,7 +184,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return this.connection.sqlite.exports.sqlite3_stmt_isexplain(this.pointer) !== 0;
   }
 
-  /** The number of columns. After a change of the schema, it is right only when the statement has been stepped. */
+  /** The number of columns. After a change of the schema, it is accurate only when the statement has been stepped. */
   get columnCount(): number {
     return this.connection.sqlite.exports.sqlite3_column_count(this.pointer);
   }

@@ -5,10 +5,10 @@ import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { StringFunctions } from './string-functions.ts';
 import { attempt, failure, numbers, run, value, World } from './sqlite.test.helpers.ts';
-import type { Connection } from './connection.ts';
+import type { SqlConnection } from './connection.ts';
 
 /** A connection with SQLite's own functions. */
-async function stock(): Promise<Connection> {
+async function stock(): Promise<SqlConnection> {
   const world = await World.create();
   const define = StringFunctions.prototype.define;
   StringFunctions.prototype.define = () => {};

@@ -1,50 +1,50 @@
 /**
  * `instr`, `replace`, `trim`, `ltrim`, `rtrim` and `unhex` with the same results as SQLite. With values of a megabyte,
  * SQLite's own functions can run for hours, and nothing can interrupt them. The time of these functions grows only with
- * the size of the values, and `trim` refuses calls that would take too long. `randomblob` is also here, because SQLite
+ * the size of the values, and `trim` rejects calls that would take too long. `randomblob` is also here, because SQLite
  * needs seconds to generate the largest value.
  */
 
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
 import type { Heap } from './internals/heap.ts';
-import { refuseCall } from './refuse-call.ts';
+import { failCall } from './refuse-call.ts';
 import { characterEnd, codePoint, continues, indexOf, replaceAll } from './string-search.ts';
 import { FUNCTION_FLAGS, TRANSIENT, TYPE_BLOB, TYPE_NULL } from './constants.ts';
-import type { Environment } from './vfs.ts';
-import type { Instance } from './internals/instance.ts';
+import type { SqliteEnvironment } from './vfs.ts';
+import type { WasmInstance } from './internals/instance.ts';
 import type { Exports, Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
 /** The maximum number of comparisons in one trim() call: about half a second of work. */
 const MAX_TRIM_COMPARISONS = 2 ** 25;
 /** The number of comparisons between clock checks: about a millisecond of work. */
-const COMPARISONS_PER_LOOK = 2 ** 16;
+const COMPARISONS_PER_CHECK = 2 ** 16;
 
 type Call = (context: Pointer, values: readonly Pointer[]) => void;
 
 export class StringFunctions {
-  readonly #instance: Instance;
+  readonly #instance: WasmInstance;
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #maxValueBytes: number;
   /** Whether the statement may continue. */
-  readonly #mayGoOn: () => boolean;
+  readonly #mayContinue: () => boolean;
   readonly #functions: readonly (readonly [name: Pointer, argumentCount: number, callback: Pointer, flags: number])[];
 
   /** `failed` receives errors that should be impossible. */
   constructor(
-    instance: Instance,
+    instance: WasmInstance,
     maxValueBytes: number,
-    environment: Environment,
+    environment: SqliteEnvironment,
     failed: (error: unknown) => void,
-    mayGoOn: () => boolean,
+    mayContinue: () => boolean,
     isReplayable: () => boolean,
   ) {
     this.#instance = instance;
     this.#exports = instance.exports;
     this.#heap = instance.heap;
     this.#maxValueBytes = maxValueBytes;
-    this.#mayGoOn = mayGoOn;
+    this.#mayContinue = mayContinue;
     const define = (name: string, argumentCount: number, call: Call): readonly [Pointer, number, Pointer, number] => {
       const callback = instance.install((context: Pointer, count: number, values: Pointer) => {
         try {
@@ -166,7 +166,7 @@ export class StringFunctions {
     let from = 0;
     let to = text.length;
     let comparisons = 0;
-    let nextLook = COMPARISONS_PER_LOOK;
+    let nextLook = COMPARISONS_PER_CHECK;
     const isAt = (character: Uint8Array, offset: number): boolean => {
       for (let i = 0; i < character.length; i++) if (text[offset + i] !== character[i]) return false;
       return true;
@@ -184,11 +184,11 @@ export class StringFunctions {
       while (from < to) {
         const found = find(atStart);
         if (comparisons >= nextLook) {
-          if (!this.#mayGoOn()) return this.#exports.sqlite3_result_error_code(context, SQLITE_INTERRUPT);
-          nextLook = comparisons + COMPARISONS_PER_LOOK;
+          if (!this.#mayContinue()) return this.#exports.sqlite3_result_error_code(context, SQLITE_INTERRUPT);
+          nextLook = comparisons + COMPARISONS_PER_CHECK;
         }
         if (comparisons > MAX_TRIM_COMPARISONS) {
-          return refuseCall(
+          return failCall(
             this.#instance,
             context,
             'too many characters to trim from a string of this size: it would take too long',

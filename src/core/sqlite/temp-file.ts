@@ -36,26 +36,26 @@ export class Budget {
 /** A budget of several threads together. Each has its own place in `used`, which counts chunks. */
 export class SharedBudget extends Budget {
   readonly #used: Int32Array;
-  readonly #place: number;
+  readonly #slot: number;
 
-  constructor(limit: number, used: Int32Array, place: number) {
+  constructor(limit: number, used: Int32Array, slot: number) {
     super(limit);
     this.#used = used;
-    this.#place = place;
+    this.#slot = slot;
   }
 
   override take(size: number): boolean {
-    Atomics.add(this.#used, this.#place, size / CHUNK_SIZE);
+    Atomics.add(this.#used, this.#slot, size / CHUNK_SIZE);
     let chunks = 0;
-    for (let place = 0; place < this.#used.length; place++) chunks += Atomics.load(this.#used, place);
+    for (let slot = 0; slot < this.#used.length; slot++) chunks += Atomics.load(this.#used, slot);
     if (chunks * CHUNK_SIZE <= this.limit && super.take(size)) return true;
-    Atomics.sub(this.#used, this.#place, size / CHUNK_SIZE);
+    Atomics.sub(this.#used, this.#slot, size / CHUNK_SIZE);
     return false;
   }
 
   override give(size: number): void {
     super.give(size);
-    Atomics.sub(this.#used, this.#place, size / CHUNK_SIZE);
+    Atomics.sub(this.#used, this.#slot, size / CHUNK_SIZE);
   }
 }
 

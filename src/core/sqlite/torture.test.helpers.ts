@@ -19,8 +19,8 @@ import {
   SQLITE_IOERR,
   SQLITE_ROW,
 } from '../../base/lib/sqlite-codes.ts';
-import type { Batch } from '../pages/index.ts';
-import { LOCK_RESERVED, SqliteError, type Connection, type Role, type Statement } from './index.ts';
+import type { PageBatch } from '../pages/index.ts';
+import { LOCK_RESERVED, SqlError, type SqlConnection, type ConnectionRole, type SqlStatement } from './index.ts';
 import type { World } from './sqlite.test.helpers.ts';
 import {
   checkIntegrity,
@@ -35,10 +35,10 @@ import {
 import type { CallbackName } from './vfs.ts';
 
 interface Client {
-  readonly connection: Connection;
-  readonly role: Role;
+  readonly connection: SqlConnection;
+  readonly role: ConnectionRole;
   /** A result that is being read, the version that it reads, and what was read so far. */
-  stream: { readonly statement: Statement; readonly version: number; count: number; sum: number } | undefined;
+  stream: { readonly statement: SqlStatement; readonly version: number; count: number; sum: number } | undefined;
 }
 
 interface Content {
@@ -62,11 +62,11 @@ export class Torture {
   readonly #random: SeededRandom;
   readonly counts: Counts = {};
   #clients: Client[] = [];
-  #checker: Connection | undefined = undefined;
+  #checker: SqlConnection | undefined = undefined;
   /** The client that has the write ticket. */
   #owner: Client | undefined = undefined;
   readonly #contents = new Map<number, Content>();
-  #batches: { batch: Batch; pages: Buffer[] }[] = [];
+  #batches: { batch: PageBatch; pages: Buffer[] }[] = [];
   readonly #follower: FollowingDatabase;
   #tables = 0;
 
@@ -94,22 +94,26 @@ export class Torture {
   /** Notes what the newest version holds, if it is new; checks it otherwise. */
   #record(): void {
     const { store } = this.#world;
-    this.#checker ??= this.#world.connect({ ticket: false, cachePages: this.#below(2) === 0 ? 10 : 250 });
+    this.#checker ??= this.#world.connect({ hasWritePermit: false, cachePages: this.#below(2) === 0 ? 10 : 250 });
     const content = this.#read(this.#checker);
     const known = this.#contents.get(store.newest);
     if (known === undefined) this.#contents.set(store.newest, content);
     else assert.deepEqual(content, known, `version ${store.newest} has changed`);
   }
 
-  #read(connection: Connection): Content {
+  #read(connection: SqlConnection): Content {
     const [row] = run(connection, DIGEST);
     return { digest: JSON.stringify(row), count: Number(row![0]), sum: Number(row![1]) };
   }
 
-  #connect(role: Role): Client {
+  #connect(role: ConnectionRole): Client {
     const cachePages = this.#random.pick([3, 10, 250]);
     const view = role === 'shared' ? 'committed' : 'newest';
-    return { connection: this.#world.connect({ role, view, ticket: false, cachePages }), role, stream: undefined };
+    return {
+      connection: this.#world.connect({ role, view, hasWritePermit: false, cachePages }),
+      role,
+      stream: undefined,
+    };
   }
 
   #client(): Client {
@@ -150,7 +154,7 @@ export class Torture {
     const { store } = this.#world;
     const { connection } = client;
     const version = store.committed;
-    connection.lookAt('committed');
+    connection.selectView('committed');
     if (this.#below(3) > 0) {
       this.#count('reads');
       assert.deepEqual(
@@ -165,7 +169,7 @@ export class Torture {
       client.stream = { statement, version, count: 1, sum: Number(column(statement, 0)) };
       return;
     }
-    if (client.role === 'session') connection.lookAt('newest');
+    if (client.role === 'session') connection.selectView('newest');
   }
 
   #readNewest(client: Client): void {
@@ -197,7 +201,7 @@ export class Torture {
     client.stream?.statement.finalize();
     client.stream = undefined;
     assert.ok(isClean(client.connection));
-    if (client.role === 'session') client.connection.lookAt('newest');
+    if (client.role === 'session') client.connection.selectView('newest');
   }
 
   // --- Writing --------------------------------------------------------------------------------------------------
@@ -205,20 +209,20 @@ export class Torture {
   /** Gives a client the ticket if nobody has it. */
   #acquire(client: Client): boolean {
     if (this.#owner === undefined) this.#owner = client;
-    client.connection.file.ticket = this.#owner === client;
-    return client.connection.file.ticket;
+    client.connection.file.hasWritePermit = this.#owner === client;
+    return client.connection.file.hasWritePermit;
   }
 
   #release(client: Client): void {
-    client.connection.file.ticket = false;
+    client.connection.file.hasWritePermit = false;
     if (this.#owner === client) this.#owner = undefined;
   }
 
   #begin(client: Client): void {
     const immediate = this.#below(2) === 0;
-    const ticket = immediate && this.#acquire(client);
+    const hasWritePermit = immediate && this.#acquire(client);
     const error = this.#execute(client, immediate ? 'BEGIN IMMEDIATE' : 'BEGIN');
-    if (immediate && !ticket) assert.equal(error?.code, SQLITE_BUSY);
+    if (immediate && !hasWritePermit) assert.equal(error?.code, SQLITE_BUSY);
     else assert.equal(error, undefined);
   }
 
@@ -245,11 +249,11 @@ export class Torture {
     const { store } = this.#world;
     const { file } = client.connection;
     const snapshot = file.pin?.version;
-    const ticket = this.#acquire(client);
+    const hasWritePermit = this.#acquire(client);
     const old = snapshot !== undefined && snapshot !== store.newest && file.lock < LOCK_RESERVED;
     const isWriting = file.lock >= LOCK_RESERVED;
     const error = this.#execute(client, this.#statement(true));
-    if (isWriting || (ticket && !old)) return;
+    if (isWriting || (hasWritePermit && !old)) return;
     // It may have failed before it came to writing, or had nothing to write to.
     assert.ok(
       [undefined, 1, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT].includes(error?.code),
@@ -261,17 +265,18 @@ export class Torture {
 
   #write(client: Client): void {
     if (this.#owner !== undefined && this.#below(10) > 0) {
-      // Most of the time somebody else's transaction goes on instead.
+      // Most of the time somebody else's transaction continues instead.
       this.#inTransaction(this.#owner, this.#below(1000));
       return;
     }
-    const ticket = this.#acquire(client);
-    if (ticket && this.#below(12) === 0) {
+    const hasWritePermit = this.#acquire(client);
+    if (hasWritePermit && this.#below(12) === 0) {
       this.#writeWithFault(client);
       return;
     }
     const error = this.#execute(client, this.#statement(false));
-    if (!ticket) assert.ok([undefined, 1, SQLITE_BUSY].includes(error?.code), `${error?.code} ${error?.message}`);
+    if (!hasWritePermit)
+      assert.ok([undefined, 1, SQLITE_BUSY].includes(error?.code), `${error?.code} ${error?.message}`);
   }
 
   #writeWithFault(client: Client): void {
@@ -289,18 +294,18 @@ export class Torture {
   }
 
   /** Runs a statement that may fail; what it left behind is checked, and what it published recorded. */
-  #execute(client: Client, sql: string): SqliteError | undefined {
+  #execute(client: Client, sql: string): SqlError | undefined {
     const { connection } = client;
     const { store, sqlite } = this.#world;
     const { file } = connection;
     const before = store.newest;
     file.published = 0;
-    let error: SqliteError | undefined;
+    let error: SqlError | undefined;
     try {
       run(connection, sql);
       this.#count('statements');
     } catch (thrown) {
-      if (!(thrown instanceof SqliteError)) throw thrown;
+      if (!(thrown instanceof SqlError)) throw thrown;
       error = thrown;
       assert.notEqual(error.code & 0xff, SQLITE_CORRUPT, `${sql}: ${error.message}`);
       this.#count(`error ${error.code}`);

@@ -14,7 +14,7 @@ import {
 } from '../../base/lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, PagePool, PageStore, readUint32, writeUint32 } from '../pages/index.ts';
 import { PageSlabs } from '../pages/slabs.ts';
-import { LOCK_NONE, LOCK_RESERVED, LOCK_SHARED, SqliteError, type Connection } from './index.ts';
+import { LOCK_NONE, LOCK_RESERVED, LOCK_SHARED, SqlError, type SqlConnection } from './index.ts';
 import {
   attempt,
   checkIntegrity,
@@ -352,7 +352,7 @@ describe('write', () => {
       const sql = `UPDATE sqlite_dbpage SET data = x'${page.toString('hex')}' WHERE pgno = 1`;
       assert.throws(
         () => trusted(connection, sql),
-        (error: SqliteError) => error.code === SQLITE_IOERR_WRITE && cause.test(error.message),
+        (error: SqlError) => error.code === SQLITE_IOERR_WRITE && cause.test(error.message),
       );
       assert.ok(connection.autocommit && isClean(connection));
       assert.deepEqual(pagesOf(store, store.newest), before);
@@ -400,7 +400,7 @@ describe('truncate and size', () => {
     const reader = world.connect({ view: 'committed' });
     const file = new RawFile(reader);
     assert.equal(file.size(), committed * PAGE_SIZE);
-    reader.lookAt('newest');
+    reader.selectView('newest');
     assert.equal(file.size(), store.size * PAGE_SIZE);
     file.free();
     assert.equal(value(reader, 'PRAGMA page_count'), store.size);
@@ -463,8 +463,8 @@ describe('lock and unlock', () => {
   test('uncommitted writes are visible in the newest view but not in the committed view', () => {
     const { store } = fresh();
     const writer = world.connect();
-    const committed = world.connect({ view: 'committed', ticket: false });
-    const newest = world.connect({ view: 'newest', ticket: false });
+    const committed = world.connect({ view: 'committed', hasWritePermit: false });
+    const newest = world.connect({ view: 'newest', hasWritePermit: false });
     run(writer, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     assert.match(failure(committed, 'SELECT * FROM t').message, /no such table: t/);
     assert.deepEqual(run(newest, 'SELECT * FROM t'), [[1]]);
@@ -485,10 +485,10 @@ describe('lock and unlock', () => {
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
     commitAll(store);
     for (let round = 0; round < 10; round++) {
-      connection.lookAt('newest');
+      connection.selectView('newest');
       run(connection, `ALTER TABLE t ADD COLUMN c${round} DEFAULT ${round}; UPDATE t SET a = a + 1`);
       const uncommitted = run(connection, 'SELECT * FROM t');
-      connection.lookAt('committed');
+      connection.selectView('committed');
       const { statement } = connection.prepare(new TextEncoder().encode('SELECT * FROM t'));
       assert.equal(statement!.columnCount, round + 1, 'compiled on the committed version');
       statement!.finalize();
@@ -506,13 +506,13 @@ describe('lock and unlock', () => {
     commitAll(store);
     const kept = prepare(connection, 'SELECT * FROM t');
     for (let round = 1; round <= 3; round++) {
-      connection.lookAt('newest');
+      connection.selectView('newest');
       run(connection, `ALTER TABLE t ADD COLUMN c${round} DEFAULT ${round}`);
       prepare(connection, `SELECT c${round} FROM t`).finalize();
-      connection.lookAt('committed');
+      connection.selectView('committed');
       assert.equal(stepAll(kept)[0]!.length, round);
       kept.reset();
-      connection.lookAt('newest');
+      connection.selectView('newest');
       prepare(connection, `SELECT c${round} FROM t`).finalize();
       commitAll(store);
     }
@@ -536,7 +536,7 @@ describe('lock and unlock', () => {
   test('a RESERVED lock requires the write permit', () => {
     const { store } = fresh();
     run(world.connect(), 'CREATE TABLE t(a)');
-    const connection = world.connect({ ticket: false });
+    const connection = world.connect({ hasWritePermit: false });
     const file = new RawFile(connection);
     assert.equal(file.lock(LOCK_SHARED), SQLITE_OK);
     assert.equal(file.lock(LOCK_RESERVED), SQLITE_BUSY_SNAPSHOT);
@@ -574,7 +574,7 @@ describe('lock and unlock', () => {
     assert.equal(failure(old, 'INSERT INTO t VALUES (2)').code, SQLITE_BUSY_SNAPSHOT);
     assert.deepEqual(run(old, 'SELECT * FROM t'), [], 'the transaction goes on reading');
     run(old, 'ROLLBACK');
-    old.lookAt('committed');
+    old.selectView('committed');
     run(old, 'BEGIN; SELECT * FROM t');
     assert.equal(failure(old, 'INSERT INTO t VALUES (2)').code, SQLITE_BUSY_SNAPSHOT, 'committed is not newest');
     run(old, 'ROLLBACK');
@@ -587,7 +587,7 @@ describe('lock and unlock', () => {
     fresh();
     const writer = world.connect();
     run(writer, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
-    const reader = world.connect({ ticket: false });
+    const reader = world.connect({ hasWritePermit: false });
     const file = new RawFile(reader);
     assert.ok(!file.isReserved());
     file.free();
@@ -637,12 +637,12 @@ describe('file control', () => {
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
     const before = store.newest;
-    connection.file.ticket = false;
+    connection.file.hasWritePermit = false;
     assert.match(failure(connection, 'COMMIT').message, /internal error: .* without the write permit/);
     assert.ok(world.sqlite.vfs.defect instanceof Error);
     world.sqlite.vfs.defect = undefined;
     assert.equal(store.newest, before);
-    connection.file.ticket = true;
+    connection.file.hasWritePermit = true;
     assert.deepEqual(run(connection, 'SELECT * FROM t'), []);
   });
 });
@@ -651,7 +651,7 @@ describe('page 1', () => {
   /** Runs SQL and gives the pages of the batch that it makes. */
   const batchOf = (sql: string): readonly number[] | undefined => {
     const { store } = world;
-    const [connection] = world.sqlite.connections as Set<Connection>;
+    const [connection] = world.sqlite.connections as Set<SqlConnection>;
     run(connection!, sql);
     if (!store.hasOpenBatch) return undefined;
     const batch = store.seal();
@@ -689,7 +689,7 @@ describe('page 1', () => {
     const connections = [world.connect(), world.connect()];
     run(connections[0]!, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 0)');
     let expected = 0;
-    const check = (connection: Connection): void => assert.equal(value(connection, 'SELECT b FROM t'), expected);
+    const check = (connection: SqlConnection): void => assert.equal(value(connection, 'SELECT b FROM t'), expected);
     // All orders in which two connections do nothing, write, or read.
     for (let code = 0; code < 6 ** 4; code++) {
       for (let rest = code, i = 0; i < 4; i++, rest = Math.floor(rest / 6)) {
@@ -867,11 +867,11 @@ describe('the host environment', () => {
   });
 });
 
-function thrown(work: () => unknown): SqliteError {
+function thrown(work: () => unknown): SqlError {
   try {
     work();
   } catch (error) {
-    if (error instanceof SqliteError) return error;
+    if (error instanceof SqlError) return error;
     throw error;
   }
   return assert.fail('an error was expected');

@@ -41,7 +41,7 @@ import {
   OPEN_MAIN_DB,
   OPEN_TEMP_DB,
 } from './constants.ts';
-import { SqliteError } from './error.ts';
+import { SqlError } from './error.ts';
 import type { MainFile } from './main-file.ts';
 import { readSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
@@ -49,11 +49,11 @@ import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import { countTraffic, TRAFFIC } from './traffic.ts';
 import type { Heap } from './internals/heap.ts';
-import type { Instance } from './internals/instance.ts';
+import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 /** What SQLite needs from outside, apart from files. */
-export interface Environment {
+export interface SqliteEnvironment {
   /** Returns this thread's CPU time. If omitted, time limits use elapsed time. */
   computedMs?(): number;
   /** Milliseconds since 1970, for SQL functions such as `CURRENT_TIMESTAMP`. */
@@ -74,7 +74,7 @@ export interface Environment {
 }
 
 /** The time and randomness that a replayed statement must see again. */
-export interface Moment {
+export interface TimeAndSeed {
   /** Milliseconds since 1970. */
   readonly wallMs: number;
   /** Seeds SQLite's random numbers. */
@@ -99,16 +99,16 @@ export type CallbackName =
  * the number of the file control, or the flags (open, access). A returned number is an error code: the callback returns
  * it and does nothing else.
  */
-export type Fault = (callback: CallbackName, argument: number, isMain: boolean) => number | undefined;
+export type VfsFault = (callback: CallbackName, argument: number, isMain: boolean) => number | undefined;
 
-const READS_PER_LOOK = 64;
+const READS_PER_CHECK = 64;
 const VFS_NAME = 'dqlite';
 /** Milliseconds from the start of the Julian calendar to 1970. SQLite counts its time from that start. */
 const JULIAN_EPOCH_MS = 210_866_760_000_000;
 
 export class Vfs {
   readonly #heap: Heap;
-  readonly #environment: Environment;
+  readonly #environment: SqliteEnvironment;
   readonly #files = new Map<Pointer, MainFile | TempFile>();
   #lastPointer: Pointer = 0;
   #lastFile: MainFile | TempFile | undefined = undefined;
@@ -123,7 +123,7 @@ export class Vfs {
   /** Why a callback has failed. The client gets this text instead of SQLite's "disk I/O error". */
   cause: string | undefined = undefined;
   /** Overrides the time and random numbers that SQL functions see. If undefined, real values are used. */
-  moment: Moment | undefined = undefined;
+  timeAndSeed: TimeAndSeed | undefined = undefined;
   /** Records what the running statement reads, for live queries. */
   readSet: ReadSet | undefined = undefined;
   /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
@@ -135,9 +135,9 @@ export class Vfs {
   /** If set, reads and writes are counted here (`TRAFFIC`). */
   traffic: Uint32Array | undefined = undefined;
   /** Only for tests. */
-  fault: Fault | undefined = undefined;
+  fault: VfsFault | undefined = undefined;
 
-  constructor(instance: Instance, environment: Environment) {
+  constructor(instance: WasmInstance, environment: SqliteEnvironment) {
     this.#heap = instance.heap;
     this.#environment = environment;
     this.#methods = instance.struct('sqlite3_io_methods', {
@@ -172,7 +172,7 @@ export class Vfs {
   /** Returns whether the running statement must end, and notes why. */
   isLate: () => boolean = () => false;
   /**
-   * Whether reading a page fails when the statement is late (`LateRefusal`).
+   * Whether reading a page fails when the statement is late (`TimeoutScope`).
    */
   stopsReads: boolean = false;
   #reads = 0;
@@ -184,7 +184,7 @@ export class Vfs {
 
   #fail(error: unknown, code: number): number {
     const failure = this.#lastFile instanceof TempFile ? error : pageFileError(error);
-    if (failure instanceof SqliteError) {
+    if (failure instanceof SqlError) {
       this.cause = failure.message;
       return failure.code === SQLITE_FULL ? SQLITE_FULL : code;
     }
@@ -261,7 +261,7 @@ export class Vfs {
       if (fault !== undefined) return fault;
       // A statement that is late must still be able to roll back, if that is quick.
       const mayStop = this.stopsReads && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
-      if (mayStop && ++this.#reads % READS_PER_LOOK === 0 && this.isLate()) return SQLITE_IOERR_READ;
+      if (mayStop && ++this.#reads % READS_PER_CHECK === 0 && this.isLate()) return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
         this.hasWaited ||= file.hasSpilled;
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
@@ -401,7 +401,7 @@ export class Vfs {
         file.lock = LOCK_SHARED;
       }
       if (level >= LOCK_RESERVED && file.set === undefined) {
-        const mayPublish = file.ticket && file.pin.version === store.newest;
+        const mayPublish = file.hasWritePermit && file.pin.version === store.newest;
         if (!mayPublish && !file.isPrivate) return SQLITE_BUSY_SNAPSHOT;
         file.set = store.begin(file.pin.version);
       }
@@ -444,7 +444,7 @@ export class Vfs {
 
   #publish(file: MainFile): number {
     if (file.set === undefined || file.pin === undefined) return SQLITE_NOTFOUND;
-    if (!file.ticket) throw new Error('a transaction was committed without the write permit');
+    if (!file.hasWritePermit) throw new Error('a transaction was committed without the write permit');
     this.hasPublished = true;
     const defect = file.publish(file.set, file.pin);
     if (defect === undefined) return SQLITE_NOTFOUND;
@@ -470,8 +470,8 @@ export class Vfs {
   #randomness(size: number, out: Pointer): number {
     try {
       const target = this.#heap.bytes.subarray(out, out + size);
-      if (this.moment === undefined) this.#environment.fillRandom(target);
-      else target.forEach((_, i) => (target[i] = this.moment!.seed[i % this.moment!.seed.length]!));
+      if (this.timeAndSeed === undefined) this.#environment.fillRandom(target);
+      else target.forEach((_, i) => (target[i] = this.timeAndSeed!.seed[i % this.timeAndSeed!.seed.length]!));
       return size;
     } catch (error) {
       this.#fail(error, SQLITE_IOERR);
@@ -482,7 +482,7 @@ export class Vfs {
   #currentTime(out: Pointer): number {
     try {
       if (this.readSet !== undefined) this.readSet.usedClock = true;
-      const time = Math.floor(this.moment?.wallMs ?? this.#environment.wallMs()) + JULIAN_EPOCH_MS;
+      const time = Math.floor(this.timeAndSeed?.wallMs ?? this.#environment.wallMs()) + JULIAN_EPOCH_MS;
       this.#heap.setUint32(out, time);
       return this.#heap.setUint32(out + 4, Math.floor(time / 4294967296));
     } catch (error) {

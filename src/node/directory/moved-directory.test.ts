@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { silentLogger } from '../../base/host/types.ts';
-import type { Server } from '../../core/raft/index.ts';
+import type { RaftServer } from '../../core/raft/index.ts';
 import { simulatedHost } from '../../base/simulation/index.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 import { formerOf, moveIfNeeded } from './moved-directory.ts';
@@ -12,9 +12,9 @@ import { formerOf, moveIfNeeded } from './moved-directory.ts';
 await import('../../client/cluster/index.ts');
 
 const SELF = { id: 3n, address: 'n3:1' };
-const voter = (id: bigint, address = `n${id}:1`): Server => ({ id, address, role: 'voter' });
+const voter = (id: bigint, address = `n${id}:1`): RaftServer => ({ id, address, role: 'voter' });
 
-async function moves(servers: Server[]): Promise<boolean> {
+async function moves(servers: RaftServer[]): Promise<boolean> {
   const host = simulatedHost({ seed: 1 });
   const options = { address: 'elsewhere:1', directory: '/data', join: ['n1:1'] };
   const work = async (): Promise<boolean> => {

@@ -8,7 +8,7 @@ import { FileError, type Connection, type ConnectionHandlers, type Host, type Lo
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../core/engine/index.ts';
-import { type FoundLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../core/log/index.ts';
+import { type ExistingLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../core/log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
 import { bindingOf, newClusterId } from '../../core/replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
@@ -70,7 +70,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   }
   const mustHaveData = names.includes(PAGES) && !(await mayAwaitSnapshot(options, host));
   let approved: Approved | undefined;
-  const approve = async (found: FoundLog): Promise<void> => {
+  const approve = async (found: ExistingLog): Promise<void> => {
     approved = await checkStart({ options, host, logger, encryption }, found);
   };
   const log = await Log.open({ files, clock, directory, logger, restore, pages: limits, mustHaveData, approve });
@@ -97,7 +97,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
 /** Makes all checks that can refuse a readable directory or the options. Changes no file (design rules, "Refused starts"). */
 async function checkStart(
   { options, host, logger, encryption }: Pick<Parts, 'options' | 'host' | 'logger' | 'encryption'>,
-  { files, isNew, state }: FoundLog,
+  { files, isNew, state }: ExistingLog,
 ): Promise<Approved> {
   const info = await readInfo(files, options);
   const idFile = await IdFile.open(files, options.directory);

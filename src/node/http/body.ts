@@ -2,7 +2,7 @@
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
-import { SMALL_REQUEST_BYTES, type Sender } from '../../core/server/index.ts';
+import { SMALL_REQUEST_BYTES, type RequestSender } from '../../core/server/index.ts';
 import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { HttpMemory } from './memory.ts';
@@ -14,7 +14,7 @@ const MIB = 1024 * 1024;
 export const MAX_BODY_BYTES: number = 64 * MIB;
 
 /** The memory used by one request. `release` must be called. */
-export class HeldRequest implements Sender {
+export class HeldRequest implements RequestSender {
   readonly #memory: HttpMemory;
   readonly #disconnect: () => void;
   #bytes = 0;
@@ -33,7 +33,7 @@ export class HeldRequest implements Sender {
     if (this.#bytes <= SMALL_REQUEST_BYTES) return;
     const nowMs = clock.monotonicMs();
     requests.continues(this, this.#bytes, nowMs);
-    if (!requests.isKept(nowMs)) {
+    if (!requests.isWithinLimit(nowMs)) {
       throw new Failure('LIMIT', 'pending requests on this node exceed the memory limit', 503);
     }
   }

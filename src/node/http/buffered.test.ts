@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { UnreadAnswers } from '../../core/engine/index.ts';
+import { UnreadResponses } from '../../core/engine/index.ts';
 import { nodeHost, silentLogger } from '../../base/host/index.ts';
 import { Buffered } from './buffered.ts';
 
 const MIB = 1024 * 1024;
 
-const unread = new UnreadAnswers(256 * MIB, nodeHost().clock, silentLogger);
+const unread = new UnreadResponses(256 * MIB, nodeHost().clock, silentLogger);
 
 function buffered(bytes: number): Buffered {
   const results = new Buffered(unread, () => {});

@@ -2,7 +2,7 @@
 
 import { Writer } from '../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError, UnreadAnswer, type UnreadAnswers } from '../../core/engine/index.ts';
+import { SqlError, UnreadResponse, type UnreadResponses } from '../../core/engine/index.ts';
 import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { Output } from './statement.ts';
@@ -22,25 +22,25 @@ function takeWriter(): Writer {
 
 export class Buffered implements Output {
   readonly writer: Writer = takeWriter();
-  readonly #unread: UnreadAnswer;
+  readonly #unread: UnreadResponse;
 
   /** `disconnect` is called if the client does not read, and others need the memory. */
-  constructor(unread: UnreadAnswers, disconnect: () => void) {
-    this.#unread = new UnreadAnswer(unread, disconnect);
+  constructor(unread: UnreadResponses, disconnect: () => void) {
+    this.#unread = new UnreadResponse(unread, disconnect);
   }
 
-  /** Throws SqliteError if the results take too much memory. */
+  /** Throws SqlError if the results take too much memory. */
   flush(): void {
     const size = this.writer.offset;
     if (size > MAX_BYTES) {
       const message = `the results are larger than ${MAX_BYTES} bytes: request fewer rows, or use a cursor`;
-      throw new SqliteError(SQLITE_TOOBIG, message);
+      throw new SqlError(SQLITE_TOOBIG, message);
     }
     this.#unread.grow(size);
   }
 
   /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
-  static for({ response }: Exchange, unread: UnreadAnswers): Buffered {
+  static for({ response }: Exchange, unread: UnreadResponses): Buffered {
     const buffered = new Buffered(unread, () => response.destroy());
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     response.once('finish', () => buffered.recycle());

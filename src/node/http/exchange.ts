@@ -4,7 +4,7 @@ import http, { type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { realClock } from '../../base/host/index.ts';
 import type { Writer } from '../../base/lib/bytes.ts';
-import type { UnreadAnswer } from '../../core/engine/index.ts';
+import type { UnreadResponse } from '../../core/engine/index.ts';
 import { Failure } from './failure.ts';
 
 /** How long a client may keep sending its request after an error. */
@@ -85,7 +85,7 @@ export function refuseUpgrade(socket: Duplex, failure: Failure): void {
  * SqliteError, and sends nothing, if too many bytes wait for clients to read them. Rejects with Failure if the client
  * disconnects.
  */
-export async function sendPiece(response: ServerResponse, writer: Writer, unread: UnreadAnswer): Promise<void> {
+export async function sendPiece(response: ServerResponse, writer: Writer, unread: UnreadResponse): Promise<void> {
   unread.grow(writer.offset);
   try {
     // Send a copy, because the response may need the memory longer than this function.

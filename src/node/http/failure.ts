@@ -8,7 +8,7 @@ import {
   SQLITE_PERM,
   SQLITE_READONLY,
 } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../core/engine/index.ts';
+import { SqlError } from '../../core/engine/index.ts';
 
 /** An error in one request. */
 export class Failure extends Error {
@@ -47,8 +47,7 @@ export class Misdirected extends Failure {
 
 /** Whether a statement had no effect because this node is not the leader. `isLocal` is true for a local read. */
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
-  error instanceof SqliteError &&
-  (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
+  error instanceof SqlError && (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
 
 /** The write may or may not have taken effect. */
 export const outcomeUnknown = (reason: string): Failure =>
@@ -82,7 +81,7 @@ export const interrupted = (): Failure => {
 /** Converts an engine error to a Failure. Rethrows unexpected errors. */
 export function failureOf(error: unknown): Failure {
   if (error instanceof Failure) return error;
-  if (!(error instanceof SqliteError)) throw error;
+  if (!(error instanceof SqlError)) throw error;
   const { code, message } = error;
   if (code === SQLITE_IOERR_LEADERSHIP_LOST) return outcomeUnknown('the leader changed');
   if (code === SQLITE_IOERR_NOT_LEADER) return new Failure('NOT_LEADER', 'this node is no longer the leader');

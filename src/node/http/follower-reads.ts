@@ -20,7 +20,7 @@ export interface ReplicaState {
    */
   readonly leaderCommit: number | undefined;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
-  readerCame(): () => void;
+  addLocalReader(): () => void;
 }
 
 const READS_HEADER = 'dqlite-reads';
@@ -58,7 +58,7 @@ export class FollowerReads {
   }
 
   #noteReader(): void {
-    this.#readersGone ??= this.#state.readerCame();
+    this.#readersGone ??= this.#state.addLocalReader();
     this.#timer?.cancel();
     this.#timer = this.#clock.setTimer(IDLE_MS, () => this.close());
   }

@@ -7,10 +7,10 @@ import http, { type IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { nameDefect, noDatabase } from '../../core/engine/index.ts';
+import { nameError, noDatabase } from '../../core/engine/index.ts';
 import type { Feeds } from '../../core/feed/index.ts';
 import type { Connection, Logger } from '../../base/host/types.ts';
-import type { Successor } from '../../core/server/index.ts';
+import type { ProtocolHandler } from '../../core/server/index.ts';
 import { forwardedUser, peerOf, type Access } from './access.ts';
 import { withJson } from './body.ts';
 import { Buffered } from './buffered.ts';
@@ -96,7 +96,7 @@ export class HttpService {
   }
 
   /** Takes over a connection on which another member forwards HTTP requests. */
-  accept(connection: Connection): Successor {
+  accept(connection: Connection): ProtocolHandler {
     const stream = new ConnectionStream();
     stream.attach(connection);
     this.#members.add(stream);
@@ -282,7 +282,7 @@ export class HttpService {
       const holder = holderOf(baton);
       const address = holder === undefined ? undefined : this.#node.addressOf(holder);
       if (holder === id || isForwarded || address === undefined) {
-        const found = await this.#streams.take(baton, database, engine.rights.state.isOn ? user : undefined);
+        const found = await this.#streams.take(baton, database, engine.permissions.state.isOn ? user : undefined);
         if (found instanceof HranaStream) {
           try {
             return await on(found);
@@ -420,6 +420,6 @@ function checkDatabase(name: string): void {
     const message = `the URL has no database name: start the path with the name and a trailing slash, as in ${example}`;
     throw new Failure('NO_DATABASE', message, 404);
   }
-  const defect = nameDefect(encodeUtf8(name));
+  const defect = nameError(encodeUtf8(name));
   if (defect !== undefined) throw new Failure('NO_DATABASE', defect, 404);
 }

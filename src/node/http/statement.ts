@@ -4,7 +4,7 @@ import type { Clock } from '../../base/host/types.ts';
 import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
 import {
   executionRequest,
-  type Answer,
+  type ResponseSink,
   type ExecutionMode,
   type Parameters,
   type RowSource,
@@ -50,7 +50,7 @@ export function run(session: Session, clock: Clock, request: StatementRequest, o
       const { totalChanges, changes, lastInsertId } = session.counters;
       return { hasRows, affectedRows: totalChanges === before ? 0 : changes, lastInsertId };
     };
-    const answer: Answer = {
+    const answer: ResponseSink = {
       prepared: () => resolve(effect(false)),
       result: () => resolve(effect(false)),
       failed: reject,

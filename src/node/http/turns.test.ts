@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { UnreadAnswers, type Engine, type Session } from '../../core/engine/index.ts';
+import { UnreadResponses, type Engine, type Session } from '../../core/engine/index.ts';
 import { nodeHost, silentLogger } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { Writer } from '../../base/lib/bytes.ts';
@@ -23,7 +23,7 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
       callback();
     },
   } as Clock;
-  const unread = new UnreadAnswers(1e6, nodeHost().clock, silentLogger);
+  const unread = new UnreadResponses(1e6, nodeHost().clock, silentLogger);
   const stream = new HranaStream({
     ...{ engine: {} as Engine, clock, memory: new HttpMemory(clock) },
     ...{ database: 'app', user: 'everybody', version: 3 },

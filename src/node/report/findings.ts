@@ -50,7 +50,7 @@ function witnessFindings(
 /** A freeze checks the members once, and an older one can be promoted or added later. Only the leader knows their versions. */
 function freezeFindings({ raft, engine }: Parts): Finding[] {
   const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.freezes === false);
-  if (older.length === 0 || engine.rights.frozen.length === 0) return [];
+  if (older.length === 0 || engine.permissions.frozen.length === 0) return [];
   const addresses = older.map(({ address }) => address).join(', ');
   const message = `a member of an older version would accept writes to frozen databases as leader: upgrade or remove ${addresses}`;
   return [{ kind: 'freeze-not-enforced', severity: 'problem', message }];

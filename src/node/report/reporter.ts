@@ -3,7 +3,7 @@
 import type { ClusterStatus, Joiner, MemberReport, NodeMetrics, NodeReport } from '../../client/cluster/index.ts';
 import { ARCHIVE_FORMAT, type Archiver } from '../../recovery/archive/index.ts';
 import { VERSION } from '../../base/lib/version.ts';
-import type { Server } from '../../core/raft/index.ts';
+import type { RaftServer } from '../../core/raft/index.ts';
 import type { Followers, Replica, ReplicaEvent } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
 import type { Parts } from '../directory/open-directory.ts';
@@ -50,7 +50,7 @@ export class Reporter {
       servers: options.join ?? [],
       roles: rolesOf(options),
       encryption: encryption.report,
-      rights: { isOn: engine.rights.state.isOn },
+      rights: { isOn: engine.permissions.state.isOn },
       archive: archiver?.report,
       archiveFormat: ARCHIVE_FORMAT,
       witness: replica.witness.state,
@@ -91,7 +91,7 @@ export class Reporter {
     };
   }
 
-  #member({ id, address, role }: Server, nowMs: number): MemberReport {
+  #member({ id, address, role }: RaftServer, nowMs: number): MemberReport {
     const { raft, log, followers } = this.#of;
     const progress = raft.progress?.get(id);
     if (progress === undefined) return { id, address, role };

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { DecodeError, Writer } from '../../base/lib/bytes.ts';
 import { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
-import type { Request } from './requests.ts';
-import type { Response } from './responses.ts';
+import type { WireRequest } from './requests.ts';
+import type { WireResponse } from './responses.ts';
 import { RowsReader } from './rows-reader.ts';
 import { writeColumns, writeRow, writeRowsEnd } from './rows.ts';
 import { type WireValue } from './values.ts';
@@ -64,7 +64,7 @@ function message<Kind extends string, Fields>(
   return record(fields).map(values => ({ kind, ...values }));
 }
 
-export const request: fc.Arbitrary<Request> = fc.oneof(
+export const request: fc.Arbitrary<WireRequest> = fc.oneof(
   message('leader', {}),
   message('client', { id: uint64, features: fc.option(word, { nil: undefined }) }),
   message('open', { name: textBytes, flags: uint64, vfs: textBytes }),
@@ -154,7 +154,7 @@ export function decodeRows(body: Uint8Array): RowsPart {
 
 const file = record({ name: textBytes, content: wholeWords });
 
-export const response: fc.Arbitrary<Response> = fc.oneof(
+export const response: fc.Arbitrary<WireResponse> = fc.oneof(
   message('failure', { code: word, message: text }),
   message('server', { id: uint64, address: text }),
   message('legacyServer', { address: text }),
@@ -189,7 +189,7 @@ export function parameterValues(tuple: ParameterTuple): WireValue[] {
 }
 
 /** A request for comparison: parameters by value, wherever their bytes lie. */
-export function withValues(request: Request): object {
+export function withValues(request: WireRequest): object {
   if (!('parameters' in request)) return request;
   const { schema } = request.parameters;
   return { ...request, parameters: { schema, values: parameterValues(request.parameters) } };

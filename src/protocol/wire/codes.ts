@@ -9,7 +9,7 @@
  */
 export const protocolVersion = {
   current: 0x1n,
-  /** The protocol before dqlite 1.0. The only difference: the answer to LEADER has only the address. */
+  /** The protocol before dqlite 1.0. The only difference: the response to LEADER has only the address. */
   legacy: 0x86104dd760433fe5n,
 } as const;
 
@@ -83,51 +83,56 @@ export type RequestKind = keyof typeof requestType;
 
 /**
  * The id in the CLIENT request with which clients of this project ask for features. WELCOME lists the features that the
- * server grants. Other servers ignore the id, and their answer has no list (wire spec section 3.2.1).
+ * server grants. Other servers ignore the id, and their response has no list (wire spec section 3.2.1).
  */
 export const EXTENSION_ID = 0x2b65_646f_6e6c_7164n; // "dqlnode+"
 
 /** Features of dqlite-node that client and server can agree on, as bits. */
 export const feature = {
-  /** Rows have values as they are stored, and the declared types of their columns. Texts may have a NUL, also in parameters. */
+  /**
+   * Rows have values as they are stored, and the declared types of their columns. Text values may contain NUL, also in
+   * parameters.
+   */
   storedValues: 1,
   /** A name in double quotes must exist. Otherwise it would be a string. */
   strictNames: 2,
   /** WELCOME contains the identity of the server's cluster. */
   clusterId: 4,
-  /** The server answers REPORT. */
+  /** The server supports REPORT. */
   report: 8,
   /** A FAILURE states whether rows stay changed that the statement changed before its error. */
   keptRows: 16,
-  /** The server reads its own copy of the database for this client, whether it leads or not. It refuses everything else. */
+  /**
+   * The server reads its own copy of the database for this client, whether it leads or not. It rejects everything else.
+   */
   localReads: 32,
-  /** The server answers UPLOAD. */
+  /** The server supports UPLOAD. */
   uploads: 64,
-  /** The server runs queries while the answers to those before them wait for other voters. */
+  /** The server runs queries while the responses to those before them wait for other voters. */
   readsAhead: 128,
   /** The flags of OPEN are the time in milliseconds that writes wait for the lock. */
   lockTimeout: 256,
-  /** The server answers CHANGES. */
+  /** The server supports CHANGES. */
   changes: 512,
   /** The server accepts CHANGES with a base, and rejects pages that were built on an outdated version. */
   changesBase: 1024,
   /** Optimistic transactions assign rowids in commit order, and their COMMIT may name rowids that can be reassigned. */
   provisionalIds: 2048,
-  /** The server answers SESSION, TAG and OUTCOME. */
+  /** The server supports SESSION, TAG and OUTCOME. */
   receipts: 4096,
-  /** The server answers WATCH and RETAIN. */
+  /** The server supports WATCH and RETAIN. */
   watch: 8192,
-  /** The server answers FORK. */
+  /** The server supports FORK. */
   forks: 16_384,
-  /** The server answers LIVE. */
+  /** The server supports LIVE. */
   live: 32_768,
-  /** The server answers MULTIPLEX. */
+  /** The server supports MULTIPLEX. */
   multiplex: 65_536,
   /** The header of each response reports the connection's transaction status. */
   transactionStatus: 131_072,
   /** A statement whose header has the transaction status `open` runs after an implicit BEGIN IMMEDIATE. */
   lazyBegin: 262_144,
-  /** The server answers EPOCH and LEASE. */
+  /** The server supports EPOCH and LEASE. */
   fencing: 1_048_576,
   /** OPEN fails if the database does not exist, and deleting the database ends the session. */
   mustExist: 16_777_216,
@@ -143,14 +148,14 @@ export const MAX_LIVE_BYTES: number = 257 * 1024;
 
 /** The options of an UPLOAD request, as bits. */
 export const uploadOption = {
-  /** The piece is the last one of the file. */
+  /** The chunk is the last one of the file. */
   last: 1,
   /** The file takes the place of all that the database has. Otherwise the database must be empty. */
   replace: 2,
 } as const;
 
 /** The options of a COPY response, as bits. */
-export const copyOption = {
+export const mirrorOption = {
   /** The copy has the state of one moment, with this message and those before it. */
   last: 1,
   /** The schema may be another one although its cookie is the same. */

@@ -7,7 +7,7 @@
 
 import { DecodeError, Reader, WORD_SIZE, decodeUtf8, pad8, textLength } from '../../base/lib/bytes.ts';
 
-export interface Failure {
+export interface WireFailure {
   readonly code: number;
   readonly message: string;
   /**
@@ -21,7 +21,7 @@ export interface Failure {
 export const KEPT_ROWS_SCHEMA = 1;
 
 /** Throws `DecodeError` if the body does not end with a code and a text. */
-export function decodeFailure(body: Uint8Array, schema = 0): Failure {
+export function decodeFailure(body: Uint8Array, schema = 0): WireFailure {
   const lastWord = body.length - WORD_SIZE;
   const length = lastWord < 0 ? -1 : textLength(body, lastWord, body.length);
   if (length === -1) throw new DecodeError('failure response without a message', Math.max(0, lastWord));

@@ -1,7 +1,7 @@
 /**
  * The types of fields in messages, each with its JavaScript type, decoder and encoder (wire spec sections 2, 3.0 and
  * 4.1). `requests.ts` and `responses.ts` list the fields of each message, and `messages.ts` makes codecs from these
- * lists. Decoders throw `DecodeError`. Encoders throw `DqliteError` USAGE if a text has a NUL.
+ * lists. Decoders throw `DecodeError`. Encoders throw `DqliteError` USAGE if a string contains NUL.
  */
 
 import { assert } from '../../base/lib/assert.ts';

@@ -8,8 +8,8 @@ import { type RowsPart, decodeRows, encodeRows, withValues } from './arbitraries
 import { valueType } from './codes.ts';
 import { type Frame, FrameParser } from './framing.ts';
 import { ParameterTuple, type ParameterValue } from './parameters.ts';
-import { type Request, decodeRequest, encodeRequest } from './requests.ts';
-import { type Response, type ResponseVariant, decodeResponse, encodeResponse } from './responses.ts';
+import { type WireRequest, decodeRequest, encodeRequest } from './requests.ts';
+import { type WireResponse, type ResponseVariant, decodeResponse, encodeResponse } from './responses.ts';
 import { type WireValue } from './values.ts';
 
 function bytesOf({ size, pieces }: Dump): Uint8Array {
@@ -50,14 +50,14 @@ function written(write: (writer: Writer) => void): Uint8Array {
 }
 
 /** What a response is: a message, the rows of a ROWS message, or a failure in a form that is only read. */
-type Expected = Response | RowsPart | { readonly garbledFailure: Response };
+type Expected = WireResponse | RowsPart | { readonly garbledFailure: WireResponse };
 
 interface Example {
-  readonly requests?: readonly Request[];
+  readonly requests?: readonly WireRequest[];
   readonly responses?: readonly Expected[];
 }
 
-function checkRequest({ frame, message }: { frame: Frame; message: Uint8Array }, expected: Request): void {
+function checkRequest({ frame, message }: { frame: Frame; message: Uint8Array }, expected: WireRequest): void {
   const decoded = decodeRequest(frame.type, frame.schema, frame.body);
   assert.deepEqual(withValues(decoded), withValues(expected));
   assert.deepEqual(
@@ -91,24 +91,29 @@ const nothing = { type: valueType.null, value: null } as const;
 const float = { type: valueType.float, value: 3.5 } as const;
 const blob = { type: valueType.blob, value: new Uint8Array([0xde, 0xad, 0xbe, 0xef]) } as const;
 
-const prepare = (sql: string, schema = 0): Request => ({ kind: 'prepare', schema, database: 0, sql: encodeUtf8(sql) });
+const prepare = (sql: string, schema = 0): WireRequest => ({
+  kind: 'prepare',
+  schema,
+  database: 0,
+  sql: encodeUtf8(sql),
+});
 
-function sqlRequest(kind: 'execSql' | 'querySql', sql: string, values: ParameterValue[] = [], schema = 0): Request {
+function sqlRequest(kind: 'execSql' | 'querySql', sql: string, values: ParameterValue[] = [], schema = 0): WireRequest {
   return { kind, database: 0, sql: encodeUtf8(sql), parameters: ParameterTuple.of(values, schema) };
 }
 
-function statementRequest(kind: 'exec' | 'query', statement: number, values: ParameterValue[] = []): Request {
+function statementRequest(kind: 'exec' | 'query', statement: number, values: ParameterValue[] = []): WireRequest {
   return { kind, database: 0, statement, parameters: ParameterTuple.of(values) };
 }
 
 const lastPart = (columns: readonly string[], ...rows: WireValue[][]): RowsPart => ({ columns, rows, done: true });
-const failure = (code: number, message: string): Response => ({ kind: 'failure', code, message });
-const result = (lastInsertId: bigint, rowsAffected: number): Response => ({
+const failure = (code: number, message: string): WireResponse => ({ kind: 'failure', code, message });
+const result = (lastInsertId: bigint, rowsAffected: number): WireResponse => ({
   kind: 'result',
   lastInsertId,
   rowsAffected,
 });
-const empty: Response = { kind: 'empty' };
+const empty: WireResponse = { kind: 'empty' };
 
 const ids = [0x2dc171858c3155ben, 0x6b6b3487d5088a44n, 0x2d251f949cc6988en];
 const address = (port: number): string => `127.0.0.1:${port}`;
@@ -309,7 +314,7 @@ test('the dump fixture has two files in one message', () => {
   database.set([...bytesAt(0x20), ...bytesAt(0x30)].flatMap(bytes => [...bytes]));
   const wal = new Uint8Array(12392);
   wal.set(bytesAt(0x1038)[0] ?? assert.fail());
-  const files: Response = {
+  const files: WireResponse = {
     kind: 'files',
     files: [
       { name: encodeUtf8('test.db'), content: database },

@@ -2,7 +2,7 @@
 
 export * from './codes.ts';
 export type { DumpedFile, ServerAddress, ServerInfo } from './fields.ts';
-export { type Failure, decodeFailure } from './failure.ts';
+export { type WireFailure, decodeFailure } from './failure.ts';
 export {
   type Frame,
   type FrameHeader,
@@ -15,10 +15,10 @@ export {
 } from './framing.ts';
 export { liveAction, MAX_LIVE_BYTES } from './codes.ts';
 export { ParameterCursor, ParameterTuple, type ParameterValue } from './parameters.ts';
-export { type Request, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
+export { type WireRequest, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
 export {
   type EventHeader,
-  type Response,
+  type WireResponse,
   type ResponseVariant,
   decodeResponse,
   encodeResponse,

@@ -53,7 +53,8 @@ export class ParameterTuple {
   }
 
   /**
-   * Encodes values in schema 0, or in schema 1 if there are too many. Throws `DqliteError` USAGE if a text has a NUL.
+   * Encodes values in schema 0, or in schema 1 if there are too many. Throws `DqliteError` USAGE if a string contains
+   * NUL.
    */
   static of(
     values: readonly ParameterValue[],
@@ -81,7 +82,7 @@ export class ParameterTuple {
     return this.start + (this.count === 0 ? 0 : pad8(countSize(this.schema) + this.count));
   }
 
-  /** Returns a tuple that stays valid when the message is gone. */
+  /** Returns a tuple that stays valid after the message is released. */
   copy(): ParameterTuple {
     return new ParameterTuple(this.bytes.slice(this.start), 0, this.schema, this.count);
   }

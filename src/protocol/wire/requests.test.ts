@@ -7,15 +7,15 @@ import { assertTotal, damaged, request, withValues } from './arbitraries.test.he
 import { requestType } from './codes.ts';
 import { FrameParser } from './framing.ts';
 import { ParameterHeaderError, ParameterTuple } from './parameters.ts';
-import { type Request, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
+import { type WireRequest, UnsupportedRequestError, decodeRequest, encodeRequest } from './requests.ts';
 
-function encoded(request: Request): Uint8Array {
+function encoded(request: WireRequest): Uint8Array {
   const writer = new Writer();
   encodeRequest(writer, request);
   return writer.copy();
 }
 
-function decoded(message: Uint8Array): Request {
+function decoded(message: Uint8Array): WireRequest {
   const parser = new FrameParser(Infinity);
   parser.push(message);
   const frame = parser.next();

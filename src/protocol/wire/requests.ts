@@ -3,13 +3,13 @@
  *
  * The reason for a decoding error matters to a server (wire spec sections 1.5 and 4.7). It answers an
  * `UnsupportedRequestError` with the failure in it. After any other `DecodeError`, such as `ParameterHeaderError`, it
- * closes the connection without an answer.
+ * closes the connection without a response.
  */
 
 import { DecodeError, type Writer } from '../../base/lib/bytes.ts';
 import { DQLITE_PARSE, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { type RequestKind, requestType } from './codes.ts';
-import type { Failure } from './failure.ts';
+import type { WireFailure } from './failure.ts';
 import { type MessageOf, byType, codecsOf } from './messages.ts';
 
 const requestFields = {
@@ -54,7 +54,7 @@ const requestFields = {
   http: { unused: 'unused64' },
   /** Asks the leader how far the member with this id must be to have everything that is committed now. */
   readIndex: { id: 'uint64' },
-  /** Changes the rights of clients if `change` is not empty. It is JSON. */
+  /** Changes client permissions if `change` is not empty. It is JSON. */
   rights: { change: 'text' },
   /** Asks the leader which databases there are. */
   databases: { unused: 'unused64' },
@@ -62,7 +62,7 @@ const requestFields = {
   statistics: { json: 'text' },
   /** Asks a server to compare the archive of its cluster with its databases. */
   prove: { unused: 'unused64' },
-  /** Sends the next piece of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */
+  /** Sends the next chunk of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */
   upload: { name: 'textBytes', options: 'word', content: 'rest' },
   /**
    * Adds pages that the client has changed to its open transaction. `size`: that of the database, in pages. `base`: the
@@ -103,7 +103,7 @@ const requestFields = {
   },
 } as const;
 
-export type Request = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];
+export type WireRequest = { [Kind in RequestKind]: MessageOf<Kind, (typeof requestFields)[Kind]> }[RequestKind];
 
 const codecs = codecsOf(requestType, requestFields);
 
@@ -112,8 +112,8 @@ const served = byType(Object.values(codecs).filter(codec => codec !== codecs.hea
 
 /** The server does not know this type of request, or this schema of it. The connection can still be used. */
 export class UnsupportedRequestError extends DecodeError {
-  /** The answer to the client. */
-  readonly failure: Failure;
+  /** The response to the client. */
+  readonly failure: WireFailure;
 
   constructor(code: number, message: string) {
     super(message, 0);
@@ -125,17 +125,17 @@ export class UnsupportedRequestError extends DecodeError {
  * Decodes a request on a server. The result refers to `body`. Values of parameters are decoded later, by
  * `ParameterCursor`. Throws `UnsupportedRequestError`, `ParameterHeaderError` or another `DecodeError`.
  */
-export function decodeRequest(type: number, schema: number, body: Uint8Array): Request {
+export function decodeRequest(type: number, schema: number, body: Uint8Array): WireRequest {
   const codec = served[type];
   if (codec === undefined) throw new UnsupportedRequestError(DQLITE_PARSE, 'unrecognized request type');
   if (schema > codec.maxSchema) {
     const code = codec.maxSchema === 0 ? DQLITE_PARSE : SQLITE_ERROR;
     throw new UnsupportedRequestError(code, 'unrecognized schema version');
   }
-  return codec.decode(body, schema) as Request;
+  return codec.decode(body, schema) as WireRequest;
 }
 
-/** Writes a request with its header. Throws `DqliteError` USAGE if a text has a NUL. */
-export function encodeRequest(writer: Writer, request: Request): void {
+/** Writes a request with its header. Throws `DqliteError` USAGE if a string contains NUL. */
+export function encodeRequest(writer: Writer, request: WireRequest): void {
   codecs[request.kind].encode(writer, request);
 }

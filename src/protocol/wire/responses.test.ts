@@ -8,7 +8,7 @@ import { responseType } from './codes.ts';
 import { decodeFailure } from './failure.ts';
 import { FrameParser } from './framing.ts';
 import {
-  type Response,
+  type WireResponse,
   type ResponseVariant,
   decodeResponse,
   encodeResponse,
@@ -23,11 +23,11 @@ function written(write: (writer: Writer) => void): Uint8Array {
   return writer.copy();
 }
 
-function encoded(response: Response): Uint8Array {
+function encoded(response: WireResponse): Uint8Array {
   return written(writer => encodeResponse(writer, response));
 }
 
-function variantOf({ kind }: Response): ResponseVariant | undefined {
+function variantOf({ kind }: WireResponse): ResponseVariant | undefined {
   return kind === 'legacyServer' || kind === 'serversV0' ? kind : undefined;
 }
 
@@ -80,7 +80,7 @@ test('only the STMT response supports schema 1', () => {
 });
 
 test('a FAILURE response decodes even if a variant of another response is expected', () => {
-  const failure: Response = { kind: 'failure', code: 1, message: '' };
+  const failure: WireResponse = { kind: 'failure', code: 1, message: '' };
   assert.deepEqual(decodeResponse(responseType.failure, 0, encoded(failure).subarray(8), 'legacyServer'), failure);
 });
 
@@ -96,8 +96,8 @@ test('the decoder does not trust the declared length of a list', () => {
 });
 
 test('the specialized response writers produce the same bytes as the general encoder', () => {
-  const failure: Response = { kind: 'failure', code: 10250, message: 'not leader' };
-  const result: Response = { kind: 'result', lastInsertId: -(2n ** 63n), rowsAffected: 2 ** 31 };
+  const failure: WireResponse = { kind: 'failure', code: 10250, message: 'not leader' };
+  const result: WireResponse = { kind: 'result', lastInsertId: -(2n ** 63n), rowsAffected: 2 ** 31 };
   assert.deepEqual(
     written(writer => writeFailure(writer, failure.code, failure.message)),
     encoded(failure),

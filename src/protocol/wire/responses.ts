@@ -9,7 +9,7 @@ import { type ResponseKind, responseType } from './codes.ts';
 import { decodeFailure, KEPT_ROWS_SCHEMA } from './failure.ts';
 import { beginMessage, endMessage } from './framing.ts';
 import { type MessageOf, byType, codecsOf } from './messages.ts';
-import { writeTextCut } from './text.ts';
+import { writeTextUntilNul } from './text.ts';
 
 const responseFields = {
   failure: { code: 'word', message: 'text' },
@@ -32,7 +32,7 @@ const responseFields = {
   readIndex: { index: 'word' },
   /**
    * Changed pages of a database, each with its number. `member`: who sends them. `index`: the last entry of the log that they
-   * show. `options`: `copyOption`.
+   * show. `options`: `mirrorOption`.
    */
   copy: { member: 'uint64', index: 'word', size: 'word', options: 'word', pages: 'rest' },
   /** `index`: the last committed log entry. The counters are those of the connection. */
@@ -56,14 +56,14 @@ export interface EventHeader {
   readonly tables?: readonly { readonly name: string; readonly kinds: string }[];
 }
 
-export type Response = { [Kind in ResponseKind]: MessageOf<Kind, (typeof responseFields)[Kind]> }[ResponseKind];
+export type WireResponse = { [Kind in ResponseKind]: MessageOf<Kind, (typeof responseFields)[Kind]> }[ResponseKind];
 
 /** Responses that have the same type as another one. The client knows from its request which one to expect. */
 export type ResponseVariant = 'legacyServer' | 'serversV0';
 
 const codecs = codecsOf(responseType, responseFields);
 
-const usual = byType(
+const defaultVariant = byType(
   Object.values(codecs).filter(codec => codec !== codecs.legacyServer && codec !== codecs.serversV0),
 );
 
@@ -71,17 +71,22 @@ const usual = byType(
  * Decodes a response on a client. `variant`: the expected form, for types that have two: `legacyServer` after a legacy
  * handshake, `serversV0` after CLUSTER with format 0. The result refers to `body`. Throws `DecodeError`.
  */
-export function decodeResponse(type: number, schema: number, body: Uint8Array, variant?: ResponseVariant): Response {
-  const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : usual[type];
+export function decodeResponse(
+  type: number,
+  schema: number,
+  body: Uint8Array,
+  variant?: ResponseVariant,
+): WireResponse {
+  const codec = variant !== undefined && responseType[variant] === type ? codecs[variant] : defaultVariant[type];
   if (codec === undefined) throw new DecodeError(`unknown response type ${type}`, 0);
   const maxSchema = codec === codecs.failure ? KEPT_ROWS_SCHEMA : codec.maxSchema;
   if (schema > maxSchema) throw new DecodeError(`unknown schema ${schema} for response type ${type}`, 0);
   if (codec === codecs.failure) return { kind: 'failure', ...decodeFailure(body, schema) };
-  return codec.decode(body, schema) as Response;
+  return codec.decode(body, schema) as WireResponse;
 }
 
-/** Writes a response with its header. Throws `DqliteError` USAGE if a text has a NUL. */
-export function encodeResponse(writer: Writer, response: Response): void {
+/** Writes a response with its header. Throws `DqliteError` USAGE if a string contains NUL. */
+export function encodeResponse(writer: Writer, response: WireResponse): void {
   codecs[response.kind].encode(writer, response);
 }
 
@@ -111,6 +116,6 @@ export function writeEmpty(writer: Writer): void {
 export function writeFailure(writer: Writer, code: number, message: string, keptRows = false): void {
   const start = beginMessage(writer, responseType.failure, keptRows ? KEPT_ROWS_SCHEMA : 0);
   writer.safeUint64(code);
-  writeTextCut(writer, encodeUtf8(message));
+  writeTextUntilNul(writer, encodeUtf8(message));
   endMessage(writer, start);
 }

@@ -6,7 +6,7 @@
 
 import { WORD_SIZE, type Writer, pad8 } from '../../base/lib/bytes.ts';
 import { type ValueType, rowsMarker } from './codes.ts';
-import { writeTextCut } from './text.ts';
+import { writeTextUntilNul } from './text.ts';
 import { type WireValue, writeValue } from './values.ts';
 
 /** Returns the size of a row's header, which has 4 bits for the type of each column, in whole words. */
@@ -20,8 +20,8 @@ export const STORED_ROWS_SCHEMA = 1;
 /** Writes the beginning of each message of a result. `types`: the declared types, empty for columns without one. */
 export function writeColumns(writer: Writer, names: readonly Uint8Array[], types: readonly Uint8Array[] = []): void {
   writer.safeUint64(names.length);
-  for (const name of names) writeTextCut(writer, name);
-  for (const type of types) writeTextCut(writer, type);
+  for (const name of names) writeTextUntilNul(writer, name);
+  for (const type of types) writeTextUntilNul(writer, type);
 }
 
 /** Declared types that change how values are sent or shown. */
@@ -55,7 +55,7 @@ export function setColumnType(writer: Writer, header: number, column: number, ty
   writer.bytes[position] = (writer.bytes[position] as number) | (column % 2 === 0 ? type : type << 4);
 }
 
-/** Throws `DqliteError` USAGE if a text has a NUL. */
+/** Throws `DqliteError` USAGE if a string contains NUL. */
 export function writeRow(writer: Writer, values: readonly WireValue[]): void {
   const header = beginRow(writer, values.length);
   for (const [column, value] of values.entries()) {

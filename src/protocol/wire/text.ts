@@ -1,6 +1,6 @@
 /**
  * Writes texts (wire spec section 2.1). A text ends at its first NUL, and padding follows. A NUL inside a text would
- * end it early, and the receiver would misread all later fields. So `writeText` refuses a NUL, and `writeTextCut`
+ * end it early, and the receiver would misread all later fields. So `writeText` rejects a NUL, and `writeTextUntilNul`
  * writes only the bytes before it.
  */
 
@@ -18,7 +18,7 @@ export function writeText(writer: Writer, text: Uint8Array): void {
 }
 
 /** Writes the text up to its first NUL, as C dqlite does with texts from SQLite. */
-export function writeTextCut(writer: Writer, text: Uint8Array): void {
+export function writeTextUntilNul(writer: Writer, text: Uint8Array): void {
   const end = text.indexOf(0);
   writer.textBytes(end === -1 ? text : text.subarray(0, end));
 }

@@ -37,7 +37,7 @@ export function writeBlob(writer: Writer, bytes: Uint8Array): void {
   writer.padFrom(start);
 }
 
-/** Throws `DqliteError` USAGE if a text has a NUL. */
+/** Throws `DqliteError` USAGE if a string contains NUL. */
 export function writeValue(writer: Writer, { type, value }: WireValue): void {
   switch (type) {
     case valueType.integer:

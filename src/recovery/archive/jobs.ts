@@ -7,7 +7,7 @@ import { freeBuffers, largeBuffers, pack, unpack } from '../../base/host/index.t
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
-import type { Entry, Index, Term } from '../../core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../core/raft/index.ts';
 import { commitTimes, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
 import { joined, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
 import { MergedContent } from './format/merged-content.ts';
@@ -30,7 +30,7 @@ export interface Wanted {
   readonly last: Index;
 }
 
-export interface Replayed<Entries = Entry[]> {
+export interface Replayed<Entries = RaftEntry[]> {
   /** The term of the entry before the requested range. `term` is the term of the last entry in the range. */
   readonly previousTerm: Term | undefined;
   readonly term: Term | undefined;
@@ -150,7 +150,7 @@ export class Jobs {
     }
   }
 
-  #replay(packed: Packed, { object, first, last }: Wanted): Replayed<Iterable<Entry>> {
+  #replay(packed: Packed, { object, first, last }: Wanted): Replayed<Iterable<RaftEntry>> {
     if (object.kind === 'merged') {
       const content = this.#merged(packed, object);
       const { terms } = content.index;
@@ -166,7 +166,7 @@ export class Jobs {
     packed: Packed,
     { object, first, last }: Wanted,
     unpacked: Uint8Array[],
-  ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<Entry> } {
+  ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<RaftEntry> } {
     if (object.kind === 'chunk') {
       unpacked.push(this.unpack(packed));
       const chunk = checkedChunk(object, unpacked[0]!);

@@ -5,7 +5,7 @@ import { bytesKey } from '../../core/engine/index.ts';
 import type { LogContent, Snapshot } from '../../core/log/index.ts';
 import { sizeField } from '../../core/pages/index.ts';
 import { decodeCommand, isFork, type FramesCommand, type SnapshotSink } from '../../core/disk-format/index.ts';
-import type { Entry, Index } from '../../core/raft/index.ts';
+import type { RaftEntry, Index } from '../../core/raft/index.ts';
 
 const READ_BYTES = 4 * 1024 * 1024;
 
@@ -57,7 +57,7 @@ export class OneDatabase implements LogContent {
   }
 
   /** Returns barriers in place of the entries that the database does not depend on. */
-  async readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+  async readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
     const entries = await this.#log.readEntries(first, last, maxBytes);
     return entries.map(entry => (this.#isOther(entry) ? { ...entry, type: 'barrier' } : entry));
   }
@@ -66,7 +66,7 @@ export class OneDatabase implements LogContent {
     return this.#log.bytesAfter(index);
   }
 
-  #isOther(entry: Entry): boolean {
+  #isOther(entry: RaftEntry): boolean {
     const command = framesOf(entry);
     if (command === undefined || bytesKey(command.name) === this.#key) return false;
     const isDeletion = command.count === 1 && command.pageNumber(0) === 1 && sizeField(command.pageData(0)) === 0;
@@ -75,7 +75,7 @@ export class OneDatabase implements LogContent {
   }
 }
 
-function framesOf({ type, data }: Entry): FramesCommand | undefined {
+function framesOf({ type, data }: RaftEntry): FramesCommand | undefined {
   try {
     const command = type === 'command' ? decodeCommand(data) : undefined;
     return command?.kind === 'frames' ? command : undefined;

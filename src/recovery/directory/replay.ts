@@ -9,7 +9,7 @@ import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { LogContent } from '../../core/log/index.ts';
 import { PageFile } from '../../core/pages/index.ts';
-import type { Entry } from '../../core/raft/index.ts';
+import type { RaftEntry } from '../../core/raft/index.ts';
 
 const READ_BYTES = 1024 * 1024;
 const CACHE_BYTES = 16 * 1024 * 1024;
@@ -61,7 +61,7 @@ async function filledEngine(host: Host, fill: (engine: Engine) => Promise<void>)
   }
 }
 
-function apply(engine: Engine, index: number, { term, type, data }: Entry, name: string): void {
+function apply(engine: Engine, index: number, { term, type, data }: RaftEntry, name: string): void {
   engine.unfinished.enterTerm(term);
   try {
     if (type === 'command') engine.apply(index, data);

@@ -14,7 +14,7 @@ import {
   SnapshotStore,
 } from '../../core/log/index.ts';
 import type { DamagedPages, LogContent, SegmentIndex, Snapshot } from '../../core/log/index.ts';
-import type { Entry, Index } from '../../core/raft/index.ts';
+import type { RaftEntry, Index } from '../../core/raft/index.ts';
 import {
   surveySegments,
   type SegmentReport,
@@ -74,7 +74,7 @@ export class SalvagedLog implements LogContent {
     this.damagedPages = await readPastDamage(this.#frozen, this.snapshot!, roots, sink);
   }
 
-  readEntries(first: Index, last: Index, maxBytes: number): Promise<Entry[]> {
+  readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
     const segment = this.#segments.find(({ lastIndex }) => lastIndex >= first)!;
     const wanted: { segment: SegmentIndex; index: Index }[] = [];
     let bytes = 0;

@@ -10,7 +10,7 @@ import {
   parseFileName,
   scanSegment,
   type SegmentVerdict,
-  type SnapshotName,
+  type SnapshotFileName,
   type SnapshotSink,
 } from '../../core/disk-format/index.ts';
 import { readExactly, readSmallFile, type Clock, type Files, type Logger } from '../../base/host/index.ts';
@@ -21,7 +21,7 @@ import { describe, FrozenFiles, isDirectoryFile, runScan } from '../../core/log/
 import { DatabaseSizes, PAGES, PAGES_SUSPECT, readPastDamage, rootsOf, SegmentIndex } from '../../core/log/index.ts';
 import { isSnapshotReplaced, SnapshotStore, type DamagedPages } from '../../core/log/index.ts';
 import { PAGE_SIZE, type StoredDatabase } from '../../core/pages/index.ts';
-import { decodeConfiguration, type Configuration, type EntryType } from '../../core/raft/index.ts';
+import { decodeConfiguration, type Configuration, type RaftEntryType } from '../../core/raft/index.ts';
 
 export interface MetadataReport {
   readonly file: string;
@@ -73,7 +73,7 @@ export interface SegmentReport {
 export interface EntryReport {
   readonly index: number;
   readonly term: number;
-  readonly type: EntryType;
+  readonly type: RaftEntryType;
   readonly file: string;
   readonly offset: number;
   /** The size of the entry's data in bytes. */
@@ -220,7 +220,7 @@ class Surveyor {
   }
 
   async #snapshots(names: readonly string[]): Promise<SnapshotReport[]> {
-    const found: SnapshotName[] = [];
+    const found: SnapshotFileName[] = [];
     for (const name of names) {
       const parsed = parseFileName(name);
       if (parsed?.kind === 'snapshot') found.push(parsed);
@@ -234,7 +234,7 @@ class Surveyor {
     return reports;
   }
 
-  async #snapshot(snapshot: SnapshotName, roots: readonly StoredDatabase[] | undefined): Promise<SnapshotReport> {
+  async #snapshot(snapshot: SnapshotFileName, roots: readonly StoredDatabase[] | undefined): Promise<SnapshotReport> {
     const { clock, directory, logger } = this.#options;
     const file = `snapshot-${snapshot.term}-${snapshot.index}-${snapshot.timestampMs}`;
     const size = await this.#sizeOf(file);
@@ -262,7 +262,7 @@ class Surveyor {
   }
 
   async #verifyPages(
-    snapshot: SnapshotName,
+    snapshot: SnapshotFileName,
     roots: readonly StoredDatabase[],
   ): Promise<Pick<SnapshotReport, 'damage' | 'damagedPages'>> {
     const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#read(PAGE_SIZE), endDatabase() {} };
@@ -399,7 +399,7 @@ async function surveySegment(
 
 /** Describes the data of an entry. */
 function contentOf(
-  type: EntryType,
+  type: RaftEntryType,
   data: Uint8Array,
 ): Pick<EntryReport, 'command' | 'database' | 'pageNumbers' | 'part' | 'source' | 'configuration' | 'damage'> {
   try {

@@ -3,7 +3,7 @@
 import type { RestorePoint, VersionPair, VersionStep } from '../archive/index.ts';
 import type { Value } from '../../client/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { byPrimaryKey, valuesOf, type Row } from '../../core/row-diff/index.ts';
+import { byPrimaryKey, valuesOf, type DiffRow } from '../../core/row-diff/index.ts';
 import { tableFilter, type HistorySource } from './history.ts';
 import { StepDiffer } from './step-differ.ts';
 
@@ -54,7 +54,7 @@ export async function* entryRows(pair: VersionPair, tables: readonly string[] | 
   }
 }
 
-const rowOf = (row: Row): Record<string, Value> =>
+const rowOf = (row: DiffRow): Record<string, Value> =>
   recordOf(
     row.table.columns.map(({ name }) => name),
     valuesOf(row),

@@ -10,8 +10,8 @@ import {
   MalformedPageError,
   PageHints,
   readSchema,
-  type RowChange,
-  type Table,
+  type RowDelta,
+  type DiffTable,
   type Version,
 } from '../../core/row-diff/index.ts';
 
@@ -21,7 +21,7 @@ export interface VersionDiff {
   /** The tables that were created, dropped or altered. */
   readonly schema: readonly string[];
   /** Yields the changed rows in batches, each of one table. */
-  rows(tables?: (table: Table) => boolean): AsyncGenerator<RowChange[]>;
+  rows(tables?: (table: DiffTable) => boolean): AsyncGenerator<RowDelta[]>;
 }
 
 interface KnownSchema {
@@ -54,10 +54,10 @@ export class StepDiffer {
   }
 }
 
-export const tableOf = ({ before, after }: RowChange): Table => (after ?? before)!.table;
+export const tableOf = ({ before, after }: RowDelta): DiffTable => (after ?? before)!.table;
 
 /** Returns the name of the virtual table that a shadow table belongs to. */
-export const shadowOwner = ({ name }: Table): string => name.slice(0, name.lastIndexOf('_'));
+export const shadowOwner = ({ name }: DiffTable): string => name.slice(0, name.lastIndexOf('_'));
 
 async function firstPageOf(view: VersionPages): Promise<Uint8Array> {
   if (view.page(1) === undefined) await view.fetch(1);
@@ -87,10 +87,10 @@ async function schemaOf(view: VersionPages, pair: VersionPair): Promise<KnownSch
 }
 
 async function* batchesOf(
-  changes: Generator<RowChange | undefined, void>,
+  changes: Generator<RowDelta | undefined, void>,
   pair: VersionPair,
-): AsyncGenerator<RowChange[]> {
-  let [batch, bytes] = [[] as RowChange[], 0];
+): AsyncGenerator<RowDelta[]> {
+  let [batch, bytes] = [[] as RowDelta[], 0];
   for (let next = advance(changes); next.done !== true; next = advance(changes)) {
     const change = next.value;
     if (change === undefined) {

@@ -9,7 +9,7 @@ import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_IOERR_READ } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, sizeField } from '../../core/pages/index.ts';
-import { SqliteError, type PageSource } from '../../core/sqlite/index.ts';
+import { SqlError, type PageSource } from '../../core/sqlite/index.ts';
 
 export interface PageRequest {
   readonly kind: 'pages';
@@ -98,7 +98,7 @@ export class PageChannel {
       while (Atomics.load(status, 0) === 0) Atomics.wait(status, 0, 0);
     });
     const count = Atomics.load(status, 0);
-    if (count < 0) throw new SqliteError(SQLITE_IOERR_READ, decodeUtf8(reply.slice(0, -count)));
+    if (count < 0) throw new SqlError(SQLITE_IOERR_READ, decodeUtf8(reply.slice(0, -count)));
     for (let i = 0; i < count; i++) {
       const line = lineOf(database, page + i);
       this.#lines.set(pageIn(reply, i), line * PAGE_SIZE);

@@ -18,10 +18,16 @@ import {
 import { Writer } from '../../base/lib/bytes.ts';
 import type { PastMoment } from './past-question.ts';
 import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
-import { PAGE_SIZE, restate, setSchemaCookie } from '../../core/pages/index.ts';
+import { PAGE_SIZE, setValidSize, setSchemaCookie } from '../../core/pages/index.ts';
 import type { Configuration } from '../../core/raft/index.ts';
-import { Acceptor, Gateway, RefusingHandler, type GatewayNode, type Successor } from '../../core/server/index.ts';
-import { SqliteError, type PageSource } from '../../core/sqlite/index.ts';
+import {
+  Acceptor,
+  Gateway,
+  RejectingHandler,
+  type GatewayNode,
+  type ProtocolHandler,
+} from '../../core/server/index.ts';
+import { SqlError, type PageSource } from '../../core/sqlite/index.ts';
 
 export interface QuerySetup {
   /** The index of the last entry of the restore point. */
@@ -52,7 +58,7 @@ const REPLICATOR: Replicator = {
   propose: () => 0,
   hasLease: () => true,
   confirmLeadership: confirmed => confirmed(true),
-  confirmBeside: read => read(),
+  confirmDuring: read => read(),
   fail: error => {
     throw error;
   },
@@ -82,14 +88,14 @@ export class QueryEngine {
     engine.start(REPLICATOR);
     engine.startLeading();
     const message = `a restore point (entry ${index}) is read-only: use "dqlite-node fork --at ${at}" to make a writable copy`;
-    engine.writeFailed(() => new SqliteError(SQLITE_READONLY, message));
+    engine.writeFailed(() => new SqlError(SQLITE_READONLY, message));
     const net = (this.#net = new ChannelNet(() => Promise.reject(new Error(message)), clock));
     const node = { ...pastNode(engine, clock, index, message), archived: archivedDatabases(engine, keys, sourceOf) };
     this.#acceptor = new Acceptor({
       ...{ net, clock, maxConnections: MAX_CONNECTIONS },
       ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
       handler: (inbound, legacy) => new Gateway(inbound, node, legacy, { user: MEMBER, peer: ADDRESS }),
-      refuse: (inbound, reason) => new RefusingHandler(inbound, node, reason),
+      refuse: (inbound, reason) => new RejectingHandler(inbound, node, reason),
       refusal: () => undefined,
       complain: () => {},
     });
@@ -127,7 +133,7 @@ function archivedDatabases(
       if (number === undefined || prepared.has(key)) return;
       // The rest of the header stays, because the engine checks the text encoding.
       const placeholder = sourceOf(number)!.page(1).slice();
-      restate(placeholder, 1);
+      setValidSize(placeholder, 1);
       setSchemaCookie(placeholder, number);
       const restorer = engine.restorer();
       restorer.beginDatabase(keyBytes(key), 1);
@@ -151,7 +157,7 @@ function archivedDatabases(
 
 /** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
 function pastNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
-  const refuse = (connection: Connection): Successor => {
+  const refuse = (connection: Connection): ProtocolHandler => {
     connection.destroy();
     return { received() {}, close() {} };
   };
@@ -163,7 +169,7 @@ function pastNode(engine: Engine, clock: Clock, index: number, refusal: string):
     commitIndex: () => index,
     appliedIndex: () => index,
     whenApplied: () => () => {},
-    getsData: () => true,
+    receivesLog: () => true,
     knowsThisLeader: () => true,
     clusterId: () => undefined,
     report: () => '{}',
@@ -172,9 +178,9 @@ function pastNode(engine: Engine, clock: Clock, index: number, refusal: string):
     peerConnected: refuse,
     httpConnected: refuse,
     administered: () => {},
-    rightsObstacles: () => Promise.resolve([refusal]),
+    permissionObstacles: () => Promise.resolve([refusal]),
     greeted: () => {},
-    readerCame: () => () => {},
+    addLocalReader: () => () => {},
     found: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
     prove: finished => finished(undefined, refusal),
   };

@@ -13,7 +13,7 @@ import {
   parseFileName,
   snapshotContentSize,
 } from '../../core/disk-format/index.ts';
-import type { Peer } from '../../core/raft/index.ts';
+import type { RaftPeer } from '../../core/raft/index.ts';
 import { fileNamesFor } from './file-names.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
 import { keyOf, type Restored } from './restore.ts';
@@ -118,7 +118,11 @@ const hasDataAlready = (directory: string): DqliteError =>
 export async function writeDirectory(
   host: Host,
   restored: Restored,
-  { directory, self, onProgress }: { readonly directory: string; readonly self: Peer; readonly onProgress: OnProgress },
+  {
+    directory,
+    self,
+    onProgress,
+  }: { readonly directory: string; readonly self: RaftPeer; readonly onProgress: OnProgress },
   writeIdentity: () => Promise<void>,
 ): Promise<void> {
   const { files } = host;
@@ -146,7 +150,7 @@ export async function writeDirectory(
 export async function stageSnapshot(
   log: Log,
   { pages, point: { lastIndex: index } }: Restored,
-  self: Peer,
+  self: RaftPeer,
   onProgress: OnProgress,
 ): Promise<ReceivedSnapshot> {
   const configuration = { servers: [{ id: self.id, address: self.address, role: 'voter' as const }] };

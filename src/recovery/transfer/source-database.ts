@@ -6,7 +6,7 @@
 
 import type { TemporaryFile } from '../../base/host/index.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
-import { Instance, SqliteError, withStandIns } from '../../core/sqlite/index.ts';
+import { WasmInstance, SqlError, withStubFunctions } from '../../core/sqlite/index.ts';
 import { DBCONFIG_DQS_DDL, DBCONFIG_DQS_DML, OPEN_MAIN_DB, OPEN_READWRITE_CREATE } from '../../core/sqlite/index.ts';
 import type { Exports, Heap, Pointer } from '../../core/sqlite/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -79,14 +79,14 @@ export class SourceDatabase {
   readonly #file: VirtualFile;
   readonly #fetchMissed: SourceOptions['fetchMissed'];
   readonly #onClose: SourceOptions['onClose'];
-  readonly #instance: Instance;
+  readonly #instance: WasmInstance;
   readonly #exports: Exports;
   readonly #heap: Heap;
   readonly #pointer: Pointer;
   readonly #out: Pointer;
 
   private constructor(file: VirtualFile, { fetchMissed, onClose, isScratch, output }: ConnectionOptions) {
-    const instance = new Instance();
+    const instance = new WasmInstance();
     const { exports } = instance;
     this.size = file.size;
     this.#file = file;
@@ -151,7 +151,7 @@ export class SourceDatabase {
     // The copy must not depend on the result of a stand-in.
     const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
     try {
-      withStandIns(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {
+      withStubFunctions(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {
         output.size = 0;
         file.truncate(0);
         copier.exec(`PRAGMA page_size = ${PAGE_SIZE}`);
@@ -248,7 +248,7 @@ export class SourceDatabase {
     const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#pointer);
     // A healthy file can need a function, collation or tokenizer that only its application has.
     if ((sqliteCode & 0xff) === SQLITE_ERROR) {
-      const cause = new SqliteError(sqliteCode, message);
+      const cause = new SqlError(sqliteCode, message);
       return new DqliteError('UNSUPPORTED', `the file cannot be read: ${message} (${what})`, { sqliteCode, cause });
     }
     return new DqliteError('DAMAGED', `the file cannot be read: ${message} (${what})`, {
@@ -384,7 +384,7 @@ const outputAccess = (output: Output): FileAccess => ({
 });
 
 /** Returns a pointer to the I/O methods of a file. */
-function fileMethods(instance: Instance, file: FileAccess, characteristics: number): Pointer {
+function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: number): Pointer {
   const { heap } = instance;
   return instance.struct('sqlite3_io_methods', {
     iVersion: 1,
@@ -417,7 +417,7 @@ function fileMethods(instance: Instance, file: FileAccess, characteristics: numb
 }
 
 /** Registers the callbacks as the default VFS of this database's dedicated SQLite instance. */
-function installVfs(instance: Instance, file: VirtualFile, output: Output | undefined): void {
+function installVfs(instance: WasmInstance, file: VirtualFile, output: Output | undefined): void {
   const { heap } = instance;
   const access = { read: file.read.bind(file), write: () => false, size: () => file.size };
   // VACUUM keeps the page size of an immutable file.

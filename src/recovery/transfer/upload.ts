@@ -4,9 +4,9 @@
  */
 
 import { acceptsFiles, LeaderAccess, sendPiece, stateEpoch, type ServerConnection } from '../../client/internal.ts';
-import { UPLOAD_PIECE_BYTES } from '../../core/engine/index.ts';
+import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { headerDefect, PAGE_SIZE } from '../../core/pages/index.ts';
+import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
 import type { DatabaseAddress } from './server.ts';
 import type { SourceDatabase } from './source-database.ts';
 
@@ -29,7 +29,7 @@ const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNE
 /** Returns whether the pages of a file can be used unchanged in a replicated database. */
 export function isSendable(source: SourceDatabase): boolean {
   const first = new Uint8Array(PAGE_SIZE);
-  return source.size > 0 && source.read(first, 0) && headerDefect(first) === undefined;
+  return source.size > 0 && source.read(first, 0) && headerError(first) === undefined;
 }
 
 /** Returns whether the leader supports uploads. */
@@ -73,8 +73,8 @@ async function send(
   const size = Number(source.texts('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
   // Read the next chunk while the previous one is in flight.
   let sent: Promise<unknown> = Promise.resolve();
-  for (let offset = 0; offset < size; offset += UPLOAD_PIECE_BYTES) {
-    const content = new Uint8Array(Math.min(UPLOAD_PIECE_BYTES, size - offset));
+  for (let offset = 0; offset < size; offset += UPLOAD_CHUNK_BYTES) {
+    const content = new Uint8Array(Math.min(UPLOAD_CHUNK_BYTES, size - offset));
     if (!source.read(content, offset)) throw new DqliteError('DAMAGED', 'the file is truncated');
     await sent;
     if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');

@@ -1,7 +1,13 @@
 /** Turns the output of the row diff into the keys with which SQL finds those rows. */
 
 import { fold } from '../../base/sql/quote.ts';
-import { fieldsOf, valuesOf, type Row, type RowChange, type Table as StoredTable } from '../../core/row-diff/index.ts';
+import {
+  fieldsOf,
+  valuesOf,
+  type DiffRow,
+  type RowDelta,
+  type DiffTable as StoredTable,
+} from '../../core/row-diff/index.ts';
 import { shadowOwner } from '../history/step-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';
@@ -12,7 +18,7 @@ import type { KeyColumn, Table } from './schema.ts';
 export const ownerOf = (table: StoredTable): string => fold(table.kind === 'shadow' ? shadowOwner(table) : table.name);
 
 /** Returns the values of stored columns, with text as its exact bytes. */
-export function keyValues(row: Row, key: readonly KeyColumn[]): SourceValue[] {
+export function keyValues(row: DiffRow, key: readonly KeyColumn[]): SourceValue[] {
   const fields = fieldsOf(row);
   return key.map(({ name }) => {
     const field = fields[row.table.columns.findIndex(column => fold(column.name) === fold(name))]!;
@@ -20,14 +26,14 @@ export function keyValues(row: Row, key: readonly KeyColumn[]): SourceValue[] {
   });
 }
 
-export const rowIdOf = (row: Row, { key }: Table): RowId =>
+export const rowIdOf = (row: DiffRow, { key }: Table): RowId =>
   idOf(row.rowid === undefined ? keyValues(row, key) : [row.rowid]);
 
 /** An R-Tree node begins with its depth and its number of cells. A cell has a 64-bit id and 32-bit coordinates. */
 const [NODE_COUNT_OFFSET, NODE_HEADER_BYTES, ID_BYTES, COORDINATE_BYTES] = [2, 4, 8, 4];
 
 /** Yields the keys of the rows that a change to a table, or to its shadow tables, may have affected. */
-export function* affectedIds({ before, after }: RowChange, table: Table): Generator<RowId> {
+export function* affectedIds({ before, after }: RowDelta, table: Table): Generator<RowId> {
   for (const row of [before, after]) {
     if (row === undefined) continue;
     const { name } = row.table;

@@ -2,7 +2,7 @@
 
 import type { VersionPair } from '../archive/index.ts';
 import { fold } from '../../base/sql/quote.ts';
-import { hasSameValues, valuesOf, type Table as StoredTable } from '../../core/row-diff/index.ts';
+import { hasSameValues, valuesOf, type DiffTable as StoredTable } from '../../core/row-diff/index.ts';
 import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
 import type { KeyEvidence, KeyHistory } from './key-history.ts';

@@ -5,7 +5,7 @@
 
 import type { VersionPair } from '../archive/index.ts';
 import { fold } from '../../base/sql/quote.ts';
-import { valuesOf, type Row, type RowChange } from '../../core/row-diff/index.ts';
+import { valuesOf, type DiffRow, type RowDelta } from '../../core/row-diff/index.ts';
 import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts';
 import { keyValues } from './changed-rows.ts';
 import { readCounters } from './counters.ts';
@@ -82,7 +82,7 @@ export class KeyHistory {
         continue;
       }
       const original = past.schema.table(name)!;
-      const returned: Row[] = [];
+      const returned: DiffRow[] = [];
       for (const { before, after } of batch) {
         const rowid = before?.rowid ?? after?.rowid;
         if (rowid === undefined) continue;
@@ -99,7 +99,7 @@ export class KeyHistory {
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);
   }
 
-  #addCounter({ before, after }: RowChange, exists: (table: string) => boolean): void {
+  #addCounter({ before, after }: RowDelta, exists: (table: string) => boolean): void {
     const table = String(valuesOf((before ?? after)!)[0]);
     const original = this.#counters!.get(fold(table));
     const value = after && valuesOf(after)[1];
@@ -113,7 +113,7 @@ export const hasRowid = ({ key }: Table): boolean => key[0] !== undefined && key
 
 const keyColumnsOf = ({ columns }: Table): KeyColumn[] => columns.map(name => ({ name }));
 
-const storedColumns = (row: Row, columns: readonly KeyColumn[]): KeyColumn[] =>
+const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[] =>
   columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
 
 /** A commit that deletes a parent row must also delete its children, or change their foreign keys. */
@@ -135,7 +135,7 @@ async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<bo
 }
 
 /** A migration can rewrite rows without changing them, or fill a column that `original` does not have. */
-function hasSameColumns(before: Row, after: Row, original: Table): boolean {
+function hasSameColumns(before: DiffRow, after: DiffRow, original: Table): boolean {
   let columns: KeyColumn[];
   if (before.table.sql === after.table.sql) {
     if (after.table.columns.length <= original.columns.length) return false;
@@ -149,7 +149,7 @@ function hasSameColumns(before: Row, after: Row, original: Table): boolean {
 }
 
 /** An undo inserts the row of the restore point again. Any other row has taken over its key. */
-async function findReused({ reader }: Side, table: Table, rows: readonly Row[], reused: RowIds): Promise<void> {
+async function findReused({ reader }: Side, table: Table, rows: readonly DiffRow[], reused: RowIds): Promise<void> {
   const columns = storedColumns(rows[0]!, keyColumnsOf(table));
   const names = columns.map(({ name }) => name);
   const ids = rows.map(({ rowid }) => idOf([rowid!]));

@@ -93,11 +93,11 @@ test('a proposal indicates whether all active clients are waiting for it', async
   const [one, two, three] = world.connectMany('x', 3) as [EngineClient, EngineClient, EngineClient];
   world.exec(one, 'CREATE TABLE t (a)');
   const proposing = (...work: (() => void)[]): boolean | undefined => {
-    world.allWait = undefined;
+    world.allClientsWait = undefined;
     for (const client of [one, two, three]) client.answers.length = 0;
     for (const step of work) step();
     world.settle();
-    return world.allWait;
+    return world.allClientsWait;
   };
   const insert = (client: EngineClient) => (): void => client.exec('INSERT INTO t VALUES (1)');
   assert.equal(proposing(insert(one)), true, 'a lone writer');

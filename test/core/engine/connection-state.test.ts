@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Connection } from '../../../src/core/sqlite/index.ts';
+import type { SqlConnection } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
 const IDLE_MS = 31_000;
@@ -39,7 +39,7 @@ test('SQL strings too long for the cache leak no prepared statement', async () =
   world.exec(client, 'CREATE TABLE t (a)');
   world.query(client, 'SELECT a FROM t');
   const statements = (): number =>
-    [...(world.engine.sqlite.connections as Set<Connection>)].reduce(
+    [...(world.engine.sqlite.connections as Set<SqlConnection>)].reduce(
       (sum, connection) => sum + connection.statements.size,
       0,
     );
@@ -78,7 +78,7 @@ test('an R-Tree that rejects a row leaves no lock on any connection', async () =
   // Those for reads look at the newest version.
   const { store } = world.database('x');
   const isUnlocked = (): boolean =>
-    [...(world.engine.sqlite.connections as Set<Connection>)].every(
+    [...(world.engine.sqlite.connections as Set<SqlConnection>)].every(
       ({ file: { lock, pin }, role }) => lock === 0 || (role === 'shared' && pin!.version === store.newest),
     );
   const refused = 'INSERT INTO g VALUES (2, 0, 1), (1, 0, 1)';

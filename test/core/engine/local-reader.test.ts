@@ -10,7 +10,7 @@ import { SQLITE_ROW } from '../../../src/base/lib/sqlite-codes.ts';
 import { LocalSqlite, type InProcessReplica, type LocalSqliteOptions } from '../../../src/core/in-process/index.ts';
 import { PAGE_SIZE, PagePool, SharedPages } from '../../../src/core/pages/index.ts';
 import { SLAB_IMAGES } from '../../../src/core/pages/slabs.ts';
-import { SqliteError, type Connection } from '../../../src/core/sqlite/index.ts';
+import { SqlError, type SqlConnection } from '../../../src/core/sqlite/index.ts';
 import { copySnapshot, EngineWorld } from '../../support/engine/engine-world.ts';
 import { until } from '../../support/wait.ts';
 
@@ -30,7 +30,7 @@ function open(
 }
 
 /** Returns the first value of each row, as text. */
-function valuesOf(connection: Connection, sql: string): string[] {
+function valuesOf(connection: SqlConnection, sql: string): string[] {
   const values: string[] = [];
   const { statement } = connection.prepare(encodeUtf8(sql));
   let code = statement!.step();
@@ -59,9 +59,9 @@ test('an in-process read sees committed data and nothing that was rolled back', 
   const next = world.connect('x');
   world.exec(next, 'INSERT INTO t VALUES (3)');
   assert.deepEqual(values(copy, 'SELECT a FROM t'), ['1', '3']);
-  assert.throws(() => values(copy, 'SELECT b FROM t'), new SqliteError(1, 'no such column: b', 7));
+  assert.throws(() => values(copy, 'SELECT b FROM t'), new SqlError(1, 'no such column: b', 7));
   assert.throws(() => values(copy, 'DELETE FROM t'), /database is locked/);
-  assert.throws(() => values(copy, 'SELECT changes()'), SqliteError);
+  assert.throws(() => values(copy, 'SELECT changes()'), SqlError);
   copy.close();
   world.close();
 });

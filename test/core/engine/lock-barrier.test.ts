@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { SqliteError, type Session } from '../../../src/core/engine/index.ts';
-import { LEVEL } from '../../../src/core/engine/rights.ts';
+import { SqlError, type Session } from '../../../src/core/engine/index.ts';
+import { LEVEL } from '../../../src/core/engine/permissions.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_FULL, SQLITE_IOERR_NOT_LEADER } from '../../../src/base/lib/sqlite-codes.ts';
-import type { Request } from '../../../src/protocol/wire/index.ts';
+import type { WireRequest } from '../../../src/protocol/wire/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
 const NAME = 'x';
@@ -71,7 +71,7 @@ test('BEGIN CONCURRENT of a read-only client sees the write of the previous lock
 });
 
 const name = encodeUtf8(NAME);
-const REQUESTS: readonly Request[] = [
+const REQUESTS: readonly WireRequest[] = [
   { kind: 'readIndex', id: 1n },
   { kind: 'databases' },
   { kind: 'log', cluster: '', index: 0, term: 0, name },
@@ -115,7 +115,7 @@ test('a read does not wait for lock holders that come after it', async t => {
 test('a waiting read returns the committed rows if the write fails', async t => {
   const { world, reader } = await afterUncommitted(t, INCREMENT);
   reader.query(READ);
-  world.engine.writeFailed(() => new SqliteError(SQLITE_FULL, 'database or disk is full'));
+  world.engine.writeFailed(() => new SqlError(SQLITE_FULL, 'database or disk is full'));
   assert.deepEqual(rowsOf(reader), [[0]]);
   assert.equal(world.engine.lockBarriers.size, 0);
 });

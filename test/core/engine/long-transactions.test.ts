@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EngineOptions, Session } from '../../../src/core/engine/index.ts';
 import { defaultEngineOptions, MAX_RECORD_BYTES } from '../../../src/core/engine/options.ts';
-import { SqliteError } from '../../../src/core/sqlite/index.ts';
+import { SqlError } from '../../../src/core/sqlite/index.ts';
 import { requests, type Bound, type Plain } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
 
@@ -476,11 +476,11 @@ const ENDS: Readonly<Record<string, (db: Caller) => void>> = {
     world.clock.pass(defaultEngineOptions.maxStepMs);
   },
   'a client that has gone': ({ client }) => client.close(),
-  'a disk that fails': ({ world }) => world.engine.writeFailed(() => new SqliteError(13, 'database or disk is full')),
+  'a disk that fails': ({ world }) => world.engine.writeFailed(() => new SqlError(13, 'database or disk is full')),
   'a lost permission': ({ world: { engine } }) => {
-    engine.rights.levelOf = () => 1;
-    for (const { sessions } of engine.databases.values()) for (const session of sessions) session.rightsChanged();
-    Reflect.deleteProperty(engine.rights, 'levelOf');
+    engine.permissions.levelOf = () => 1;
+    for (const { sessions } of engine.databases.values()) for (const session of sessions) session.permissionsChanged();
+    Reflect.deleteProperty(engine.permissions, 'levelOf');
   },
   'a lost leadership': ({ world }) => world.loseLeadership(),
   'a thread that hangs': ({ world }) => (world.threads.hangs = () => true),

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { LongWrite, type EngineOptions } from '../../../src/core/engine/index.ts';
 import { decodeUtf8 } from '../../../src/base/lib/bytes.ts';
-import { Connection, SqliteError } from '../../../src/core/sqlite/index.ts';
+import { SqlConnection, SqlError } from '../../../src/core/sqlite/index.ts';
 import { requests } from '../../support/client/connection.ts';
 import { EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
 
@@ -64,7 +64,7 @@ test('a long write commits atomically while reads continue and other writes wait
   world.close();
 });
 
-const DISK_FULL = new SqliteError(13, 'database or disk is full');
+const DISK_FULL = new SqlError(13, 'database or disk is full');
 
 /** What ends a long write, with the error for its client. Without one, the client gets EMPTY or nothing. */
 const ENDS: Readonly<
@@ -76,9 +76,9 @@ const ENDS: Readonly<
   'its time limit': [world => (world.threads.lookMs = () => 20_000), 9],
   'a disk that fails': [world => world.engine.writeFailed(() => DISK_FULL), 13],
   'a right that is taken back': [
-    ({ engine: { rights, databases } }) => {
+    ({ engine: { permissions: rights, databases } }) => {
       rights.levelOf = () => 1;
-      for (const { sessions } of databases.values()) for (const session of sessions) session.rightsChanged();
+      for (const { sessions } of databases.values()) for (const session of sessions) session.permissionsChanged();
       Reflect.deleteProperty(rights, 'levelOf');
     },
     3,
@@ -421,7 +421,7 @@ test('a long statement is compiled on a runner thread, alone or in a script', as
     [500, 'b'],
   ]);
   // In a transaction that the text has begun, too.
-  const compiled = t.mock.method(Connection.prototype, 'prepare').mock;
+  const compiled = t.mock.method(SqlConnection.prototype, 'prepare').mock;
   client.exec(`BEGIN IMMEDIATE; DELETE FROM t WHERE id >= ?; ${MANY}; COMMIT`, 1000);
   const { lock } = world.database('x');
   while (lock.owner !== undefined && !(lock.owner instanceof LongWrite)) world.clock.turn();

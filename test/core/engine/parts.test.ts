@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SqliteError } from '../../../src/core/engine/index.ts';
+import { SqlError } from '../../../src/core/engine/index.ts';
 import { decodeCommand } from '../../../src/core/disk-format/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
@@ -144,7 +144,7 @@ test('after a failed write of a part, the next transaction of the same term repl
   commitParts(world, 3);
   world.proposed.length = 0;
   world.canPropose = false;
-  world.engine.writeFailed(() => new SqliteError(13, 'database or disk is full'));
+  world.engine.writeFailed(() => new SqlError(13, 'database or disk is full'));
   world.turn();
   assert.deepEqual(client.take(), { kind: 'failure', code: 13, message: 'database or disk is full' });
   assert.equal(world.engine.unfinished.size, 0);

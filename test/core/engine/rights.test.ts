@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import type { Right } from '../../../src/core/engine/index.ts';
-import type { Request } from '../../../src/protocol/wire/index.ts';
+import type { Permission } from '../../../src/core/engine/index.ts';
+import type { WireRequest } from '../../../src/protocol/wire/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { requests } from '../../support/client/connection.ts';
 import { copySnapshot, EngineWorld, type EngineClient, type Outcome } from '../../support/engine/engine-world.ts';
@@ -15,7 +15,7 @@ const [ANN, BOB] = [key('a'), key('b')];
 const NO_RIGHT = 3;
 const STATEMENTS_AT_RANDOM = 2000;
 
-function ask(world: EngineWorld, client: EngineClient, request: Request): Outcome {
+function ask(world: EngineWorld, client: EngineClient, request: WireRequest): Outcome {
   client.send(request);
   world.settle();
   return client.take();
@@ -29,7 +29,7 @@ async function change(world: EngineWorld, fields: object, user?: string): Promis
   return client.take();
 }
 
-async function grant(world: EngineWorld, client: string, right: Right, database?: string): Promise<void> {
+async function grant(world: EngineWorld, client: string, right: Permission, database?: string): Promise<void> {
   assert.equal((await change(world, { kind: 'grant', client, right, database })).kind, 'other');
 }
 
@@ -50,7 +50,7 @@ async function limited(): Promise<EngineWorld> {
 const isRefused = (answer: Outcome): boolean => answer.kind === 'failure' && answer.code === NO_RIGHT;
 
 /** Statements, each with the right that it needs. */
-const STATEMENTS: readonly (readonly [Right, string])[] = [
+const STATEMENTS: readonly (readonly [Permission, string])[] = [
   ['read', 'SELECT a FROM t'],
   ['read', 'PRAGMA table_info(t)'],
   ['read', 'BEGIN; SELECT 1 FROM t LIMIT 0; COMMIT'],
@@ -78,7 +78,7 @@ const STATEMENTS: readonly (readonly [Right, string])[] = [
 ];
 
 test('each statement requires its permission, and each permission includes the lower ones', async () => {
-  const order: readonly Right[] = ['read', 'write', 'owner', 'admin'];
+  const order: readonly Permission[] = ['read', 'write', 'owner', 'admin'];
   for (const right of order) {
     const world = await limited();
     await grant(world, ANN, right, right === 'admin' ? undefined : 'x');
@@ -100,7 +100,7 @@ test('each statement requires its permission, and each permission includes the l
 
 test('a client without permissions cannot open, dump or administer, and wildcard grants apply', async () => {
   const world = await limited();
-  const requestsOfAll: Request[] = [
+  const requestsOfAll: WireRequest[] = [
     requests.open('x'),
     requests.open('new'),
     requests.open('dqlite-node-rights'),
@@ -252,7 +252,7 @@ test('an administrator cannot revoke its own admin permission, and invalid chang
     (await change(world, { kind: 'grant', client: BOB, right: 'read', database: "x'y", name })).kind,
     'other',
   );
-  const { isOn, grants } = world.engine.rights.state;
+  const { isOn, grants } = world.engine.permissions.state;
   assert.deepEqual([isOn, grants.length], [true, 3]);
   assert.deepEqual(
     grants.find(({ client }) => client === BOB),
@@ -265,26 +265,27 @@ test('followers load permissions from the log and snapshots, and admit only memb
   const [leader, follower] = [await limited(), await EngineWorld.following()];
   await grant(leader, ANN, 'read', 'x');
   follower.follow(leader);
-  assert.deepEqual(follower.engine.rights.state, leader.engine.rights.state);
-  assert.equal(follower.engine.rights.refusal(ANN, 'x', 'read'), undefined);
-  assert.ok(follower.engine.rights.refusal(BOB, 'x', 'read') !== undefined);
+  assert.deepEqual(follower.engine.permissions.state, leader.engine.permissions.state);
+  assert.equal(follower.engine.permissions.refusal(ANN, 'x', 'read'), undefined);
+  assert.ok(follower.engine.permissions.refusal(BOB, 'x', 'read') !== undefined);
 
   const other = await EngineWorld.following();
   const installer = other.engine.installer();
   copySnapshot(leader, installer);
   other.engine.snapshotInstalled(installer);
-  assert.deepEqual(other.engine.rights.state, leader.engine.rights.state);
+  assert.deepEqual(other.engine.permissions.state, leader.engine.permissions.state);
   other.close();
 
   // A leader of an older version lets everybody write to that database.
   const old = leader.connect('dqlite-node-rights');
-  leader.engine.rights.levelOf = () => 4;
-  for (const { sessions } of leader.engine.databases.values()) for (const session of sessions) session.rightsChanged();
+  leader.engine.permissions.levelOf = () => 4;
+  for (const { sessions } of leader.engine.databases.values())
+    for (const session of sessions) session.permissionsChanged();
   leader.exec(old, 'DROP TABLE grants');
   follower.follow(leader);
   assert.deepEqual(follower.errors.splice(0), ['the rights of clients cannot be read: only members may do anything']);
-  assert.ok(follower.engine.rights.refusal(ANN, 'x', 'read') !== undefined);
-  assert.equal(follower.engine.rights.refusal('member', 'x', 'owner'), undefined);
+  assert.ok(follower.engine.permissions.refusal(ANN, 'x', 'read') !== undefined);
+  assert.equal(follower.engine.permissions.refusal('member', 'x', 'owner'), undefined);
   leader.errors.length = 0;
   follower.close();
   leader.close();

@@ -158,7 +158,7 @@ test("the main thread may block on the disk while a runner executes a client's q
   client.query(LARGE);
   for (let i = 0; i < 2; i++) assert.equal(world.exec(writer, 'INSERT INTO t VALUES (NULL, 1)').kind, 'result');
   assert.equal(client.answers.length, 0);
-  assert.equal(world.allWait, true);
+  assert.equal(world.allClientsWait, true);
   world.close();
 });
 

@@ -6,10 +6,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SqliteError } from '../../../src/core/engine/index.ts';
+import { SqlError } from '../../../src/core/engine/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
-const full = (): SqliteError => new SqliteError(13, 'database or disk is full');
+const full = (): SqlError => new SqlError(13, 'database or disk is full');
 const FULL = { kind: 'failure', code: 13, message: 'database or disk is full' };
 
 /** The write on its way fails, and everything that came after it with it. */

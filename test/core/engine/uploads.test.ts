@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MEMBER, SqliteError, UPLOAD_PIECE_BYTES } from '../../../src/core/engine/index.ts';
+import { MEMBER, SqlError, UPLOAD_CHUNK_BYTES } from '../../../src/core/engine/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
 const PAGES = 10_000;
@@ -11,7 +11,7 @@ interface Replacement {
   readonly world: EngineWorld;
   readonly client: EngineClient;
   /** How the upload has ended. */
-  readonly outcome: (SqliteError | undefined)[];
+  readonly outcome: (SqlError | undefined)[];
 }
 
 /** Sends a file of 10,000 pages for the database x, whose table has the row 'old'. Its last piece is being written. */
@@ -26,10 +26,10 @@ async function replace(): Promise<Replacement> {
   image.release();
   file.writeUInt32BE(PAGES, 28);
   const upload = world.engine.upload('x', MEMBER, true);
-  const outcome: (SqliteError | undefined)[] = [];
-  for (let offset = 0; offset < file.length; offset += UPLOAD_PIECE_BYTES) {
-    const isLast = offset + UPLOAD_PIECE_BYTES >= file.length;
-    upload.add(file.subarray(offset, offset + UPLOAD_PIECE_BYTES), isLast, error => {
+  const outcome: (SqlError | undefined)[] = [];
+  for (let offset = 0; offset < file.length; offset += UPLOAD_CHUNK_BYTES) {
+    const isLast = offset + UPLOAD_CHUNK_BYTES >= file.length;
+    upload.add(file.subarray(offset, offset + UPLOAD_CHUNK_BYTES), isLast, error => {
       if (isLast || error !== undefined) outcome.push(error);
     });
   }
@@ -76,7 +76,7 @@ test('a disk failure during an upload keeps the old content', async () => {
   const replacement = await replace();
   const { world, client, outcome } = replacement;
   world.clock.turn();
-  world.engine.writeFailed(() => new SqliteError(13, 'database or disk is full'));
+  world.engine.writeFailed(() => new SqlError(13, 'database or disk is full'));
   world.turn();
   assert.equal(outcome[0]?.code, 13);
   world.engine.writeRecovered();

@@ -5,11 +5,11 @@ import { rm } from 'node:fs/promises';
 import { test, type TestContext } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { connect, type Client } from '../../../src/client/index.ts';
-import { UnreadAnswer } from '../../../src/core/engine/index.ts';
+import { UnreadResponse } from '../../../src/core/engine/index.ts';
 import { StepComparison } from '../../../src/core/feed/comparison.ts';
 import { Feeds, type FeedEvent, type FeedRequest } from '../../../src/core/feed/index.ts';
 import { encoded, expanded } from '../../../src/node/http/plain/event-text.ts';
-import { DatabaseFile } from '../../../src/core/row-diff/file.ts';
+import { BtreeFile } from '../../../src/core/row-diff/file.ts';
 import { eventMessage } from '../../../src/core/server/event-message.ts';
 import { FeedSender } from '../../../src/core/server/feed-sender.ts';
 import { TestNode, type StartOptions } from '../../support/cluster/node.ts';
@@ -40,7 +40,7 @@ async function start(t: TestContext, options: StartOptions): Promise<{ node: Tes
 function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Partial<FeedRequest>, eventBytes = 0) {
   const events: FeedEvent[] = [];
   const errors: Error[] = [];
-  const unread = new UnreadAnswer(node.engine.unread, () => subscription.close());
+  const unread = new UnreadResponse(node.engine.unread, () => subscription.close());
   const sink = {
     isFull: false,
     send(event: FeedEvent): void {
@@ -96,7 +96,7 @@ test('streams large rows from their pages, even after later commits', async t =>
   const setup = await start(t, { engine: { flushBytes: 4096 } });
   const { db } = setup;
   await db.exec('CREATE TABLE t (n, text, blob, last)');
-  const payload = t.mock.method(DatabaseFile.prototype, 'payload');
+  const payload = t.mock.method(BtreeFile.prototype, 'payload');
   const feed = db.changes();
   await feed.next();
   const slow = listener(setup, {});

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import { decodeRows } from '../../../src/client/live/live-queries.ts';
-import type { LiveSubscriber, LiveSubscription, SqliteError } from '../../../src/core/engine/index.ts';
+import type { LiveSubscriber, LiveSubscription, SqlError } from '../../../src/core/engine/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { ParameterTuple, valueType } from '../../../src/protocol/wire/index.ts';
@@ -22,7 +22,7 @@ class Watcher implements LiveSubscriber {
   digest = '';
   rows: unknown[] | undefined = undefined;
   results = 0;
-  error: SqliteError | undefined = undefined;
+  error: SqlError | undefined = undefined;
   /** Whether it asks for the next result as soon as it has one. */
   isEager = true;
 
@@ -43,7 +43,7 @@ class Watcher implements LiveSubscriber {
     if (this.isEager) this.subscription.next();
   }
 
-  failed(error: SqliteError): void {
+  failed(error: SqlError): void {
     this.error = error;
   }
 }
@@ -232,7 +232,7 @@ for (const [where, create] of Object.entries(WORLDS).slice(1)) {
         watcher.subscription.close();
         return watcher.error?.message ?? 'accepted';
       } catch (error) {
-        return (error as SqliteError).message;
+        return (error as SqlError).message;
       }
     };
     const cases: readonly (readonly [string, RegExp])[] = [

@@ -5,12 +5,12 @@ import { test, type TestContext } from 'node:test';
 import { Feeds } from '../../../src/core/feed/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../../../src/base/lib/sqlite-codes.ts';
-import { liveAction, MAX_LIVE_BYTES, requestType, type Request } from '../../../src/protocol/wire/index.ts';
+import { liveAction, MAX_LIVE_BYTES, requestType, type WireRequest } from '../../../src/protocol/wire/index.ts';
 import { encoded, fails, message, parameters, requests, type Connection } from '../../support/client/connection.ts';
 import { TestNode } from '../../support/cluster/node.ts';
 import { until } from '../../support/wait.ts';
 
-function live(action: number, id: number, sql = ''): Request {
+function live(action: number, id: number, sql = ''): WireRequest {
   const texts = { name: encodeUtf8('app'), after: '', digest: '', sql: encodeUtf8(sql) };
   return { kind: 'live', action, id, ...texts, parameters: parameters([]) };
 }
@@ -38,7 +38,7 @@ test('an invalid request ends the connection and frees its queries', async t => 
     encoded(live(liveAction.subscribe, 0, 'SELECT 2')),
     encoded(live(liveAction.subscribe, 1, 'SELECT 2')),
     encoded(live(9, 1)),
-    encoded({ ...live(liveAction.subscribe, 2, 'SELECT 2'), after: 'yesterday' } as Request),
+    encoded({ ...live(liveAction.subscribe, 2, 'SELECT 2'), after: 'yesterday' } as WireRequest),
     encoded(requests.querySql('SELECT 2')),
     message(requestType.live, new Uint8Array(8)),
     message(requestType.live, new Uint8Array(MAX_LIVE_BYTES + 8)).subarray(0, 16),
@@ -59,12 +59,12 @@ test('WATCH rejects an unknown option', async t => {
 });
 
 test('connections with live queries count toward the limit of listeners', async t => {
-  const attend = t.mock.method(Feeds.prototype, 'attend');
+  const attend = t.mock.method(Feeds.prototype, 'addHeartbeatStream');
   const [, connect] = await start(t);
   await connect();
   const feeds = attend.mock.calls[0]!.this as Feeds;
   attend.mock.restore();
-  for (let i = 1; i < 10_000; i++) feeds.attend({ beat() {}, end() {} });
+  for (let i = 1; i < 10_000; i++) feeds.addHeartbeatStream({ beat() {}, end() {} });
   await fails(connect(), SQLITE_IOERR_NOT_LEADER, /already has 10000 listeners/);
 });
 

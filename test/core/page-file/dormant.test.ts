@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { Databases } from '../../../src/core/engine/database/databases.ts';
+import { Catalog } from '../../../src/core/engine/database/catalog.ts';
 import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
 
 const NAMES = ['a', 'b', 'c'];
@@ -11,11 +11,11 @@ const DELETE = ['BEGIN IMMEDIATE', 'PRAGMA delete_database', 'COMMIT'];
 
 /** Creates the databases, and waits until they are dormant on all nodes. */
 async function prepare(t: TestContext, world: PagedWorld, rows: number): Promise<void> {
-  const { mock } = t.mock.method(Databases.prototype, 'putToSleep');
+  const { mock } = t.mock.method(Catalog.prototype, 'makeDormant');
   for (const name of NAMES) await world.fill(name, rows);
   await world.replaceSnapshots();
   await world.sleep(IDLE_MS);
-  const catalogs = new Set(mock.calls.map(call => call.this as Databases));
+  const catalogs = new Set(mock.calls.map(call => call.this as Catalog));
   assert.equal(catalogs.size, world.nodes.length);
   for (const { active } of catalogs) assert.ok(NAMES.every(name => !active.has(name)));
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { forkInstantly } from '../../../src/recovery/index.ts';
-import { RIGHTS_DATABASE } from '../../../src/core/engine/index.ts';
+import { PERMISSIONS_DATABASE } from '../../../src/core/engine/index.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_PERM } from '../../../src/base/lib/sqlite-codes.ts';
 import { PageStorage } from '../../../src/core/log/page-storage.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
@@ -82,7 +82,7 @@ test('a fork fails if the source is missing, permission is denied, or the size l
       await world.fill('a', 40);
       await assert.rejects(fork(world, 'missing', 'b'), { sqliteCode: SQLITE_CANTOPEN, message: /does not exist/ });
       await assert.rejects(fork(world, 'a', ':memory:'), { sqliteCode: SQLITE_CANTOPEN });
-      await assert.rejects(fork(world, 'a', RIGHTS_DATABASE), { sqliteCode: SQLITE_PERM });
+      await assert.rejects(fork(world, 'a', PERMISSIONS_DATABASE), { sqliteCode: SQLITE_PERM });
       const outcomes = await Promise.allSettled([fork(world, 'a', 'b'), fork(world, 'a', 'c')]);
       const codes = outcomes.map(outcome => (outcome.status === 'rejected' ? outcome.reason.sqliteCode : 0));
       assert.deepEqual(new Set(codes), new Set([0, SQLITE_FULL]));

@@ -4,16 +4,16 @@
  */
 
 import { ReplicatedDatabase } from '../../../src/core/engine/database/database.ts';
-import { Databases } from '../../../src/core/engine/database/databases.ts';
+import { Catalog } from '../../../src/core/engine/database/catalog.ts';
 import { SnapshotRestorer } from '../../../src/core/engine/database/snapshot.ts';
 import { defaultEngineOptions } from '../../../src/core/engine/index.ts';
 import { FileError, silentLogger, type Clock } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { SnapshotStore, type PageStorage, type Snapshot } from '../../../src/core/log/index.ts';
-import { PAGE_SIZE, PagePool, type Batch } from '../../../src/core/pages/index.ts';
+import { PAGE_SIZE, PagePool, type PageBatch } from '../../../src/core/pages/index.ts';
 import type { SimulatedFiles } from '../../../src/base/simulation/index.ts';
-import { SqliteError } from '../../../src/core/sqlite/index.ts';
+import { SqlError } from '../../../src/core/sqlite/index.ts';
 import { newDatabase, type Content, type State } from './model-content.ts';
 
 export const DIRECTORY = '/data';
@@ -39,7 +39,7 @@ export interface History {
 export class Expected {
   committed: Content;
   newest: Content;
-  readonly inFlight: { readonly batch: Batch; readonly content: Content }[] = [];
+  readonly inFlight: { readonly batch: PageBatch; readonly content: Content }[] = [];
   /** The actor that has the write lock. */
   writer: Actor | undefined = undefined;
 
@@ -50,7 +50,7 @@ export class Expected {
 
 /** Whether a failure of the simulated disk explains the error. A wrong checksum is never explained. */
 export function isFault(error: unknown): boolean {
-  if (error instanceof SqliteError) return error.message.endsWith('(simulated)');
+  if (error instanceof SqlError) return error.message.endsWith('(simulated)');
   return error instanceof FileError || (error instanceof DqliteError && error.cause instanceof FileError);
 }
 
@@ -70,7 +70,7 @@ export class ModelProcess {
   readonly files: SimulatedFiles;
   readonly snapshots: SnapshotStore;
   readonly pool: PagePool = new PagePool();
-  readonly catalog: Databases;
+  readonly catalog: Catalog;
   readonly expected: Map<string, Expected> = new Map();
   readonly actors: Set<Actor> = new Set();
   /** Steps of lock-free readers, which also run in the middle of an eviction. */
@@ -86,7 +86,7 @@ export class ModelProcess {
     this.files = files;
     this.snapshots = new SnapshotStore(files, DIRECTORY, CLOCK, silentLogger);
     this.pool.limits.spillPages = this.random.pick([1, 2, 4, 8]);
-    this.catalog = new Databases(
+    this.catalog = new Catalog(
       this.pool,
       key => this.#newDatabase(key),
       () => false,

@@ -145,6 +145,6 @@ function* readHeld(process: ModelProcess, database: ReplicatedDatabase, pages: S
     assertPage(content, page, copy.content, 'held transaction');
     history.count('reads of held transactions');
   } while (random.chance(0.7));
-  pages.letGo();
+  pages.endAccess();
   image.release();
 }

@@ -164,7 +164,7 @@ export class ModelTasks {
     history.count('snapshots installed');
   }
 
-  /** Like `PageUpkeep`, does one thing at a time. */
+  /** Like `PageMaintenance`, does one thing at a time. */
   async maintain(): Promise<void> {
     const { pages, catalog, random, history } = this.#process;
     if (random.chance(0.2)) await pages.sync();

@@ -3,7 +3,14 @@
 import assert from 'node:assert/strict';
 import type { ReplicatedDatabase } from '../../../src/core/engine/database/database.ts';
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';
-import { attachPool, PAGE_SIZE, PageStore, unpackPages, WriteSet, type Batch } from '../../../src/core/pages/index.ts';
+import {
+  attachPool,
+  PAGE_SIZE,
+  PageStore,
+  unpackPages,
+  WriteSet,
+  type PageBatch,
+} from '../../../src/core/pages/index.ts';
 import { assertPage, bytesOf, copyOf, newDatabase, pickWithin, truncate, type Content } from './model-content.ts';
 import { attempt, type Actor, type Expected, type ModelProcess } from './model-process.ts';
 
@@ -163,13 +170,13 @@ export function undo(process: ModelProcess, database: ReplicatedDatabase, expect
   const { store } = database;
   process.abortWriter(expected);
   const [oldest] = expected.inFlight.splice(0);
-  const isDivided =
+  const isSplit =
     oldest !== undefined && !process.isInstalling && process.random.chance(oldest.batch.size > 99 ? 0.3 : 0.6);
-  const count = isDivided ? process.random.below(oldest.batch.pages.length) : 0;
-  const parts = isDivided
+  const count = isSplit ? process.random.below(oldest.batch.pages.length) : 0;
+  const parts = isSplit
     ? attempt(() => store.beginWith(oldest.batch.pages.slice(0, count), oldest.batch.version))
     : undefined;
-  process.mustStop ||= isDivided && parts === undefined;
+  process.mustStop ||= isSplit && parts === undefined;
   store.undo();
   expected.newest = expected.committed;
   process.history.count('undos');
@@ -181,7 +188,7 @@ function* applyRest(
   process: ModelProcess,
   database: ReplicatedDatabase,
   parts: WriteSet,
-  { batch, content }: { readonly batch: Batch; readonly content: Content },
+  { batch, content }: { readonly batch: PageBatch; readonly content: Content },
   from: number,
 ): Actor {
   try {

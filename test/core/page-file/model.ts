@@ -164,7 +164,7 @@ class Run {
     const [random, process] = [this.#random, this.#process];
     const { catalog, actors, history } = process;
     const active = catalog.active.get(key);
-    if (active !== undefined && catalog.putToSleep(active)) return history.count('databases made dormant');
+    if (active !== undefined && catalog.makeDormant(active)) return history.count('databases made dormant');
     const database = active ?? (random.chance(0.1) ? attempt(() => catalog.open(key)) : undefined);
     if (database === undefined) return;
     const choice = random.float();

@@ -1,6 +1,6 @@
 /** The properties that Raft guarantees at all times (Raft paper, figure 3), and linearizable reads. */
 
-import type { Entry, Index, Raft, ServerId, Term } from '../../../src/core/raft/index.ts';
+import type { RaftEntry, Index, Raft, ServerId, Term } from '../../../src/core/raft/index.ts';
 
 export class SafetyError extends Error {
   override readonly name = 'SafetyError';
@@ -59,7 +59,7 @@ export class Checker {
     for (const [term, id] of this.#leaders) if (id === raft.id) this.#leaderLast.delete(term);
   }
 
-  applied(node: ServerId, index: Index, { term, type, data }: Entry): void {
+  applied(node: ServerId, index: Index, { term, type, data }: RaftEntry): void {
     const text = `${type} ${Buffer.from(data).toString('hex')}`;
     const known = this.#applied[index - 1];
     if (known === undefined) {

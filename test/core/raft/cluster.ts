@@ -11,16 +11,16 @@ import {
   encodeConfiguration,
   Raft,
   READ_PATIENCE_MS,
-  type Change,
-  type Entry,
+  type MembershipChange,
+  type RaftEntry,
   type Index,
-  type Input,
+  type RaftInput,
   type InstallSnapshot,
-  type Message,
-  type Output,
-  type Peer,
+  type RaftMessage,
+  type RaftOutput,
+  type RaftPeer,
   type RequestId,
-  type Role,
+  type ServerRole,
   type ServerId,
 } from '../../../src/core/raft/index.ts';
 import { EventQueue } from '../../../src/base/simulation/event-queue.ts';
@@ -50,7 +50,7 @@ export const HEARTBEAT_MS = 50;
 export const ELECTION_TIMEOUT_MS = 300;
 /** The byte of a command that says that it makes a database smaller. */
 const SHRINKS = 4;
-const FROM_MEMBERS: readonly Input['kind'][] = ['received', 'snapshotOffered', 'snapshotReceived'];
+const FROM_MEMBERS: readonly RaftInput['kind'][] = ['received', 'snapshotOffered', 'snapshotReceived'];
 
 interface Process {
   readonly raft: Raft;
@@ -73,7 +73,7 @@ interface Process {
 
 export interface SimulatedNode {
   readonly id: ServerId;
-  readonly peer: Peer;
+  readonly peer: RaftPeer;
   disk: Disk;
   process: Process | undefined;
   isLikeC: boolean;
@@ -361,7 +361,7 @@ export class Cluster {
     this.after(READ_PATIENCE_MS, hurry);
   }
 
-  change(node: SimulatedNode, change: Change): RequestId {
+  change(node: SimulatedNode, change: MembershipChange): RequestId {
     const request = ++this.#lastRequest;
     this.input(node, { kind: 'change', request, change });
     return request;
@@ -400,11 +400,11 @@ export class Cluster {
     this.input(node, { kind: 'snapshotTaken', snapshot: info, firstIndex: node.disk.firstIndex });
   }
 
-  setRole(leader: SimulatedNode, id: ServerId, role: Role): RequestId {
+  setRole(leader: SimulatedNode, id: ServerId, role: ServerRole): RequestId {
     return this.change(leader, { kind: 'assign', id, role });
   }
 
-  input(node: SimulatedNode, input: Input, shiftMs = 0): void {
+  input(node: SimulatedNode, input: RaftInput, shiftMs = 0): void {
     const { process } = node;
     if (process === undefined || (node.isNew && FROM_MEMBERS.includes(input.kind))) return;
     const outputs = process.raft.step(input, this.nowMs + shiftMs);
@@ -413,7 +413,7 @@ export class Cluster {
     this.digest.value =
       (Math.imul(this.digest.value, 31) + Number(node.id) + outputs.length * 7 + process.raft.log.lastIndex) | 0;
     this.checker.stepped(process.raft);
-    for (const output of outputs) this.#carryOut(node, process, output);
+    for (const output of outputs) this.#execute(node, process, output);
     if (process.isAnnouncing || !process.raft.hasUnannounced) return;
     process.isAnnouncing = true;
     const index = process.raft.commitIndex;
@@ -423,7 +423,7 @@ export class Cluster {
     });
   }
 
-  #carryOut(node: SimulatedNode, process: Process, output: Output): void {
+  #execute(node: SimulatedNode, process: Process, output: RaftOutput): void {
     switch (output.kind) {
       case 'storeTerm':
         this.#storeTerm(node, process, output.term, output.votedFor);
@@ -583,7 +583,7 @@ export class Cluster {
     return a === this.#mute || b === this.#deaf || this.#groups.get(a) !== this.#groups.get(b);
   }
 
-  #send(node: SimulatedNode, to: Peer, sent: Exclude<Message, InstallSnapshot>): void {
+  #send(node: SimulatedNode, to: RaftPeer, sent: Exclude<RaftMessage, InstallSnapshot>): void {
     const message = node.isLikeC ? asC(sent, node.process!) : sent;
     const place = this.#placeOf(to);
     if (place === undefined) return;
@@ -604,7 +604,7 @@ export class Cluster {
   }
 
   /** Asks a peer for its members, as a client does. */
-  #readMembers(node: SimulatedNode, from: Peer): void {
+  #readMembers(node: SimulatedNode, from: RaftPeer): void {
     const { process } = node;
     const place = this.#placeOf(from) ?? this.#strangers.get(from.address);
     this.after(1 + this.random.below(2 * this.maxDelayMs), () => {
@@ -615,12 +615,12 @@ export class Cluster {
   }
 
   /** Undefined: nobody has this address. */
-  #placeOf({ address }: Peer): Place | undefined {
+  #placeOf({ address }: RaftPeer): Place | undefined {
     const node = this.nodes.find(({ peer }) => peer.address === address);
     return this.#given.get(address) ?? (node === undefined ? undefined : { cluster: this, node });
   }
 
-  #sendSnapshot(node: SimulatedNode, to: Peer, message: InstallSnapshot): void {
+  #sendSnapshot(node: SimulatedNode, to: RaftPeer, message: InstallSnapshot): void {
     const place = this.#placeOf(to);
     const stored = node.disk.snapshot!;
     if (place === undefined || stored.info.index !== message.lastIndex) {
@@ -653,12 +653,12 @@ export class Cluster {
   }
 }
 
-function shrinks({ type, data }: Entry): boolean {
+function shrinks({ type, data }: RaftEntry): boolean {
   return type === 'command' && data[SHRINKS] === 1;
 }
 
 /** What C dqlite would have said: no features, all that is durable, and that the leader asked it if ever it did. */
-function asC(message: Exclude<Message, InstallSnapshot>, process: Process): Exclude<Message, InstallSnapshot> {
+function asC(message: Exclude<RaftMessage, InstallSnapshot>, process: Process): Exclude<RaftMessage, InstallSnapshot> {
   const { raft, isDisruptive } = process;
   if (message.kind === 'requestVote') return { ...message, disruptLeader: isDisruptive };
   if (message.kind === 'readProbeResult') return { ...message, features: undefined };

@@ -7,7 +7,7 @@ import { assert } from '../../../src/base/lib/assert.ts';
 import {
   decodeConfiguration,
   RaftLog,
-  type Entry,
+  type RaftEntry,
   type Index,
   type LoadedState,
   type ServerId,
@@ -23,7 +23,7 @@ export interface StoredSnapshot {
 }
 
 export type Write =
-  | { readonly kind: 'append'; readonly firstIndex: Index; readonly entries: readonly Entry[] }
+  | { readonly kind: 'append'; readonly firstIndex: Index; readonly entries: readonly RaftEntry[] }
   | { readonly kind: 'truncate'; readonly firstIndex: Index }
   | { readonly kind: 'install'; readonly snapshot: StoredSnapshot };
 
@@ -31,7 +31,7 @@ export class Disk {
   term: Term = 0;
   votedFor: ServerId | undefined = undefined;
   firstIndex: Index = 1;
-  entries: Entry[] = [];
+  entries: RaftEntry[] = [];
   snapshot: StoredSnapshot | undefined = undefined;
 
   get lastIndex(): Index {
@@ -72,9 +72,9 @@ export class Disk {
     this.write({ ...write, entries: write.entries.slice(0, count) });
   }
 
-  read(first: Index, last: Index, maxBytes: number): Entry[] {
+  read(first: Index, last: Index, maxBytes: number): RaftEntry[] {
     if (first < this.firstIndex) return [];
-    const entries: Entry[] = [];
+    const entries: RaftEntry[] = [];
     let bytes = 0;
     for (let index = first; index <= Math.min(last, this.lastIndex); index++) {
       const entry = this.entries[index - this.firstIndex]!;

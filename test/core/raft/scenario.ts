@@ -31,15 +31,15 @@
 import {
   encodeConfiguration,
   Raft,
-  type Change,
-  type Decision,
-  type Entry,
+  type MembershipChange,
+  type WitnessDecision,
+  type RaftEntry,
   type Index,
-  type Input,
+  type RaftInput,
   type InstallSnapshot,
-  type Message,
-  type Output,
-  type Role,
+  type RaftMessage,
+  type RaftOutput,
+  type ServerRole,
   type ServerId,
 } from '../../../src/core/raft/index.ts';
 import { Disk, type Write } from './disk.ts';
@@ -56,14 +56,14 @@ interface Actor {
   raft: Raft;
   isOld: boolean;
   nowMs: number;
-  witnessRequests: Extract<Output, { kind: 'witnessRequest' }>[];
+  witnessRequests: Extract<RaftOutput, { kind: 'witnessRequest' }>[];
   writes: (Write | { readonly kind: 'term'; readonly term: number; readonly votedFor: ServerId | undefined })[];
 }
 
 interface Mail {
   readonly from: ServerId;
   readonly to: ServerId;
-  readonly message: Message;
+  readonly message: RaftMessage;
 }
 
 export class Scenario {
@@ -73,7 +73,7 @@ export class Scenario {
   #request = 0;
   #value = 0;
   readonly #armed = new Set<Index>();
-  readonly #decisions = new Map<Index, Decision>();
+  readonly #decisions = new Map<Index, WitnessDecision>();
 
   /** Carries out the lines of one case and gives what came out. */
   run(input: readonly string[]): string {
@@ -88,7 +88,7 @@ export class Scenario {
       case 'nodes': {
         const ids = Array.from({ length: Number(args[0]) }, (_, i) => BigInt(i + 1));
         const servers = ids.map(id => ({ id, address: `n${id}`, role: 'voter' as const }));
-        const first: Entry = { term: 1, type: 'change', data: encodeConfiguration({ servers }) };
+        const first: RaftEntry = { term: 1, type: 'change', data: encodeConfiguration({ servers }) };
         for (const id of ids) {
           const disk = new Disk();
           disk.term = 1;
@@ -307,11 +307,11 @@ export class Scenario {
     this.#input(actor, { kind: 'snapshotTaken', snapshot: info, firstIndex: disk.firstIndex });
   }
 
-  #input(actor: Actor, input: Input): void {
-    for (const output of actor.raft.step(input, actor.nowMs)) this.#carryOut(actor, output);
+  #input(actor: Actor, input: RaftInput): void {
+    for (const output of actor.raft.step(input, actor.nowMs)) this.#execute(actor, output);
   }
 
-  #carryOut(actor: Actor, output: Output): void {
+  #execute(actor: Actor, output: RaftOutput): void {
     const say = (line: string): void => this.#say(`  ${actor.id} ${line}`);
     switch (output.kind) {
       case 'send': {
@@ -383,19 +383,19 @@ export class Scenario {
   }
 }
 
-function changeOf([kind, id, role]: string[]): Change {
+function changeOf([kind, id, role]: string[]): MembershipChange {
   if (kind === 'add') return { kind, id: BigInt(id!), address: `n${id}` };
-  if (kind === 'assign') return { kind, id: BigInt(id!), role: role as Role };
+  if (kind === 'assign') return { kind, id: BigInt(id!), role: role as ServerRole };
   return { kind: 'remove', id: BigInt(id!) };
 }
 
-function entriesOf(firstIndex: Index, entries: readonly Entry[]): string {
+function entriesOf(firstIndex: Index, entries: readonly RaftEntry[]): string {
   return entries
     .map(({ term, type }, i) => `${firstIndex + i}:${term}${type === 'command' ? '' : ` ${type}`}`)
     .join(', ');
 }
 
-function words(message: Message): string {
+function words(message: RaftMessage): string {
   switch (message.kind) {
     case 'requestVote': {
       const kind = message.preVote ? 'would you vote' : message.disruptLeader ? 'vote, the leader asks' : 'vote';

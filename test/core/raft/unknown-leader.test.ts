@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { findServer, type Change, type Role } from '../../../src/core/raft/index.ts';
+import { findServer, type MembershipChange, type ServerRole } from '../../../src/core/raft/index.ts';
 import { Cluster, type SimulatedNode } from './cluster.ts';
 
 const DEADLINE_MS = 20_000;
@@ -35,7 +35,7 @@ function replaceMember(seed: number): Scene {
   }
   const heir = cluster.addNode();
   cluster.start(heir);
-  const change = (what: Change, role: Role | undefined): void => {
+  const change = (what: MembershipChange, role: ServerRole | undefined): void => {
     const isDone = (): boolean =>
       canWrite() && findServer(cluster.leader!.process!.raft.committedConfiguration, what.id)?.role === role;
     until(what.kind, isDone, leader => cluster.change(leader, what));

@@ -6,7 +6,7 @@ import { mailTo, type MessagePort } from '../../../src/base/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../../src/drivers/sync/cluster/node-thread.ts';
 import { register } from '../../../src/drivers/sync/plain/register.ts';
-import type { Instance } from '../../../src/core/sqlite/index.ts';
+import type { WasmInstance } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
 const TOUCH = {
@@ -15,7 +15,7 @@ const TOUCH = {
 };
 
 /** Returns how many statements a connection has. */
-function statementsOf({ exports }: Instance, db: number): number {
+function statementsOf({ exports }: WasmInstance, db: number): number {
   const { sqlite3_next_stmt: next } = exports as unknown as Record<string, (db: number, before: number) => number>;
   let count = 0;
   for (let statement = next!(db, 0); statement !== 0; statement = next!(db, statement)) count++;

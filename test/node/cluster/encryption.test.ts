@@ -18,7 +18,7 @@ import { Writer } from '../../../src/base/lib/bytes.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { encodeRequest, protocolVersion } from '../../../src/protocol/wire/index.ts';
 import { encodeInstallSnapshot, encodeMessage } from '../../../src/core/peers/protocol/index.ts';
-import type { Entry, InstallSnapshot, Message } from '../../../src/core/raft/index.ts';
+import type { RaftEntry, InstallSnapshot, RaftMessage } from '../../../src/core/raft/index.ts';
 import { freePort } from '../../support/ports.ts';
 import { dqliteNode } from '../../support/cluster/serve.ts';
 import { SteadyWriter } from '../../support/cluster/steady-writer.ts';
@@ -96,9 +96,9 @@ const SNAPSHOT: InstallSnapshot = {
   ...{ kind: 'installSnapshot', term: 99, lastIndex: 1000, lastTerm: 99, configurationIndex: 1000 },
   configuration: { servers: [{ id: 9n, address: '127.0.0.1:1', role: 'voter' }] },
 };
-const ENTRY: Entry = { term: 99, type: 'change', data: new Uint8Array(8) };
+const ENTRY: RaftEntry = { term: 99, type: 'change', data: new Uint8Array(8) };
 /** Every message between members. Any of them would change the term, the log or the leader if it were taken. */
-const PEER_MESSAGES: readonly Exclude<Message, InstallSnapshot>[] = [
+const PEER_MESSAGES: readonly Exclude<RaftMessage, InstallSnapshot>[] = [
   ...[true, false].map(preVote => ({
     ...({ kind: 'requestVote', term: 99, candidate: 2n, lastIndex: 1000, lastTerm: 99 } as const),
     ...{ disruptLeader: true, preVote },

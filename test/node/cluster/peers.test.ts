@@ -7,7 +7,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { decodeMetadata, encodeSnapshotHeader, framesSize, writeFrames } from '../../../src/core/disk-format/index.ts';
 import { encodeInstallSnapshot, encodeMessage } from '../../../src/core/peers/protocol/index.ts';
-import { encodeConfiguration, type Configuration, type Entry } from '../../../src/core/raft/index.ts';
+import { encodeConfiguration, type Configuration, type RaftEntry } from '../../../src/core/raft/index.ts';
 import { NumberedWrites, TestCluster, type Member } from '../../support/cluster/cluster.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { Connection, requests, words } from '../../support/client/connection.ts';
@@ -75,7 +75,7 @@ test('entries that cannot be applied are not stored, whoever sends them', async 
   const leader = await cluster.leader();
   const victim = await cluster.follower();
   const noVoter: Configuration = { servers: [{ id: 1n, address: 'x:1', role: 'spare' }] };
-  const bad: readonly Omit<Entry, 'term'>[] = [
+  const bad: readonly Omit<RaftEntry, 'term'>[] = [
     { type: 'command', data: new Uint8Array(8) },
     { type: 'command', data: Buffer.from('0109000000000000', 'hex') },
     { type: 'command', data: Buffer.from('0102000000000000', 'hex') },

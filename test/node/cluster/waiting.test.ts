@@ -5,10 +5,10 @@ import { test } from 'node:test';
 import { Joiner } from '../../../src/client/cluster/index.ts';
 import { silentLogger, type Logger } from '../../../src/base/host/types.ts';
 import { sleep } from '../../../src/client/internal.ts';
-import type { Response } from '../../../src/protocol/wire/index.ts';
+import type { WireResponse } from '../../../src/protocol/wire/index.ts';
 import { SimulatedServers } from '../../support/client/simulated-servers.ts';
 
-type ServerEntry = Extract<Response, { kind: 'servers' }>['servers'][number];
+type ServerEntry = Extract<WireResponse, { kind: 'servers' }>['servers'][number];
 
 const self = {
   ...{ id: 3n, address: 's3:9001', clusterId: undefined, former: undefined, isLed: false },

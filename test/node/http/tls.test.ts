@@ -54,7 +54,7 @@ test("clients verify the node's certificate and authenticate with a token or a c
     401,
     'a browser shows its certificate for every page',
   );
-  const { rights } = node.engine;
+  const { permissions: rights } = node.engine;
   const users: string[] = [];
   rights.check = user => void users.push(user);
   assert.equal(await statusOf(first!, { ...client, path: '/app/file' }), 404);

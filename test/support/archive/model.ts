@@ -12,10 +12,10 @@ import {
   encodeSnapshotHeader,
   framesSize,
   writeFrames,
-  type Part,
+  type FramesPart,
   type SnapshotSink,
 } from '../../../src/core/disk-format/index.ts';
-import type { Entry, Term } from '../../../src/core/raft/index.ts';
+import type { RaftEntry, Term } from '../../../src/core/raft/index.ts';
 
 export const ZEROS: Uint8Array = new Uint8Array(PAGE_SIZE);
 const SIZE_OFFSET = 28;
@@ -45,7 +45,7 @@ export class Model implements SnapshotSink {
     this.#reading.length = pageCount;
   }
 
-  apply({ term, type, data }: Entry): void {
+  apply({ term, type, data }: RaftEntry): void {
     if (term !== this.#term) this.parts.clear();
     this.#term = term;
     const command = type === 'command' ? decodeCommand(data) : undefined;
@@ -83,7 +83,7 @@ export class Model implements SnapshotSink {
   }
 }
 
-export function framesEntry(term: Term, database: string, pages: Pages, part?: Part): Entry {
+export function framesEntry(term: Term, database: string, pages: Pages, part?: FramesPart): RaftEntry {
   const name = encodeUtf8(database);
   const data = new Uint8Array(framesSize(name, pages.length));
   writeFrames(data, 0, name, { count: pages.length, pageNumber: i => pages[i]![0], pageData: i => pages[i]![1] }, part);
@@ -108,21 +108,21 @@ export class Workload {
   readonly #random: SeededRandom;
   readonly #oddities: number;
   /** Parts that are still to come. A new term abandons them. */
-  #queue: Entry[] = [];
+  #queue: RaftEntry[] = [];
 
   constructor(random: SeededRandom, oddities: number) {
     this.#random = random;
     this.#oddities = oddities;
   }
 
-  next(term: Term): Entry {
+  next(term: Term): RaftEntry {
     if (this.#queue[0]?.term !== term) this.#queue = [];
     const entry = this.#queue.length > 0 && this.#random.chance(0.6) ? this.#queue.shift()! : this.#transaction(term);
     this.model.apply(entry);
     return entry;
   }
 
-  #transaction(term: Term): Entry {
+  #transaction(term: Term): RaftEntry {
     const random = this.#random;
     const name = random.pick(DATABASES);
     // Another transaction of the same database abandons the parts too.

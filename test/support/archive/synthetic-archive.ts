@@ -12,7 +12,7 @@ import { encodeSnapshotIndex, packPart, PART_SLOTS } from '../../../src/recovery
 import { pack, type Objects } from '../../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, restate, writeTemplate, writeUint32 } from '../../../src/core/pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, setValidSize, writeTemplate, writeUint32 } from '../../../src/core/pages/index.ts';
 import { framesEntry } from './model.ts';
 
 export const SYNTHETIC_CLUSTER: string = 'a'.repeat(32);
@@ -131,7 +131,7 @@ class Table {
 
   #writeSchema(image: Uint8Array): void {
     writeTemplate(image, 0);
-    restate(image, this.pageCount);
+    setValidSize(image, this.pageCount);
     // The schema cookie, the schema format and the text encoding.
     for (const [offset, value] of [
       [40, 1],

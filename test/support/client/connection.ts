@@ -15,8 +15,8 @@ import {
   RowsReader,
   valueType,
   type ParameterValue,
-  type Request,
-  type Response,
+  type WireRequest,
+  type WireResponse,
   type ResponseVariant,
   type WireValue,
 } from '../../../src/protocol/wire/index.ts';
@@ -102,42 +102,42 @@ function plainInteger(value: bigint): number | bigint {
 }
 
 export const requests = {
-  open: (name: string | Uint8Array): Request => ({
+  open: (name: string | Uint8Array): WireRequest => ({
     kind: 'open',
     name: typeof name === 'string' ? encodeUtf8(name) : name,
     flags: 0n,
     vfs: encodeUtf8('volatile'),
   }),
-  prepare: (sql: string, schema = 0): Request => ({ kind: 'prepare', schema, database: 0, sql: encodeUtf8(sql) }),
-  exec: (statement: number, ...values: Bound[]): Request => ({
+  prepare: (sql: string, schema = 0): WireRequest => ({ kind: 'prepare', schema, database: 0, sql: encodeUtf8(sql) }),
+  exec: (statement: number, ...values: Bound[]): WireRequest => ({
     kind: 'exec',
     database: 0,
     statement,
     parameters: parameters(values),
   }),
-  query: (statement: number, ...values: Bound[]): Request => ({
+  query: (statement: number, ...values: Bound[]): WireRequest => ({
     kind: 'query',
     database: 0,
     statement,
     parameters: parameters(values),
   }),
-  finalize: (statement: number): Request => ({ kind: 'finalize', database: 0, statement }),
-  execSql: (sql: string, ...values: Bound[]): Request => ({
+  finalize: (statement: number): WireRequest => ({ kind: 'finalize', database: 0, statement }),
+  execSql: (sql: string, ...values: Bound[]): WireRequest => ({
     kind: 'execSql',
     database: 0,
     sql: encodeUtf8(sql),
     parameters: parameters(values),
   }),
-  querySql: (sql: string, ...values: Bound[]): Request => ({
+  querySql: (sql: string, ...values: Bound[]): WireRequest => ({
     kind: 'querySql',
     database: 0,
     sql: encodeUtf8(sql),
     parameters: parameters(values),
   }),
-  client: (id: bigint, features?: number): Request => ({ kind: 'client', id, features }),
-  interrupt: { kind: 'interrupt', database: 0 } as Request,
-  leader: { kind: 'leader' } as Request,
-  connect: ({ id, address }: { readonly id: bigint; readonly address: string }, cluster?: string): Request => ({
+  client: (id: bigint, features?: number): WireRequest => ({ kind: 'client', id, features }),
+  interrupt: { kind: 'interrupt', database: 0 } as WireRequest,
+  leader: { kind: 'leader' } as WireRequest,
+  connect: ({ id, address }: { readonly id: bigint; readonly address: string }, cluster?: string): WireRequest => ({
     kind: 'connect',
     id,
     address,
@@ -146,7 +146,7 @@ export const requests = {
 };
 
 /** The bytes of requests, one behind the other. */
-export function encoded(...list: readonly Request[]): Buffer {
+export function encoded(...list: readonly WireRequest[]): Buffer {
   const writer = new Writer();
   for (const request of list) encodeRequest(writer, request);
   return Buffer.from(writer.copy());
@@ -238,7 +238,7 @@ export class Connection {
     this.socket.write(bytes);
   }
 
-  send(...list: readonly Request[]): void {
+  send(...list: readonly WireRequest[]): void {
     this.write(encoded(...list));
   }
 
@@ -308,7 +308,7 @@ export class Connection {
   }
 
   /** The next message, decoded. A FAILURE is thrown. */
-  async response(variant?: ResponseVariant): Promise<Exclude<Response, { kind: 'failure' }>> {
+  async response(variant?: ResponseVariant): Promise<Exclude<WireResponse, { kind: 'failure' }>> {
     const { type, schema, extra, body } = await this.next();
     assert.equal(extra, 0);
     const response = decodeResponse(type, schema, body, variant);
@@ -353,14 +353,14 @@ export class Connection {
   // --- Both -----------------------------------------------------------------------------------------------------
 
   /** Sends a request; its answer is read when those before it were. */
-  ask<T>(request: Request, answer: () => Promise<T>): Promise<T> {
+  ask<T>(request: WireRequest, answer: () => Promise<T>): Promise<T> {
     this.send(request);
     const read = this.#reading.then(answer);
     this.#reading = read.catch(() => {});
     return read;
   }
 
-  call(request: Request, variant?: ResponseVariant): Promise<Exclude<Response, { kind: 'failure' }>> {
+  call(request: WireRequest, variant?: ResponseVariant): Promise<Exclude<WireResponse, { kind: 'failure' }>> {
     return this.ask(request, () => this.response(variant));
   }
 

@@ -1,14 +1,14 @@
 /** Three simulated servers that go wrong at random, and know what was committed. */
 
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
-import type { Request, Response } from '../../../src/protocol/wire/index.ts';
+import type { WireRequest, WireResponse } from '../../../src/protocol/wire/index.ts';
 import { streamOf } from '../../../src/base/simulation/index.ts';
 import { busy, leadershipLost, notLeader, type FakeServer, type Reaction } from './fake-server.ts';
 import { SimulatedServers } from './simulated-servers.ts';
 
 const TROUBLE_CHANCE = 0.15;
 
-const failure = (code: number, message: string): Response => ({ kind: 'failure', code, message });
+const failure = (code: number, message: string): WireResponse => ({ kind: 'failure', code, message });
 const noDatabase = failure(12, 'no database opened');
 /** SQLite rolls the transaction back by itself. */
 const full = failure(13, 'database or disk is full');
@@ -24,7 +24,7 @@ class FakeSession {
   isLost = false;
 
   /** Runs a text. Returns what was committed, or the failure. */
-  run(sql: string): readonly string[] | Response {
+  run(sql: string): readonly string[] | WireResponse {
     const committed: string[] = [];
     for (const statement of sql.split('\n;\n')) {
       const answer = this.#runOne(statement);
@@ -34,7 +34,7 @@ class FakeSession {
     return committed;
   }
 
-  #runOne(sql: string): readonly string[] | Response {
+  #runOne(sql: string): readonly string[] | WireResponse {
     const [verb, second, third] = sql.split(' ');
     const { writes } = this;
     if (verb === 'BEGIN') {
@@ -81,7 +81,7 @@ export class Disorder {
     return new Disorder(await SimulatedServers.start(3, seed), streamOf(seed, 'disorder'));
   }
 
-  #react(server: FakeServer, request: Request, text: string, connection: object): Reaction {
+  #react(server: FakeServer, request: WireRequest, text: string, connection: object): Reaction {
     if (this.#hanging.has(server)) return 'silence';
     const leads = server.leader === server.address;
     if (request.kind === 'open') {
@@ -107,7 +107,7 @@ export class Disorder {
     }
   }
 
-  #lose(session: FakeSession, answer: Response): Response {
+  #lose(session: FakeSession, answer: WireResponse): WireResponse {
     session.isLost = true;
     session.writes = undefined;
     return answer;

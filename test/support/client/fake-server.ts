@@ -20,14 +20,14 @@ import {
   beginMessage,
   endMessage,
   responseType,
-  type Request,
-  type Response,
+  type WireRequest,
+  type WireResponse,
 } from '../../../src/protocol/wire/index.ts';
 
 /** What to do with a request: answer, say nothing, or close the connection. */
 /** `endless`: rows as fast as the client takes them. `first rows`: some of them, and then nothing. */
 export type Reaction =
-  | Response
+  | WireResponse
   | 'silence'
   | 'hang up'
   | 'garbage'
@@ -36,12 +36,12 @@ export type Reaction =
   | 'default'
   | { readonly rows: readonly number[] };
 
-export const notLeader: Response = { kind: 'failure', code: 10250, message: 'not leader' };
-const noDatabase: Response = { kind: 'failure', code: 12, message: 'no database opened' };
-export const leadershipLost: Response = { kind: 'failure', code: 10506, message: 'disk I/O error' };
-export const busy: Response = { kind: 'failure', code: 5, message: 'database is locked' };
+export const notLeader: WireResponse = { kind: 'failure', code: 10250, message: 'not leader' };
+const noDatabase: WireResponse = { kind: 'failure', code: 12, message: 'no database opened' };
+export const leadershipLost: WireResponse = { kind: 'failure', code: 10506, message: 'disk I/O error' };
+export const busy: WireResponse = { kind: 'failure', code: 5, message: 'database is locked' };
 
-const result: Response = { kind: 'result', lastInsertId: 0n, rowsAffected: 0 };
+const result: WireResponse = { kind: 'result', lastInsertId: 0n, rowsAffected: 0 };
 
 function writeNumbers(writer: Writer, numbers: readonly number[], done: boolean): void {
   const start = beginMessage(writer, responseType.rows);
@@ -75,7 +75,7 @@ export class FakeServer {
   /** The name of the server that it says leads. */
   leader: string;
   /** Decides about requests; `default` leaves it to the usual. */
-  react: (request: Request, sql: string, connection: Connection) => Reaction = () => 'default';
+  react: (request: WireRequest, sql: string, connection: Connection) => Reaction = () => 'default';
   /** The members it names; itself if none. */
   members: readonly string[] = [];
   /** What was asked, connection by connection together. */
@@ -172,7 +172,7 @@ export class FakeServer {
     });
   }
 
-  #serve(client: Client, request: Request): void {
+  #serve(client: Client, request: WireRequest): void {
     const { connection } = client;
     if (request.kind === 'open') client.hasDatabase = true;
     if (request.kind === 'execSql' && !client.hasDatabase) return this.#refuse(connection);
@@ -221,7 +221,7 @@ export class FakeServer {
     more();
   }
 
-  #usual(request: Request): Response | { readonly rows: readonly number[] } {
+  #usual(request: WireRequest): WireResponse | { readonly rows: readonly number[] } {
     switch (request.kind) {
       case 'leader':
         return { kind: 'server', id: 1n, address: this.leader };

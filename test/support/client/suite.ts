@@ -603,12 +603,12 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     let begun!: () => void;
     let goOn!: () => void;
     const isBegun = new Promise<void>(resolve => (begun = resolve));
-    const mayGoOn = new Promise<void>(resolve => (goOn = resolve));
+    const mayContinue = new Promise<void>(resolve => (goOn = resolve));
     let late: Promise<unknown> | undefined;
     const failing = client.transaction(async tx => {
       late = tx.transaction(async inner => {
         begun();
-        await mayGoOn;
+        await mayContinue;
         await inner.transaction(innermost => innermost.exec('INSERT INTO t (v) VALUES (1)'));
       });
       late.catch(() => {});

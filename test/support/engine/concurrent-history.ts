@@ -8,7 +8,7 @@
 
 import assert from 'node:assert/strict';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
-import type { ClientCounters, Connection } from '../../../src/core/sqlite/index.ts';
+import type { ClientCounters, SqlConnection } from '../../../src/core/sqlite/index.ts';
 import { attempt, run, World } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import { EngineWorld, type EngineClient, type Outcome } from './engine-world.ts';
 
@@ -75,9 +75,9 @@ class Player {
   steps: Answered[] = [];
   isOpen = false;
   /** Of the reference: reads the version on which the open transaction has begun. */
-  readonly snapshot: Connection;
+  readonly snapshot: SqlConnection;
 
-  constructor(client: EngineClient, seed: number, snapshot: Connection) {
+  constructor(client: EngineClient, seed: number, snapshot: SqlConnection) {
     this.client = client;
     this.random = new SeededRandom(seed);
     this.snapshot = snapshot;
@@ -104,7 +104,7 @@ export interface Counts {
 
 export class ConcurrentHistory {
   readonly #world: EngineWorld;
-  readonly #serial: Connection;
+  readonly #serial: SqlConnection;
   readonly #reference: World;
   readonly counts: Counts = { committed: 0, conflicts: 0, alone: 0 };
 
@@ -129,7 +129,7 @@ export class ConcurrentHistory {
   #play(random: SeededRandom, count: number): void {
     const world = this.#world;
     world.exec(world.connect(NAME), SCHEMA);
-    const fresh = (snapshot: Connection): Player => new Player(world.connect(NAME), random.uint32(), snapshot);
+    const fresh = (snapshot: SqlConnection): Player => new Player(world.connect(NAME), random.uint32(), snapshot);
     const players = Array.from({ length: 2 + random.below(5) }, () => fresh(this.#reference.connect()));
     const { counts } = this;
     while (counts.committed + counts.conflicts < count) {
@@ -214,7 +214,7 @@ export class ConcurrentHistory {
   }
 
   /** Runs on the plain connection what the client has run, and compares the answers. */
-  #repeat(player: Player, steps: readonly (Step | Answered)[], serial: Connection = this.#serial): void {
+  #repeat(player: Player, steps: readonly (Step | Answered)[], serial: SqlConnection = this.#serial): void {
     serial.continueCounting(player.counters);
     for (const step of steps) {
       const outcome = 'outcome' in step ? step.outcome : undefined;

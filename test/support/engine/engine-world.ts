@@ -9,8 +9,8 @@ import { setImmediate } from 'node:timers/promises';
 import {
   defaultEngineOptions,
   Engine,
-  SqliteError,
-  type Command,
+  SqlError,
+  type ProposedCommand,
   type ReplicatedDatabase,
   type EngineOptions,
   type Replicator,
@@ -28,14 +28,14 @@ import {
   RowsReader,
   type Frame,
   type FrameHeader,
-  type Request,
+  type WireRequest,
   type WireValue,
 } from '../../../src/protocol/wire/index.ts';
 import { SimulatedThreads } from '../../../src/base/simulation/index.ts';
 import { encoded, plain, requests, type Bound, type Plain } from '../client/connection.ts';
 
 /** Leadership was lost with what was proposed on its way. */
-const leadershipLost = (): SqliteError => new SqliteError(10_506, 'leadership lost');
+const leadershipLost = (): SqlError => new SqlError(10_506, 'leadership lost');
 
 /** How long an append waits for more lock holders. */
 export const HOLD_MS = 4;
@@ -112,7 +112,7 @@ export class EngineClient {
     this.#gateway = new Gateway(this, node, false, { user, peer: 'a test' });
   }
 
-  send(...list: readonly (Request | Writer)[]): void {
+  send(...list: readonly (WireRequest | Writer)[]): void {
     for (const item of list) {
       if (item instanceof Writer) this.#received(item);
       else this.#parser.push(encoded(item));
@@ -200,7 +200,7 @@ export class EngineClient {
 
   regulate(): void {}
 
-  waitsForReader(): void {}
+  blockedOnReader(): void {}
   takeOver(): void {}
   multiplex(): void {}
   finish(): void {}
@@ -236,7 +236,7 @@ export class EngineWorld implements Replicator {
   lease = true;
   canPropose = true;
   /** What the last proposal said of those who were served since the one before. */
-  allWait: boolean | undefined = undefined;
+  allClientsWait: boolean | undefined = undefined;
   /** What was logged as an error. To be emptied by tests that cause some. */
   readonly errors: string[];
   readonly #asked: ((leads: boolean) => void)[] = [];
@@ -258,7 +258,7 @@ export class EngineWorld implements Replicator {
       commitIndex: () => this.#lastIndex,
       appliedIndex: () => this.#lastIndex,
       whenApplied: () => () => {},
-      getsData: () => true,
+      receivesLog: () => true,
       knowsThisLeader: () => true,
       clusterId: () => undefined,
       change() {},
@@ -266,9 +266,9 @@ export class EngineWorld implements Replicator {
       peerConnected: () => ({ received() {}, close() {} }),
       httpConnected: () => ({ received() {}, close() {} }),
       administered(): void {},
-      rightsObstacles: () => Promise.resolve([]),
+      permissionObstacles: () => Promise.resolve([]),
       greeted(): void {},
-      readerCame: () => () => {},
+      addLocalReader: () => () => {},
       found(): void {},
       report: () => '{}',
       weight: 0n,
@@ -344,8 +344,8 @@ export class EngineWorld implements Replicator {
 
   // --- For the engine -------------------------------------------------------------------------------------------
 
-  propose(commands: readonly Command[]): number {
-    this.allWait = this.engine.allWait;
+  propose(commands: readonly ProposedCommand[]): number {
+    this.allClientsWait = this.engine.allClientsWait;
     const first = this.#lastIndex + 1;
     for (const { data } of commands) {
       const command = decodeCommand(data);
@@ -364,7 +364,7 @@ export class EngineWorld implements Replicator {
     this.#asked.push(confirmed);
   }
 
-  confirmBeside(read: () => void): void {
+  confirmDuring(read: () => void): void {
     read();
   }
 

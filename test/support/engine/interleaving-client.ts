@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import type { Session } from '../../../src/core/engine/index.ts';
-import type { ClientCounters, Connection, Statement } from '../../../src/core/sqlite/index.ts';
+import type { ClientCounters, SqlConnection, SqlStatement } from '../../../src/core/sqlite/index.ts';
 import { utf8, type Row } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import type { Plain } from '../client/connection.ts';
 import type { EngineClient, Outcome } from './engine-world.ts';
@@ -14,7 +14,7 @@ export interface Operation {
   /** The next statement to run on the reference. */
   position: number;
   /** Compiled, waiting for the lock. */
-  waiting: Statement | undefined;
+  waiting: SqlStatement | undefined;
   /** The oldest version of the reference that a read may be of. */
   from: number;
   /** The newest version that the answer stands on. */
@@ -49,7 +49,7 @@ export class Client {
   /** What the engine knows of it. */
   session: Session;
   /** Its connection on the reference. */
-  plain: Connection;
+  plain: SqlConnection;
   operation: Operation | undefined = undefined;
   aborted = false;
   /** Its connection has state that a new one would not have. */
@@ -60,7 +60,7 @@ export class Client {
   /** By text. */
   prepared: Map<string, Prepared> = new Map();
 
-  constructor(number: number, real: EngineClient, session: Session, plain: Connection) {
+  constructor(number: number, real: EngineClient, session: Session, plain: SqlConnection) {
     this.number = number;
     this.real = real;
     this.session = session;
@@ -80,7 +80,7 @@ export function isFree(sql: string): boolean {
   return /^(?:SELECT|PRAGMA|WITH)/.test(sql);
 }
 
-export function compile(connection: Connection, sql: string): Statement {
+export function compile(connection: SqlConnection, sql: string): SqlStatement {
   const { statement } = connection.prepare(utf8(sql));
   assert.ok(statement !== undefined, sql);
   return statement;
@@ -112,7 +112,7 @@ export function describe(outcome: Outcome): string {
   }
 }
 
-export function countersOf({ lastInsertId, changes, totalChanges }: Connection): ClientCounters {
+export function countersOf({ lastInsertId, changes, totalChanges }: SqlConnection): ClientCounters {
   return { lastInsertId, changes, totalChanges };
 }
 

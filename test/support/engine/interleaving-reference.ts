@@ -4,11 +4,11 @@
  */
 
 import {
-  FACT_STICKY,
+  STMT_STICKY,
   LOCK_SHARED,
-  SqliteError,
-  type Connection,
-  type Statement,
+  SqlError,
+  type SqlConnection,
+  type SqlStatement,
 } from '../../../src/core/sqlite/index.ts';
 import { attempt, run, stepAll, World } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import type { Outcome } from './engine-world.ts';
@@ -30,7 +30,7 @@ export class Reference {
   #owner: Client | undefined = undefined;
   readonly #queue: Client[] = [];
   /** The schema cookies at which the statements that wait were compiled. */
-  readonly #cookies = new WeakMap<Statement, number>();
+  readonly #cookies = new WeakMap<SqlStatement, number>();
   #granting = false;
   /** Its versions: some numbers are never used. */
   readonly #written = new Set<number>();
@@ -82,8 +82,8 @@ export class Reference {
   }
 
   /** A connection for a client. */
-  connect(): Connection {
-    const connection = this.#world.connect({ ticket: false });
+  connect(): SqlConnection {
+    const connection = this.#world.connect({ hasWritePermit: false });
     const { file } = connection;
     // Statements look at the newest version, or at one that the test chooses.
     Object.defineProperty(file, 'version', { get: () => file.pin?.version ?? this.looksAt ?? this.store.newest });
@@ -118,7 +118,7 @@ export class Reference {
         operation.position++;
       }
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       operation.outcome = { kind: 'failure', code: error.code, message: error.message };
       this.failures++;
       return;
@@ -134,7 +134,7 @@ export class Reference {
     const { plain } = client;
     const sql = operation.statements[operation.position]!;
     if (client.aborted) {
-      if (sql !== 'ROLLBACK') throw new SqliteError(516, 'aborted');
+      if (sql !== 'ROLLBACK') throw new SqlError(516, 'aborted');
       client.aborted = false;
       if (operation.isQuery) operation.outcome = { kind: 'rows', columns: [], rows: [] };
       return true;
@@ -143,7 +143,7 @@ export class Reference {
     const statement = operation.waiting ?? compile(plain, sql);
     operation.isUnknown = false;
     operation.waiting = undefined;
-    if ((statement.facts & FACT_STICKY) !== 0) client.sticky = true;
+    if ((statement.sqlFlags & STMT_STICKY) !== 0) client.sticky = true;
     try {
       const { needsLock } = statement;
       if (needsLock) {
@@ -151,7 +151,7 @@ export class Reference {
         const isOld = file.lock === LOCK_SHARED && file.version !== this.store.newest && this.#owner !== client;
         const mustWait = this.#owner !== client && (this.#owner !== undefined || this.#queue.length > 0);
         if (isOld || this.#isOldThere(client, sql, mustWait) || this.#isOldDefinition(client, sql)) {
-          throw new SqliteError(BUSY_SNAPSHOT.code, BUSY_SNAPSHOT.message);
+          throw new SqlError(BUSY_SNAPSHOT.code, BUSY_SNAPSHOT.message);
         }
         if (mustWait) {
           this.#queue.push(client);
@@ -194,14 +194,14 @@ export class Reference {
     return file.lock === LOCK_SHARED && file.version !== database.store.newest;
   }
 
-  #execute(client: Client, operation: Operation, statement: Statement, hasLock: boolean): void {
+  #execute(client: Client, operation: Operation, statement: SqlStatement, hasLock: boolean): void {
     const { plain } = client;
     const { newest } = this.store;
     if (plain.autocommit) client.transaction = { statements: [], counters: client.counters, from: operation.from };
     client.transaction!.statements.push(operation.statements[operation.position]!);
     // What compiling does on the side does not count.
     plain.continueCounting(client.counters);
-    plain.file.ticket = true;
+    plain.file.hasWritePermit = true;
     try {
       const rows = toPlain(stepAll(statement));
       if (operation.isQuery) operation.outcome = { kind: 'rows', columns: [], rows };
@@ -216,11 +216,11 @@ export class Reference {
       }
       statement.reset();
       client.counters = countersOf(plain);
-      plain.letGo();
+      plain.endAccess();
       if (plain.isWriting) {
         this.#owner = client;
       } else {
-        plain.file.ticket = false;
+        plain.file.hasWritePermit = false;
         if (this.#owner === client || hasLock) this.#passOn();
       }
     }
@@ -256,7 +256,7 @@ export class Reference {
     try {
       if (this.#isOldThere(client, operation.statements[operation.position]!, false)) {
         client.counters = { ...client.counters, changes: 0 };
-        throw new SqliteError(BUSY_SNAPSHOT.code, BUSY_SNAPSHOT.message);
+        throw new SqlError(BUSY_SNAPSHOT.code, BUSY_SNAPSHOT.message);
       }
       // SQLite would notice a new schema when it has the lock, and keep the lock.
       const { plain } = client;
@@ -265,7 +265,7 @@ export class Reference {
       this.#execute(client, operation, statement, true);
       operation.position++;
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       operation.outcome = { kind: 'failure', code: error.code, message: error.message };
       this.failures++;
       return;

@@ -16,7 +16,7 @@ import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
 import { DatabaseImage, LongWrite, type Session } from '../../../src/core/engine/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
-import { SqliteError } from '../../../src/core/sqlite/index.ts';
+import { SqlError } from '../../../src/core/sqlite/index.ts';
 import { run, stepAll } from '../../../src/core/sqlite/sqlite.test.helpers.ts';
 import { requests } from '../client/connection.ts';
 import { EngineWorld, type Outcome } from './engine-world.ts';
@@ -338,7 +338,7 @@ export class Interleaving {
     this.counts.undone++;
     world.proposed.length = 0;
     world.canPropose = false;
-    world.engine.writeFailed(() => new SqliteError(FULL.code, FULL.message));
+    world.engine.writeFailed(() => new SqlError(FULL.code, FULL.message));
     world.turn();
     world.confirm(true);
     // Reads that waited at the lock barrier have run on the committed version.
@@ -544,7 +544,7 @@ export class Interleaving {
           statement.finalize();
         }
       } catch (error) {
-        if (!(error instanceof SqliteError)) throw error;
+        if (!(error instanceof SqlError)) throw error;
         found = { kind: 'failure', code: error.code, message: error.message };
       } finally {
         this.#reference.looksAt = undefined;

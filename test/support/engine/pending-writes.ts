@@ -1,7 +1,7 @@
 /** Writes that have begun on each write path, for tests that fence or freeze them. */
 
 import assert from 'node:assert/strict';
-import { advanceEpoch, type SqliteError } from '../../../src/core/engine/index.ts';
+import { advanceEpoch, type SqlError } from '../../../src/core/engine/index.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { uploadOption } from '../../../src/protocol/wire/index.ts';
 import { requests } from '../client/connection.ts';
@@ -16,8 +16,8 @@ export function settled(world: EngineWorld, isSo: () => boolean): Promise<void> 
 }
 
 /** Begins an epoch. The returned list gets the outcome. */
-export function advance(world: EngineWorld, epoch: number, application = 'app'): (SqliteError | undefined)[] {
-  const outcome: (SqliteError | undefined)[] = [];
+export function advance(world: EngineWorld, epoch: number, application = 'app'): (SqlError | undefined)[] {
+  const outcome: (SqlError | undefined)[] = [];
   advanceEpoch(world.engine, application, { epoch, address: 'a:1', supervisor: 's' }, error => outcome.push(error));
   return outcome;
 }

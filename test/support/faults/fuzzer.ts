@@ -9,7 +9,7 @@ import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { encodeSnapshotHeader, framesSize, writeFrames } from '../../../src/core/disk-format/index.ts';
 import { encodeInstallSnapshot, encodeMessage } from '../../../src/core/peers/protocol/index.ts';
-import { encodeConfiguration, type Entry, type Server } from '../../../src/core/raft/index.ts';
+import { encodeConfiguration, type RaftEntry, type RaftServer } from '../../../src/core/raft/index.ts';
 import {
   decodeResponse,
   FrameParser,
@@ -158,12 +158,12 @@ function command(random: SeededRandom): Uint8Array {
  * A message as a peer would send it, who is no member, about a cluster in a term like `near`. `servers` are named in
  * snapshots and changes.
  */
-export function peerMessage(random: SeededRandom, near = 1, servers: readonly Server[] = []): Buffer {
+export function peerMessage(random: SeededRandom, near = 1, servers: readonly RaftServer[] = []): Buffer {
   const number = (): number => (random.chance(0.5) ? near + random.below(3) : Number(random.pick(EDGES) % 2n ** 53n));
   const [term, previousIndex, lastIndex, lastTerm] = [number(), number(), number(), number()];
-  const self: Server = { id: STRANGER, address: 'x:1', role: random.pick(['voter', 'spare'] as const) };
+  const self: RaftServer = { id: STRANGER, address: 'x:1', role: random.pick(['voter', 'spare'] as const) };
   const configuration = { servers: random.chance(0.5) ? [...servers, self] : [self] };
-  const entry = (): Entry => {
+  const entry = (): RaftEntry => {
     const type = random.pick(['command', 'barrier', 'change'] as const);
     const noise = new Uint8Array(8 * random.below(50));
     const data = type === 'command' ? command(random) : type === 'change' ? encodeConfiguration(configuration) : noise;

@@ -1,16 +1,16 @@
 /**
- * The one door for new versions of a database. A version is *published* when its transaction was executed here: it can
- * still be undone. It is *committed* when a quorum has stored it. Whoever needs to know listens here.
+ * Every new version of a database passes through here. A version is *published* when its transaction was executed here:
+ * it can still be undone. It is *committed* when a quorum has stored it. Listeners are notified of both.
  */
 
-import type { Batch, PageStore, StoredChange, StoredVersion, VersionPages, WriteSet } from '../../pages/index.ts';
+import type { PageBatch, PageStore, StoredChange, StoredVersion, PageMapping, WriteSet } from '../../pages/index.ts';
 
 /** The step from one committed version to the next. The listener can read both until it returns. */
 export interface CommittedChange {
   readonly store: PageStore;
   readonly before: number;
   /** The new version, with the numbers of its changed pages. */
-  readonly batch: Batch;
+  readonly batch: PageBatch;
 }
 
 /** Listeners are called in the order in which they were added, before any client learns of the change. */
@@ -19,13 +19,13 @@ export interface ChangeListener {
   committed?(change: CommittedChange): void;
   /** These pages have become cold. Their images are intact until the listener returns. */
   evicted?(pages: readonly number[]): void;
-  /** The next version has another schema, perhaps with the same cookie. */
+  /** The next version has another schema, possibly with the same cookie. */
   schemaForgotten?(): void;
   /** A snapshot that ends with this entry was installed. The changes that it caused belong to no earlier entry. */
   restored?(index: number): void;
 }
 
-export class Changes {
+export class ChangeHub {
   readonly #store: PageStore;
   readonly #listeners: ChangeListener[] = [];
 
@@ -53,17 +53,17 @@ export class Changes {
   }
 
   /** A quorum has stored the oldest batch in flight. Returns the batch. */
-  commit(): Batch {
+  commit(): PageBatch {
     return this.#committing(() => this.#store.commit());
   }
 
   /** Publishes and commits pages from the log or from a snapshot. Returns them as a batch. */
-  apply(change: WriteSet | StoredChange): Batch {
+  apply(change: WriteSet | StoredChange): PageBatch {
     return this.#committing(() => this.#store.apply(change));
   }
 
   /** Like `apply`, for a fork. */
-  applyCopy(source: VersionPages, firstPage: Uint8Array): Batch {
+  applyCopy(source: PageMapping, firstPage: Uint8Array): PageBatch {
     return this.#committing(() => this.#store.applyCopy(source, firstPage));
   }
 
@@ -73,7 +73,7 @@ export class Changes {
     for (const listener of this.#listeners) listener.evicted?.(pages);
   }
 
-  /** Must be called when the next version has another schema, perhaps with the same cookie. */
+  /** Must be called when the next version has another schema, possibly with the same cookie. */
   forgetSchema(): void {
     this.#store.beginSchemaGeneration();
     for (const listener of this.#listeners) listener.schemaForgotten?.();
@@ -83,7 +83,7 @@ export class Changes {
     for (const listener of this.#listeners) listener.restored?.(index);
   }
 
-  #committing(move: () => Batch): Batch {
+  #committing(move: () => PageBatch): PageBatch {
     const store = this.#store;
     const mark = store.pin(store.committed);
     const batch = move();

@@ -2,8 +2,8 @@
 
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { Flush, PAGE_SIZE, plainFirstPage, withStatedSize } from '../../pages/index.ts';
-import type { Hold, SharedVersion, StoredVersion, WriteSet } from '../../pages/index.ts';
-import { pageFileError, SqliteError } from '../../sqlite/index.ts';
+import type { VersionHold, SharedVersion, StoredVersion, WriteSet } from '../../pages/index.ts';
+import { pageFileError, SqlError } from '../../sqlite/index.ts';
 import type { OldReader, StreamEngine } from '../interfaces.ts';
 import type { ReplicatedDatabase } from './database.ts';
 
@@ -14,11 +14,11 @@ export class DatabaseImage implements OldReader {
   readonly #engine: StreamEngine | undefined;
   readonly readsSinceMs: number | undefined;
   readonly heapBytes = 0;
-  readonly #hold: Hold;
+  readonly #hold: VersionHold;
   readonly pageCount: number;
   #isReleased = false;
-  #terminated: SqliteError | undefined = undefined;
-  readonly #refusal: () => SqliteError | undefined;
+  #terminated: SqlError | undefined = undefined;
+  readonly #refusal: () => SqlError | undefined;
 
   /**
    * Holds the committed version, or an older one that is pinned. `refusal` returns the error if the reader has lost its
@@ -28,7 +28,7 @@ export class DatabaseImage implements OldReader {
     database: ReplicatedDatabase,
     engine?: StreamEngine,
     version: number = database.store.committed,
-    refusal: () => SqliteError | undefined = () => undefined,
+    refusal: () => SqlError | undefined = () => undefined,
   ) {
     this.#refusal = refusal;
     this.#database = database;
@@ -49,7 +49,7 @@ export class DatabaseImage implements OldReader {
     return this.pageCount * PAGE_SIZE;
   }
 
-  /** Returns the pages for another thread, which may read them until `release`. See `Hold.share`. */
+  /** Returns the pages for another thread, which may read them until `release`. See `VersionHold.share`. */
   shared(changes?: WriteSet): SharedVersion {
     return this.#hold.share(changes);
   }
@@ -66,7 +66,7 @@ export class DatabaseImage implements OldReader {
     for (let page = 2; page <= this.pageCount; page++) yield this.page(page);
   }
 
-  /** Returns a page, which is valid until `release`. Throws SqliteError if it is unreadable or the image was ended. */
+  /** Returns a page, which is valid until `release`. Throws SqlError if it is unreadable or the image was ended. */
   page(page: number): Uint8Array {
     const error = this.#terminated ?? this.#refusal();
     if (error !== undefined) throw error;
@@ -98,7 +98,7 @@ export class DatabaseImage implements OldReader {
   }
 
   endRead(cause: string): void {
-    this.#terminated = new SqliteError(SQLITE_ERROR, cause);
+    this.#terminated = new SqlError(SQLITE_ERROR, cause);
     this.release();
   }
 

@@ -4,7 +4,7 @@
 const MAX_NAME_SIZE = 511;
 
 /** Returns why a name is rejected, or undefined if it is allowed. */
-export function nameDefect(name: Uint8Array): string | undefined {
+export function nameError(name: Uint8Array): string | undefined {
   if (name.length === 0) return 'the database name must not be empty';
   if (name.length > MAX_NAME_SIZE)
     return `the database name is ${name.length} bytes long; the limit is ${MAX_NAME_SIZE}`;

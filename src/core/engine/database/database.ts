@@ -1,6 +1,6 @@
 /**
- * One replicated database on this node: its pages, its write lock, the answers that wait for a commit, and the batches
- * on their way to the log.
+ * One replicated database on this node: its pages, its write lock, the responses that wait for a commit, and the
+ * batches that wait for the log.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -13,12 +13,12 @@ import {
   sizeField,
   statedSize,
   writeDeletion,
-  type Batch,
+  type PageBatch,
   type StoredChange,
-  type VersionPages,
+  type PageMapping,
   type WriteSet,
 } from '../../pages/index.ts';
-import type { Sqlite, SqliteError } from '../../sqlite/index.ts';
+import type { Sqlite, SqlError } from '../../sqlite/index.ts';
 import {
   framesSize,
   receiptsSize,
@@ -28,18 +28,18 @@ import {
   type PageImages,
 } from '../../disk-format/index.ts';
 import type {
-  Callback,
+  DoneCallback,
   DatabaseEngine,
   DatabaseUser,
   GroupDatabase,
-  Obstacle,
-  RestingDatabase,
+  ObstacleKind,
+  ClosableDatabase,
 } from '../interfaces.ts';
 import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
-import { LongTexts } from '../text/long-texts.ts';
-import { Changes } from './changes.ts';
+import { SlowWrites } from '../text/long-texts.ts';
+import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
-import { inPartOrder, isLast, isPartial, obstacleOf, type Piece } from './pieces.ts';
+import { inPartOrder, isLast, isPartial, obstacleOf, type BatchSlice } from './batch-slice.ts';
 import { Readers } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
 import { SchemaSize } from './schema-size.ts';
@@ -49,26 +49,26 @@ import { keyBytes } from '../text/sql-text.ts';
 import { WriteGroup } from './write-group.ts';
 import { WriteLock } from './write-lock.ts';
 
-/** An answer that waits until a version is committed. */
-interface WaitingAnswer {
+/** A response that waits until a version is committed. */
+interface WaitingResponse {
   readonly version: number;
   /** The request created the version, so its commit also confirms leadership. */
-  readonly isOwn: boolean;
-  readonly callback: Callback;
+  readonly isCreator: boolean;
+  readonly callback: DoneCallback;
 }
 
 /** This many queued transactions keep the lock busy for about as long as a commit takes. */
 const QUEUE_RESERVE = 4;
 
-/** Receives a cold page on its way into a log entry. */
+/** Holds a cold page while it is copied into a log entry. */
 const scratch = new Uint8Array(PAGE_SIZE);
 
-export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
+export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** The name as a byte string, one character per byte. */
   readonly key: string;
   readonly name: Uint8Array;
   readonly store: PageStore;
-  readonly changes: Changes;
+  readonly changes: ChangeHub;
   readonly sharedReaders: SharedReaders;
   readonly lock: WriteLock;
   readonly barrier: LockBarrier;
@@ -77,19 +77,19 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** Repeats the lock holder's statements on the committed version. */
   readonly committedShadow: Shadow;
   readonly schemaSize: SchemaSize = new SchemaSize();
-  readonly longTexts: LongTexts = new LongTexts();
+  readonly slowWrites: SlowWrites = new SlowWrites();
   readonly receipts: PendingReceipts = new PendingReceipts();
   readonly sessions: Set<DatabaseUser> = new Set();
   readonly #engine: DatabaseEngine<ReplicatedDatabase>;
   /** In the order of their versions. */
-  readonly #waitingAnswers = new Queue<WaitingAnswer>();
+  readonly #waitingResponses = new Queue<WaitingResponse>();
   /** Batches that are full, and wait until the log has room. */
-  readonly #sealed = new Queue<Batch>();
+  readonly #sealed = new Queue<PageBatch>();
   #sealedBytes = 0;
   /** The batch that is being proposed in parts, and the number of its pages that were proposed. */
-  #divided: { readonly batch: Batch; readonly from: number } | undefined = undefined;
+  #split: { readonly batch: PageBatch; readonly from: number } | undefined = undefined;
   /** The newest committed part of the oldest batch in flight. */
-  #committedPart: Piece | undefined = undefined;
+  #committedPart: BatchSlice | undefined = undefined;
   /** The pages of a transaction whose last part is not applied yet. This node has not executed it. */
   #parts: WriteSet | undefined = undefined;
   #readers: Readers | undefined = undefined;
@@ -105,7 +105,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   /** How often uncommitted versions were dropped. */
   undoCount = 0;
   /** Whether the last lock holder that found uncommitted versions was answered early, instead of waiting for them. */
-  answersEarly = false;
+  respondsEarly = false;
   /** The newest version that a request waits for although it did not create it. */
   #awaitedVersion = 0;
   /** The number of open images and uploads. */
@@ -116,8 +116,8 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.name = keyBytes(key);
     this.#engine = engine;
     this.store = new PageStore(engine.pool);
-    this.changes = new Changes(this.store);
-    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedMoved() });
+    this.changes = new ChangeHub(this.store);
+    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedChanged() });
     this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
     this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#hurry(version));
@@ -135,7 +135,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     return this.#readers;
   }
 
-  /** Returns the write group of all clients, whose connection is opened at first use. Throws SqliteError. */
+  /** Returns the write group of all clients, whose connection is opened at first use. Throws SqlError. */
   group(sqlite: Sqlite): WriteGroup {
     this.#group ??= new WriteGroup(this, sqlite, this.#engine.options);
     return this.#group;
@@ -157,12 +157,12 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   /** Whether large changes are waiting for the log, so that the newest version may not be committed soon. */
   get hasBacklog(): boolean {
-    return this.#divided !== undefined || this.#sealed.length > 0;
+    return this.#split !== undefined || this.#sealed.length > 0;
   }
 
   /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
   get expectsMore(): boolean {
-    const isBusy = this.answersEarly && this.lock.waiting > QUEUE_RESERVE;
+    const isBusy = this.respondsEarly && this.lock.waiting > QUEUE_RESERVE;
     return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
   }
 
@@ -185,17 +185,17 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   get hasBatch(): boolean {
-    return this.#divided !== undefined || this.#sealed.length > 0 || this.store.hasOpenBatch;
+    return this.#split !== undefined || this.#sealed.length > 0 || this.store.hasOpenBatch;
   }
 
   /** Whether some parts of a batch were proposed, but not the last one. */
-  get isDivided(): boolean {
-    return this.#divided !== undefined;
+  get isSplit(): boolean {
+    return this.#split !== undefined;
   }
 
-  /** Whether the next piece to be proposed is a part of a batch. */
+  /** Whether the next slice to be proposed is a part of a batch. */
   get hasPart(): boolean {
-    if (this.#divided !== undefined) return true;
+    if (this.#split !== undefined) return true;
     if (!this.hasBatch) return false;
     const pages = this.#sealed.peek()?.pages.length ?? this.store.openBatchPages;
     const { maxWholePages } = this.store.limits;
@@ -277,41 +277,41 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
 
   /**
    * Calls back, possibly synchronously, when a response that could have seen `version` may be sent (design rules, "When
-   * a response may leave"). `isOwn` is true if the request created that version.
+   * a response may leave"). `isCreator` is true if the request created that version.
    */
-  whenSendable(version: number, isOwn: boolean, callback: Callback): void {
+  whenSendable(version: number, isCreator: boolean, callback: DoneCallback): void {
     if (version <= this.store.committed) return this.#engine.whenSendable(callback);
-    this.#waitingAnswers.push({ version, isOwn, callback });
-    if (!isOwn) this.#hurry(version);
+    this.#waitingResponses.push({ version, isCreator, callback });
+    if (!isCreator) this.#hurry(version);
   }
 
   /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
-  whenAllCommitted(callback: Callback): void {
+  whenAllCommitted(callback: DoneCallback): void {
     this.whenCommitted(this.store.newest, callback);
   }
 
   /** Calls back, possibly synchronously, when `version` is committed or has failed. */
-  whenCommitted(version: number, callback: Callback): void {
+  whenCommitted(version: number, callback: DoneCallback): void {
     if (version <= this.store.committed) return callback(undefined);
     this.whenSendable(version, true, callback);
     this.#hurry(version);
   }
 
   /** Takes what is to be proposed next: a batch or, if `hasPart`, up to `partPages` pages of it. */
-  takeNext(partPages: number): Piece {
+  takeNext(partPages: number): BatchSlice {
     const isPart = this.hasPart;
-    const divided = this.#divided;
-    const taken = divided?.batch ?? this.#takeBatch();
-    const batch = isPart && divided === undefined ? inPartOrder(taken) : taken;
-    const from = divided?.from ?? 0;
+    const split = this.#split;
+    const taken = split?.batch ?? this.#takeBatch();
+    const batch = isPart && split === undefined ? inPartOrder(taken) : taken;
+    const from = split?.from ?? 0;
     const to = isPart ? Math.min(from + partPages, batch.pages.length) : batch.pages.length;
-    this.#divided = to < batch.pages.length ? { batch, from: to } : undefined;
+    this.#split = to < batch.pages.length ? { batch, from: to } : undefined;
     this.proposedVersion = batch.version;
-    const receipts = this.#divided === undefined ? this.receipts.takeUpTo(batch.version) : [];
+    const receipts = this.#split === undefined ? this.receipts.takeUpTo(batch.version) : [];
     return { batch, from, to, receipts, size: framesSize(this.name, to - from) + receiptsSize(receipts) };
   }
 
-  #takeBatch(): Batch {
+  #takeBatch(): PageBatch {
     const sealed = this.#sealed.shift();
     if (sealed === undefined) return this.store.seal();
     this.#sealedBytes -= sealed.pages.length * PAGE_SIZE;
@@ -319,28 +319,28 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     return sealed;
   }
 
-  /** Writes the command of a piece into `target`. Throws if the page file cannot be read. */
-  encode(piece: Piece, target: Uint8Array): void {
-    const { batch, from, to } = piece;
+  /** Writes the command of a slice into `target`. Throws if the page file cannot be read. */
+  encode(slice: BatchSlice, target: Uint8Array): void {
+    const { batch, from, to } = slice;
     const pages: PageImages = {
       count: to - from,
       pageNumber: index => batch.pages[from + index]!,
       pageData: index => this.store.page(batch.pages[from + index]!, batch.version, scratch),
     };
-    const part = isPartial(piece) ? { pagesBefore: from, isLast: isLast(piece) } : undefined;
+    const part = isPartial(slice) ? { pagesBefore: from, isLast: isLast(slice) } : undefined;
     writeFrames(target, 0, this.name, pages, part);
-    writeReceipts(target, framesSize(this.name, pages.count), piece.receipts);
+    writeReceipts(target, framesSize(this.name, pages.count), slice.receipts);
   }
 
   /**
-   * Commits a piece of the oldest proposed batch. The last piece commits the batch in the page store and releases the
+   * Commits a slice of the oldest proposed batch. The last slice commits the batch in the page store and releases the
    * responses to its writes in the same event loop turn (design rules, "Order of a commit"). Other responses that
-   * waited for the batch also need a leadership check. Returns why some members could not apply the piece, or
+   * waited for the batch also need a leadership check. Returns why some members could not apply the slice, or
    * undefined.
    */
-  committed(piece: Piece): Obstacle | undefined {
-    if (!isLast(piece)) {
-      this.#committedPart = piece;
+  committed(slice: BatchSlice): ObstacleKind | undefined {
+    if (!isLast(slice)) {
+      this.#committedPart = slice;
       this.#engine.unfinished.add(this);
       return 'part';
     }
@@ -349,15 +349,19 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.dropParts();
     const { committed } = this.store;
     this.acknowledgedVersion = committed;
-    const answers = this.#waitingAnswers;
-    for (let answer = answers.peek(); answer !== undefined && answer.version <= committed; answer = answers.peek()) {
-      answers.shift();
-      this.#engine.proposer.answerWaitedForCommit();
-      if (answer.isOwn) answer.callback(undefined);
-      else this.#engine.whenSendable(answer.callback);
+    const responses = this.#waitingResponses;
+    for (
+      let response = responses.peek();
+      response !== undefined && response.version <= committed;
+      response = responses.peek()
+    ) {
+      responses.shift();
+      this.#engine.proposer.responseWaitedForCommit();
+      if (response.isCreator) response.callback(undefined);
+      else this.#engine.whenSendable(response.callback);
     }
     this.barrier.committed();
-    return obstacleOf(shrinks, isPartial(piece));
+    return obstacleOf(shrinks, isPartial(slice));
   }
 
   /**
@@ -365,7 +369,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
    * transaction has no effect until its last part. Returns why some members could not apply the command, or undefined.
    * Throws DecodeError if earlier parts are missing.
    */
-  apply(command: FramesCommand): Obstacle | undefined {
+  apply(command: FramesCommand): ObstacleKind | undefined {
     const { store } = this;
     const { part } = command;
     assert(!this.hasUncommitted, 'an entry from elsewhere on top of uncommitted versions');
@@ -416,7 +420,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /** Like `replace`, for a fork. */
-  replaceByCopy(source: VersionPages, firstPage: Uint8Array): Obstacle {
+  replaceByCopy(source: PageMapping, firstPage: Uint8Array): ObstacleKind {
     this.dropParts();
     this.#dropShared();
     return this.changes.applyCopy(source, firstPage).shrinks ? 'shrink' : 'fork';
@@ -458,9 +462,9 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.committedShadow.close();
   }
 
-  #committedMoved(): void {
+  #committedChanged(): void {
     const readers = this.#readers;
-    if (readers !== undefined) this.#engine.guard(() => readers.committedMoved());
+    if (readers !== undefined) this.#engine.guard(() => readers.committedChanged());
     this.#engine.flusher.consider();
   }
 
@@ -489,7 +493,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
    * raft, and otherwise with `executed`. `keepsParts` is true if a partly committed split transaction may still
    * complete.
    */
-  undo(proposed: () => SqliteError, executed: () => SqliteError, keepsParts: boolean): void {
+  undo(proposed: () => SqlError, executed: () => SqlError, keepsParts: boolean): void {
     this.undoCount++;
     // Empty the queue for the lock before the sessions lose their connections. Otherwise one session would pass the
     // lock to the next, whose write would run.
@@ -505,7 +509,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
     this.barrier.lower();
     this.#undoVersions(keepsParts ? this.#committedPart : undefined);
     for (const member of members) member.groupLost(executed());
-    for (const { version, callback } of this.#waitingAnswers.drain()) {
+    for (const { version, callback } of this.#waitingResponses.drain()) {
       callback(version <= this.proposedVersion ? proposed() : executed());
     }
     for (const waiter of waiters) waiter.expired();
@@ -513,11 +517,11 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /** Keeps the pages up to and including the `committed` part, as if this node had applied them as a follower. */
-  #undoVersions(committed: Piece | undefined): void {
+  #undoVersions(committed: BatchSlice | undefined): void {
     const { store } = this;
     const parts = committed && store.beginWith(committed.batch.pages.slice(0, committed.to), committed.batch.version);
     store.undo();
-    this.#divided = undefined;
+    this.#split = undefined;
     this.#committedPart = undefined;
     this.dropParts();
     if (parts === undefined) return;
@@ -526,7 +530,7 @@ export class ReplicatedDatabase implements GroupDatabase, RestingDatabase {
   }
 
   /** Drops the shared connections of a broken SQLite instance. Writes in the open group fail with `error`. */
-  instanceLost(error: SqliteError): void {
+  instanceLost(error: SqlError): void {
     this.#readers = undefined;
     const members = this.#group?.dispose() ?? [];
     this.#group = undefined;

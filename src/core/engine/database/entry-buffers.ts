@@ -35,7 +35,7 @@ export class EntryBuffers {
     const capacity = buffer.byteLength;
     if (capacity > this.#maxSpareBytes) return;
     if (this.#spareBytes + capacity > this.#maxSpareBytes) {
-      // Empty the pool. Otherwise buffers of sizes that are not needed any more would fill it for good.
+      // Empty the pool. Otherwise buffers of sizes that are no longer needed would fill it permanently.
       this.#spare.clear();
       this.#spareBytes = 0;
     }

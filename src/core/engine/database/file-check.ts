@@ -4,18 +4,18 @@ import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_CORRUPT, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import { FrameParser, RowsReader, valueType } from '../../../protocol/wire/index.ts';
-import { SqliteError } from '../../sqlite/index.ts';
-import type { Callback } from '../interfaces.ts';
+import { SqlError } from '../../sqlite/index.ts';
+import type { DoneCallback } from '../interfaces.ts';
 import type { LongReads } from '../runners/remote-read.ts';
 
 const MAX_ERRORS = 20;
 /** The heading that SQLite puts above structural errors. Row-level errors, such as a failed CHECK, are harmless. */
-const STRUCTURE = '*** in database main ***';
+const STRUCTURE_HEADING = '*** in database main ***';
 /** SQLite can still use a database that has leaked free pages. */
 const HARMLESS = /never used$/;
 
-/** Calls back with SqliteError if SQLite cannot use the pages. For `wallMs`, see `ReadJob`. */
-export function checkContent(runners: LongReads, file: SharedVersion, wallMs: number, checked: Callback): void {
+/** Calls back with SqlError if SQLite cannot use the pages. For `wallMs`, see `ReadJob`. */
+export function checkContent(runners: LongReads, file: SharedVersion, wallMs: number, checked: DoneCallback): void {
   // SQLite checks the structure first, and then the rows. There it can fail in a healthy file, for example on a virtual
   // column that reads malformed JSON. That discards its findings, so ask again for the first one alone.
   quickCheck(runners, file, wallMs, MAX_ERRORS, error => {
@@ -29,12 +29,12 @@ function quickCheck(
   file: SharedVersion,
   wallMs: number,
   maxErrors: number,
-  checked: Callback,
+  checked: DoneCallback,
 ): void {
   const text = { sql: encodeUtf8(`PRAGMA quick_check(${maxErrors})`), key: '', strictNames: false };
   const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs, checksFile: true };
   const rows = new Writer();
-  let error: SqliteError | undefined;
+  let error: SqlError | undefined;
   let isOver = false;
   let isReleased = false;
   // The caller may reuse the pages only after the runner has stopped reading them.
@@ -50,11 +50,11 @@ function quickCheck(
   const next = (): void => {
     try {
       if (!result.fill(rows)) return result.whenFilled(next);
-      error = damageIn(rows.written());
+      error = firstCorruption(rows.written());
     } catch (failure) {
-      if (!(failure instanceof SqliteError)) throw failure;
+      if (!(failure instanceof SqlError)) throw failure;
       const what = (failure.code & 0xff) === SQLITE_CORRUPT ? 'is damaged' : 'cannot be checked';
-      error = new SqliteError(failure.code, `the file ${what}: ${failure.message}`);
+      error = new SqlError(failure.code, `the file ${what}: ${failure.message}`);
     }
     isOver = true;
     settle();
@@ -64,7 +64,7 @@ function quickCheck(
 }
 
 /** Returns the first corruption error in the check's rows, which are encoded as client protocol messages. */
-function damageIn(bytes: Uint8Array): SqliteError | undefined {
+function firstCorruption(bytes: Uint8Array): SqlError | undefined {
   const parser = new FrameParser(bytes.length);
   parser.push(bytes);
   for (let frame = parser.next(); frame !== undefined; frame = parser.next()) {
@@ -73,11 +73,11 @@ function damageIn(bytes: Uint8Array): SqliteError | undefined {
     for (let row = reader.row(); row !== undefined; row = reader.row()) {
       const [value] = row;
       const [first, ...lines] = value?.type === valueType.text ? value.value.split('\n') : [];
-      const defect = first === STRUCTURE ? lines.find(line => !HARMLESS.test(line)) : undefined;
-      if (defect === undefined) continue;
-      return new SqliteError(
+      const problem = first === STRUCTURE_HEADING ? lines.find(line => !HARMLESS.test(line)) : undefined;
+      if (problem === undefined) continue;
+      return new SqlError(
         SQLITE_CORRUPT,
-        `the file is damaged: ${defect}. Use ".recover" in sqlite3 to salvage the readable data`,
+        `the file is damaged: ${problem}. Use ".recover" in sqlite3 to salvage the readable data`,
       );
     }
   }

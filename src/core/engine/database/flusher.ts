@@ -7,13 +7,13 @@ import type { Clock } from '../../../base/host/types.ts';
 import { PAGE_SIZE, pagesBeyond, type Flush, type PagePool, type StoredVersion } from '../../pages/index.ts';
 import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
-import type { Databases } from './databases.ts';
+import type { Catalog } from './catalog.ts';
 
 /** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
 const STEP_PAGES = 256;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
 const SYNC_PAGES = 1024;
-/** Pages in memory may exceed `flushBytes` by this factor while a snapshot is on its way. */
+/** Pages in memory may exceed `flushBytes` by this factor while a snapshot is in progress. */
 const SLACK = 1.25;
 /** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
 const MIN_BYTES = 32 * 2 ** 20;
@@ -24,8 +24,8 @@ interface FlusherEngine {
   readonly clock: Clock;
   readonly options: EngineOptions;
   readonly pool: PagePool;
-  readonly catalog: Databases;
-  defect(what: string, error: unknown): void;
+  readonly catalog: Catalog;
+  logError(what: string, error: unknown): void;
 }
 
 export class Flusher {
@@ -74,7 +74,7 @@ export class Flusher {
         if (catalog.active.get(database.key) === database) await this.#flushAndRelease(new DatabaseImage(database));
       }
     } catch (error) {
-      if (!this.#isStopped) this.#engine.defect('changed pages stay in memory because the page file failed', error);
+      if (!this.#isStopped) this.#engine.logError('changed pages stay in memory because the page file failed', error);
     }
     this.#floor = pool.slabs.used;
     this.#isFlushingAll = false;
@@ -117,17 +117,17 @@ export class Flusher {
   }
 
   /**
-   * Moves up to about `most` pages from slots at or after `limit` to the lowest free ones, so that the file can shrink.
+   * Moves up to about `maxPages` pages from slots at or after `limit` to the lowest free ones, so that the file can shrink.
    * Returns their number. No sweep may run meanwhile. Rejects like `PageFile`.
    */
-  async relocate(limit: number, most: number): Promise<number> {
+  async relocate(limit: number, maxPages: number): Promise<number> {
     const { catalog, pool } = this.#engine;
     let count = 0;
     let tables = 0;
     for (const [key, base] of catalog.bases()) {
       const moved: number[] = [];
-      for (let table = 0; 2 * table < base.root.length && count + moved.length < most; table++) {
-        moved.push(...pagesBeyond(pool.file!, base, table, limit).slice(0, most - count - moved.length));
+      for (let table = 0; 2 * table < base.root.length && count + moved.length < maxPages; table++) {
+        moved.push(...pagesBeyond(pool.file!, base, table, limit).slice(0, maxPages - count - moved.length));
         if (++tables % STEP_TABLES === 0) await this.#pause();
       }
       const database = moved.length === 0 ? undefined : catalog.find(key);

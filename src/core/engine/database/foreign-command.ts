@@ -9,7 +9,7 @@ import { bytesKey } from '../text/sql-text.ts';
  * Returns why a command from another node could not be applied, or undefined. Must be called before the command is
  * stored. `pendingBytes` is an upper bound on the size of earlier unapplied entries.
  */
-export function commandDefect(
+export function commandError(
   data: Uint8Array,
   pendingBytes: number,
   databases: { growingSizeOf(key: string): number },

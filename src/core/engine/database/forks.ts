@@ -6,28 +6,28 @@
 import type { Clock } from '../../../base/host/types.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { Flush, isSchemaEmpty, PAGE_SIZE, restate, setSchemaCookie, statedSize } from '../../pages/index.ts';
-import type { PagePool, VersionPages } from '../../pages/index.ts';
+import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, statedSize } from '../../pages/index.ts';
+import type { PagePool, PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
-import { databasesFull, pageFileError, SqliteError } from '../../sqlite/index.ts';
+import { databasesFull, pageFileError, SqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
-import type { Callback, Command, Obstacle } from '../interfaces.ts';
-import type { Rights } from '../rights.ts';
+import type { DoneCallback, ProposedCommand, ObstacleKind } from '../interfaces.ts';
+import type { Permissions } from '../permissions.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import type { Databases } from './databases.ts';
+import type { Catalog } from './catalog.ts';
 import type { Proposer } from './proposer.ts';
 import type { LockOwner } from './write-lock.ts';
 
 interface ForkEngine {
   readonly clock: Clock;
   readonly pool: PagePool;
-  readonly catalog: Databases;
+  readonly catalog: Catalog;
   readonly proposer: Proposer;
-  readonly rights: Rights;
+  readonly permissions: Permissions;
   readonly flusher: { readonly maxBytes: number };
-  writeRefusal(): SqliteError | undefined;
-  whenSendable(callback: Callback): void;
+  writeRefusal(): SqlError | undefined;
+  whenSendable(callback: DoneCallback): void;
   whenCurrent(ready: () => void, key: string): void;
   guard(work: () => void): void;
 }
@@ -38,16 +38,16 @@ export interface ForkRequest {
   readonly target: string;
   readonly user: string;
   /** Returns the error if the client's epoch has ended. */
-  readonly fenced: () => SqliteError | undefined;
+  readonly fenced: () => SqlError | undefined;
   /** Receives the index of the committed entry, or 0 if nothing was changed and the client must copy the pages. */
-  readonly finished: (outcome: number | SqliteError) => void;
+  readonly finished: (outcome: number | SqlError) => void;
 }
 
 interface Fork extends ForkRequest, LockOwner {
   readonly database: ReplicatedDatabase;
 }
 
-const LOCK_OWNER = { idleSince: undefined, isUsual: false, abort() {}, describe: () => 'a fork has been running' };
+const LOCK_OWNER = { idleSince: undefined, isOrdinary: false, abort() {}, describe: () => 'a fork has been running' };
 
 export class Forks {
   readonly #engine: ForkEngine;
@@ -60,14 +60,14 @@ export class Forks {
     this.#engine = engine;
   }
 
-  /** Throws SqliteError, or calls `finished` once. */
+  /** Throws SqlError, or calls `finished` once. */
   request(request: ForkRequest): void {
     const { catalog, clock } = this.#engine;
     this.#checkAllowed(request);
     const database = catalog.open(request.target);
     const { lock } = database;
     const fork = { ...request, ...LOCK_OWNER, database };
-    const settled: Callback = error => {
+    const settled: DoneCallback = error => {
       if (error === undefined && lock.owner === fork) this.#propose(fork);
       else this.#finish(fork, this.#engine.writeRefusal() ?? notLeader());
     };
@@ -83,36 +83,36 @@ export class Forks {
   }
 
   #checkAllowed({ source, target, user, fenced }: ForkRequest): void {
-    const { rights } = this.#engine;
+    const { permissions } = this.#engine;
     const refusal = this.#engine.writeRefusal() ?? fenced();
     if (refusal !== undefined) throw refusal;
-    rights.check(user, source, 'read');
-    const denial = rights.replacementRefusal(user, target);
+    permissions.check(user, source, 'read');
+    const denial = permissions.replacementRefusal(user, target);
     if (denial !== undefined) throw denial;
   }
 
   #propose(fork: Fork): void {
     const replicator = this.#engine.proposer.replicator!;
-    let outcome: Command | SqliteError | undefined;
+    let outcome: ProposedCommand | SqlError | undefined;
     try {
       this.#checkAllowed(fork);
       outcome = replicator.canPropose ? this.#commandFor(fork) : notLeader();
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       outcome = error;
     }
-    if (outcome === undefined || outcome instanceof SqliteError) {
+    if (outcome === undefined || outcome instanceof SqlError) {
       this.#engine.whenSendable(error => this.#finish(fork, error ?? outcome ?? 0));
     } else this.#proposed.set(replicator.propose([outcome]), fork);
   }
 
-  /** Returns undefined if the pages must be copied instead. Throws SqliteError. */
-  #commandFor({ source: key, database: target }: Fork): Command | undefined {
+  /** Returns undefined if the pages must be copied instead. Throws SqlError. */
+  #commandFor({ source: key, database: target }: Fork): ProposedCommand | undefined {
     const { catalog, proposer } = this.#engine;
     if (!this.areAccepted) return undefined;
     const source = catalog.find(key);
     if (source === undefined || source.isEmpty) {
-      throw new SqliteError(SQLITE_CANTOPEN, 'the database to copy does not exist');
+      throw new SqlError(SQLITE_CANTOPEN, 'the database to copy does not exist');
     }
     const version = proposer.proposedVersionOf(source);
     const size = source.store.sizeAt(version);
@@ -123,28 +123,28 @@ export class Forks {
     const shrinks = size < store.size;
     if (shrinks && !store.mayShrink) return undefined;
     const promised = [...this.#proposed.values()].reduce((sum, other) => sum + catalog.growingSizeOf(other.source), 0);
-    if (!store.mayHave(size + promised)) throw new SqliteError(SQLITE_FULL, databasesFull(store));
-    restate(firstPage, size);
+    if (!store.mayHave(size + promised)) throw new SqlError(SQLITE_FULL, databasesFull(store));
+    setValidSize(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);
     return { data: encodeFork(target.name, source.name, firstPage), shrinks };
   }
 
-  #finish(fork: Fork, outcome: number | SqliteError): void {
+  #finish(fork: Fork, outcome: number | SqlError): void {
     fork.database.lock.release(fork);
     fork.database.unuse();
     fork.finished(outcome);
   }
 
   /** Fails the proposed forks. The queues for the write locks must be empty, or their writes must be rejected. */
-  failAll(error: () => SqliteError): void {
+  failAll(error: () => SqlError): void {
     const forks = [...this.#proposed.values()];
     this.#proposed.clear();
     for (const fork of forks) this.#finish(fork, error());
   }
 
   /** Applies a committed fork. Throws DecodeError if the source does not match. */
-  apply(index: number, command: FramesCommand): Obstacle {
+  apply(index: number, command: FramesCommand): ObstacleKind {
     const { catalog } = this.#engine;
     const [key, firstPage] = [bytesKey(command.name), command.pageData(0)];
     const source = catalog.pagesOf(bytesKey(command.source!));
@@ -154,7 +154,7 @@ export class Forks {
     catalog.dropDormant(key);
     const target = catalog.open(key);
     target.changedIndex = index;
-    const obstacle = this.#withFewImages(source, pages => target.replaceByCopy(pages, firstPage));
+    const obstacle = this.#withinMemoryLimit(source, pages => target.replaceByCopy(pages, firstPage));
     const fork = this.#proposed.get(index);
     this.#proposed.delete(index);
     if (fork !== undefined) this.#finish(fork, index);
@@ -162,7 +162,7 @@ export class Forks {
   }
 
   /** Copying the images is fastest, but a series of forks would fill the memory. They then go to the page file. */
-  #withFewImages(source: VersionPages, use: (pages: VersionPages) => Obstacle): Obstacle {
+  #withinMemoryLimit(source: PageMapping, use: (pages: PageMapping) => ObstacleKind): ObstacleKind {
     const { pool, flusher } = this.#engine;
     const hasRoom = source.images.size <= 1 || pool.slabs.used * PAGE_SIZE <= flusher.maxBytes;
     if (hasRoom || pool.file === undefined) return use(source);
@@ -172,7 +172,7 @@ export class Forks {
       pages = { size: source.size, images: new Map(), stored: flush.finish() };
     } catch (error) {
       // A committed entry cannot be rejected, so it needs memory if the disk fails.
-      if (!(pageFileError(error) instanceof SqliteError)) throw error;
+      if (!(pageFileError(error) instanceof SqlError)) throw error;
     }
     const obstacle = use(pages);
     flush.close();

@@ -10,11 +10,11 @@
 
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import {
-  HARMLESS_FACTS,
-  SqliteError,
+  HARMLESS_FLAGS,
+  SqlError,
   type ClientCounters,
-  type Connection,
-  type Statement,
+  type SqlConnection,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import type { GroupDatabase } from '../interfaces.ts';
 import type { EngineOptions } from '../options.ts';
@@ -26,30 +26,30 @@ import { StatementCache } from '../text/statement-cache.ts';
 
 /** The client's counters after a member of a group, and its error. */
 export interface GroupOutcome extends ClientCounters {
-  readonly error: SqliteError | undefined;
+  readonly error: SqlError | undefined;
   /** The outcome might differ if the member ran alone. */
-  readonly isDoubtful: boolean;
+  readonly isUncertain: boolean;
 }
 
 /** Finds `ON CONFLICT FAIL` in tables, `OR FAIL` and `RAISE(FAIL, ...)` in triggers. */
 const FAIL_PROBE = "SELECT 1 FROM sqlite_schema WHERE upper(sql) GLOB '*[^A-Z0-9_$]FAIL[^A-Z0-9_$]*'";
 
 export class GroupStatements {
-  readonly connection: Connection;
+  readonly connection: SqlConnection;
   readonly #database: GroupDatabase;
   readonly #options: EngineOptions;
-  readonly #cache = new StatementCache<Statement>(statement => statement.finalize());
+  readonly #cache = new StatementCache<SqlStatement>(statement => statement.finalize());
   /** Caches the statements of optimistic transactions, which may also be reads or have a RETURNING clause. */
   readonly #transactionCache = new StatementCache<CompiledSql>(({ statement }) => statement.finalize());
   /** Schema cookie of the version that the group works on. */
   #cookie = 0;
   /** Returns a row if the schema has a FAIL clause. */
-  #failProbe: Statement | undefined = undefined;
+  #failProbe: SqlStatement | undefined = undefined;
   #schemaHasFail = false;
   /** The schema cookie that `#schemaHasFail` applies to. */
   #failCookie = -1;
 
-  constructor(connection: Connection, database: GroupDatabase, options: EngineOptions) {
+  constructor(connection: SqlConnection, database: GroupDatabase, options: EngineOptions) {
     this.connection = connection;
     this.#database = database;
     this.#options = options;
@@ -88,13 +88,13 @@ export class GroupStatements {
     const { lastInsertId, changes, totalChanges } = connection;
     meter.ran(statement, request.key);
     statement.finish(this.#cache.accepts(request.key));
-    const isLong = sqlite.wasLate;
-    if (isLong) this.#database.longTexts.add(request.key);
-    const isDoubtful = isLong || (error !== undefined && (!undoesItself(error) || this.#mayKeepRows(request)));
-    return { error, lastInsertId, changes, totalChanges, isDoubtful };
+    const isLong = sqlite.timedOut;
+    if (isLong) this.#database.slowWrites.add(request.key);
+    const isUncertain = isLong || (error !== undefined && (!undoesItself(error) || this.#mayKeepRows(request)));
+    return { error, lastInsertId, changes, totalChanges, isUncertain };
   }
 
-  /** Compiles a statement of an optimistic transaction. Returns undefined if there is none. Throws SqliteError. */
+  /** Compiles a statement of an optimistic transaction. Returns undefined if there is none. Throws SqlError. */
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
     const { key } = request;
     const isCached = offset === 0 && this.#transactionCache.accepts(key);
@@ -102,30 +102,30 @@ export class GroupStatements {
     if (cached !== undefined) return cached;
     const { statement, tail } = compile(this.connection, request, offset, isCached);
     if (statement === undefined) return undefined;
-    const own = { statement, tail, cookie: this.#cookie };
-    if (isCached) this.#transactionCache.set(key, own);
-    return own;
+    const compiled = { statement, tail, cookie: this.#cookie };
+    if (isCached) this.#transactionCache.set(key, compiled);
+    return compiled;
   }
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
-  finish(key: string, own: CompiledSql): void {
-    own.statement.finish(this.#transactionCache.holds(key, own));
+  finish(key: string, compiled: CompiledSql): void {
+    compiled.statement.finish(this.#transactionCache.holds(key, compiled));
   }
 
   /** Returns undefined if the statement cannot run in a group. */
-  #compileAlone(request: ExecutionRequest): Statement | undefined {
+  #compileAlone(request: ExecutionRequest): SqlStatement | undefined {
     const { key } = request;
     const cached = this.#cache.get(key, this.#cookie);
     if (cached !== undefined) return cached;
-    let statement: Statement | undefined;
+    let statement: SqlStatement | undefined;
     try {
       ({ statement } = compile(this.connection, request, 0, true));
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return undefined;
     }
     if (statement === undefined) return undefined;
-    if (statement.isReadOnly || statement.columnCount > 0 || (statement.facts & ~HARMLESS_FACTS) !== 0) {
+    if (statement.isReadOnly || statement.columnCount > 0 || (statement.sqlFlags & ~HARMLESS_FLAGS) !== 0) {
       statement.finalize();
       return undefined;
     }
@@ -137,7 +137,7 @@ export class GroupStatements {
   #mayKeepRows({ key }: ExecutionRequest): boolean {
     if (/\bFAIL\b/i.test(key)) return true;
     if (this.#failCookie !== this.#cookie) {
-      this.#failProbe ??= this.connection.prepareOwn(FAIL_PROBE);
+      this.#failProbe ??= this.connection.prepareInternal(FAIL_PROBE);
       this.#schemaHasFail = this.#failProbe.step() !== SQLITE_DONE;
       this.#failProbe.reset();
       this.#failCookie = this.#cookie;

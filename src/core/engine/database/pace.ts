@@ -1,16 +1,16 @@
 /**
  * Chooses the size of the parts of large transactions. Entries of other databases wait until a part is committed. So a
- * part may take about twice as long as a small entry, whatever disk, network and load are like.
+ * part may take about twice as long as a small entry, on any disk and network and under any load.
  */
 
-const PAGES_MIN = 16;
-const PAGES_AT_FIRST = 64;
-/** A part may also take this much longer, because a commit of a few milliseconds disturbs nobody. */
+const MIN_PAGES = 16;
+const INITIAL_PAGES = 64;
+/** A part may also take this much longer, because a commit of a few milliseconds is not noticeable. */
 const GRACE_MS = 4;
 /** The weight of the newest commit in the mean. */
-const WEIGHT = 0.2;
+const SMOOTHING = 0.2;
 
-export class Pace {
+export class PartSizer {
   readonly #maxPages: number;
   readonly #minPages: number;
   /** The mean time until a small entry is committed that waits for no other. */
@@ -20,16 +20,16 @@ export class Pace {
 
   constructor(maxPages: number) {
     this.#maxPages = maxPages;
-    this.#minPages = Math.min(PAGES_MIN, maxPages);
-    this.pages = Math.min(PAGES_AT_FIRST, maxPages);
+    this.#minPages = Math.min(MIN_PAGES, maxPages);
+    this.pages = Math.min(INITIAL_PAGES, maxPages);
   }
 
-  /** Notes how long such an entry took. */
+  /** Records the commit time of such an entry. */
   quickCommitted(ms: number): void {
-    this.#quickMs = this.#quickMs === undefined ? ms : this.#quickMs + (ms - this.#quickMs) * WEIGHT;
+    this.#quickMs = this.#quickMs === undefined ? ms : this.#quickMs + (ms - this.#quickMs) * SMOOTHING;
   }
 
-  /** Notes how long the last part took to be committed. */
+  /** Records how long the last part took to be committed. */
   partCommitted(ms: number): void {
     if (this.#quickMs === undefined || this.pages === this.#minPages) this.quickCommitted(ms);
     const goodMs = 2 * this.#quickMs! + GRACE_MS;

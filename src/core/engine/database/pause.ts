@@ -1,6 +1,6 @@
 /**
- * A pause after each long step on the node's own thread (design rules, "Pauses"). Statements on clients' own
- * connections wait for its end. Meanwhile heartbeats leave, and all other requests are served.
+ * A pause after each long step on the main thread (design rules, "Pauses"). Statements on dedicated connections wait
+ * for its end. Meanwhile heartbeats leave, and all other requests are served.
  */
 
 import type { Clock, Timer } from '../../../base/host/types.ts';
@@ -23,7 +23,7 @@ export class Pause {
     return this.#timer !== undefined;
   }
 
-  /** Notes the end of a step that began at `startMs` on the monotonic clock. Begins a pause if it was long. */
+  /** Records the end of a step that began at `startMs` on the monotonic clock. Begins a pause if it was long. */
   stepped(startMs: number): void {
     const tookMs = this.#clock.monotonicMs() - startMs;
     if (tookMs < LONG_STEP_MS) return;
@@ -40,7 +40,7 @@ export class Pause {
     this.#timer = timer;
   }
 
-  /** Calls back in a later turn of the event loop, when no pause is on. */
+  /** Calls back in a later turn of the event loop, when no pause is active. */
   whenOver(callback: () => void): void {
     if (this.isOn) this.#waiting.push(callback);
     else this.#clock.defer(callback);
@@ -59,7 +59,7 @@ export class Pause {
     this.#timer = undefined;
     const waiting = this.#waiting;
     this.#waiting = [];
-    // The first may take long again: then the next pause is on, and the others must wait for its end.
+    // A slow callback starts the next pause, and the remaining ones then wait for its end.
     while (waiting.length > 0 && !this.isOn) waiting.shift()!();
     this.#waiting.unshift(...waiting);
   }

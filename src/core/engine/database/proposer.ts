@@ -1,7 +1,7 @@
 /**
- * Turns executed transactions into log entries. One append is under way at a time. It has one FRAMES command for each
- * database with an open batch (design rules, "One append for all databases"). A part of a large transaction has an
- * append of its own.
+ * Turns executed transactions into log entries. One append runs at a time. It has one FRAMES command for each database
+ * with an open batch (design rules, "One append for all databases"). A part of a large transaction gets a separate
+ * append.
  *
  * Remembers which entries this leader has executed itself: they need no work when they are committed. All others are
  * applied as pages (design rules, "When a leader may execute").
@@ -11,11 +11,11 @@ import type { Timer } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import type { Command, ProposerEngine, Replicator } from '../interfaces.ts';
+import type { ProposedCommand, ProposerEngine, Replicator } from '../interfaces.ts';
 import { APPEND_BYTES, SMALL_APPEND_BYTES } from '../options.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
-import { Pace } from './pace.ts';
-import { isLast, isPartial, type Piece } from './pieces.ts';
+import { PartSizer } from './pace.ts';
+import { isLast, isPartial, type BatchSlice } from './batch-slice.ts';
 
 /** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
 const PART_SHARE = 0.49;
@@ -25,7 +25,7 @@ const MAX_HOLD_MS = 4;
 interface Proposal {
   readonly index: number;
   readonly database: ReplicatedDatabase;
-  readonly piece: Piece;
+  readonly slice: BatchSlice;
   /** When it was proposed, on the monotonic clock. */
   readonly startMs: number;
   /** The append was small, and no part of a transaction was in flight. */
@@ -39,21 +39,23 @@ export class Proposer {
   readonly #waiting = new Set<ReplicatedDatabase>();
   /** Proposals of this leadership that are not committed. */
   readonly #proposals = new Queue<Proposal>();
-  /** An append is under way. */
+  /** An append is in progress. */
   #isAppending = false;
   #lastAppendBytes = 0;
   /** A proposal is due within two turns of the loop, or is being made. */
   #isProposing = false;
-  /** Answers since the last proposal that did not wait for a commit: to reads, and inside transactions. */
-  #otherAnswers = 0;
-  #lastAnswered: object | undefined = undefined;
-  /** Whether answers have gone to different sessions since the last proposal. Otherwise its writer is the only client. */
+  /** Responses since the last proposal that did not wait for a commit: to reads, and inside transactions. */
+  #otherResponses = 0;
+  #lastServed: object | undefined = undefined;
+  /**
+   * Whether responses have gone to different sessions since the last proposal. Otherwise its writer is the only client.
+   */
   #hasSeveralClients = false;
   /** Whether every client served before the last proposal is waiting for its commit. */
-  allWait = false;
-  readonly #pace: Pace;
+  allClientsWait = false;
+  readonly #pace: PartSizer;
   /** A part of a transaction is not committed yet. The next one waits for that. */
-  #isPartOnWay = false;
+  #isPartInFlight = false;
   /** The last append was a part. */
   #wasPart = false;
   /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
@@ -64,10 +66,10 @@ export class Proposer {
 
   constructor(engine: ProposerEngine) {
     this.#engine = engine;
-    this.#pace = new Pace(Math.max(1, Math.floor((engine.options.divideBytes * PART_SHARE) / PAGE_SIZE)));
+    this.#pace = new PartSizer(Math.max(1, Math.floor((engine.options.divideBytes * PART_SHARE) / PAGE_SIZE)));
   }
 
-  /** Notes that a database has something to propose. If no append is under way, proposes it soon. */
+  /** Records that a database has something to propose. If no append is in progress, proposes it soon. */
   add(database: ReplicatedDatabase): void {
     this.#waiting.add(database);
     if (!this.#isAppending && !this.#holds()) this.#proposeSoon();
@@ -115,7 +117,7 @@ export class Proposer {
     this.#isAppending = false;
     this.#waiting.clear();
     this.#proposals.drain();
-    this.#isPartOnWay = false;
+    this.#isPartInFlight = false;
     this.#endHold();
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -123,46 +125,46 @@ export class Proposer {
 
   /** Records that an entry is committed. Returns its proposal if this leader executed it. */
   entryCommitted(index: number): Proposal | undefined {
-    const own = this.#proposals.peek();
-    if (own === undefined) return undefined;
-    assert(own.index === index, `entry ${index} is committed before own entry ${own.index}`);
+    const proposal = this.#proposals.peek();
+    if (proposal === undefined) return undefined;
+    assert(proposal.index === index, `entry ${index} is committed before own entry ${proposal.index}`);
     this.#proposals.shift();
     const { observer, clock } = this.#engine;
     const nowMs = clock.monotonicMs();
-    const ms = nowMs - own.startMs;
+    const ms = nowMs - proposal.startMs;
     observer?.entryCommitted(ms);
-    if (own.isQuick) this.#pace.quickCommitted(ms);
-    if (isPartial(own.piece)) {
+    if (proposal.isQuick) this.#pace.quickCommitted(ms);
+    if (isPartial(proposal.slice)) {
       this.#pace.partCommitted(ms);
-      this.#isPartOnWay = false;
+      this.#isPartInFlight = false;
       this.#othersUntilMs = nowMs + ms;
       this.resume();
     }
-    return own;
+    return proposal;
   }
 
   /** Returns the version that a database will have when all proposed entries are committed. */
   proposedVersionOf(database: ReplicatedDatabase): number {
     let version = database.store.committed;
     for (const proposal of this.#proposals) {
-      if (proposal.database === database && isLast(proposal.piece)) version = proposal.piece.batch.version;
+      if (proposal.database === database && isLast(proposal.slice)) version = proposal.slice.batch.version;
     }
     return version;
   }
 
-  answerSent(session: object): void {
-    this.#otherAnswers++;
-    if (session === this.#lastAnswered) return;
-    this.#lastAnswered = session;
+  responseSent(session: object): void {
+    this.#otherResponses++;
+    if (session === this.#lastServed) return;
+    this.#lastServed = session;
     this.#hasSeveralClients = true;
   }
 
   /**
-   * Must be called before `answerSent` for an answer that has waited for a commit, so that `#otherAnswers` does not
-   * count it.
+   * Must be called before `responseSent` for a response that has waited for a commit, so that `#otherResponses` does
+   * not count it.
    */
-  answerWaitedForCommit(): void {
-    this.#otherAnswers--;
+  responseWaitedForCommit(): void {
+    this.#otherResponses--;
   }
 
   /**
@@ -196,8 +198,8 @@ export class Proposer {
       for (const database of [...this.#waiting]) database.closeGroup();
     });
     this.#isProposing = false;
-    const commands: Command[] = [];
-    const pieces: { readonly database: ReplicatedDatabase; readonly piece: Piece }[] = [];
+    const commands: ProposedCommand[] = [];
+    const slices: { readonly database: ReplicatedDatabase; readonly slice: BatchSlice }[] = [];
     const later: ReplicatedDatabase[] = [];
     let bytes = 0;
     const part = this.#nextPart();
@@ -209,18 +211,18 @@ export class Proposer {
         if (database.hasGroup) later.push(database);
         continue;
       }
-      const piece = database.takeNext(this.#pace.pages);
-      const data = this.#engine.entryBuffers.take(piece.size);
+      const slice = database.takeNext(this.#pace.pages);
+      const data = this.#engine.entryBuffers.take(slice.size);
       try {
-        database.encode(piece, data);
+        database.encode(slice, data);
       } catch (error) {
         // The transaction was executed but cannot be replicated, and later ones may depend on it.
         this.#isAppending = true;
         return replicator.fail(error);
       }
-      commands.push({ data, shrinks: isLast(piece) && piece.batch.shrinks });
-      pieces.push({ database, piece });
-      bytes += piece.size;
+      commands.push({ data, shrinks: isLast(slice) && slice.batch.shrinks });
+      slices.push({ database, slice });
+      bytes += slice.size;
       if (database.hasBatch || database.hasGroup) later.push(database);
     }
     // Each append takes one batch per database, and the next batch queues behind the other databases. A group that
@@ -232,16 +234,16 @@ export class Proposer {
     }
     this.#isAppending = true;
     this.#endHold();
-    this.#wasPart = pieces.some(({ piece }) => isPartial(piece));
+    this.#wasPart = slices.some(({ slice }) => isPartial(slice));
     this.#lastAppendBytes = bytes;
-    this.allWait = (this.#otherAnswers === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
-    this.#otherAnswers = 0;
+    this.allClientsWait = (this.#otherResponses === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
+    this.#otherResponses = 0;
     this.#hasSeveralClients = false;
     const startMs = this.#engine.clock.monotonicMs();
-    const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartOnWay && !this.#wasPart;
-    if (this.#wasPart) this.#isPartOnWay = true;
+    const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartInFlight && !this.#wasPart;
+    if (this.#wasPart) this.#isPartInFlight = true;
     const first = replicator.propose(commands);
-    for (const [position, proposed] of pieces.entries()) {
+    for (const [position, proposed] of slices.entries()) {
       this.#proposals.push({ index: first + position, ...proposed, startMs, isQuick });
     }
   }
@@ -251,12 +253,12 @@ export class Proposer {
    * entries are proposed between parts, so they wait for at most one part, and get as much time as that part took.
    */
   #nextPart(): ReplicatedDatabase | undefined {
-    if (this.#isPartOnWay) return undefined;
+    if (this.#isPartInFlight) return undefined;
     let next: ReplicatedDatabase | undefined;
     let isOtherWaiting = false;
     for (const database of this.#waiting) {
       if (!database.hasPart) isOtherWaiting ||= database.hasBatch;
-      else if (next === undefined || database.isDivided) next = database;
+      else if (next === undefined || database.isSplit) next = database;
     }
     if (next === undefined || this.#wasPart) return isOtherWaiting ? undefined : next;
     const { clock } = this.#engine;

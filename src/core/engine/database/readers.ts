@@ -11,29 +11,29 @@
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import type { PageStore } from '../../pages/index.ts';
 import {
-  FACT_CHECK,
-  FACT_LONG,
-  FACT_SESSION,
-  SqliteError,
-  Connection,
+  STMT_CHECK,
+  STMT_LONG,
+  STMT_SESSION,
+  SqlError,
+  SqlConnection,
   type Sqlite,
-  type Statement,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import { compile } from '../text/compile.ts';
-import { maxValueOf } from '../rows/quick-read.ts';
+import { maxValueOf } from '../rows/fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
-import { hasStatement, statementKind, type SqlText } from '../text/sql-text.ts';
+import { hasStatement, statementKind, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** The number of idle readers that stay open. */
 const IDLE_READERS = 2;
 
 /** After one step this statement is still active, which keeps the read transaction open. */
-const KEEPER = 'SELECT 1 UNION ALL SELECT 1 FROM sqlite_schema';
+const KEEP_OPEN_SQL = 'SELECT 1 UNION ALL SELECT 1 FROM sqlite_schema';
 
 export interface ReadStatement {
   readonly reader: ReadConnection;
-  readonly statement: Statement;
+  readonly statement: SqlStatement;
   readonly encoder: RowEncoder;
   readonly key: string;
   /** Offset in the text after the statement. */
@@ -50,7 +50,7 @@ export interface ReadStatement {
   readonly maxValueBytes: number;
 }
 
-export type Compiled =
+export type SharedStatement =
   | { readonly kind: 'read'; readonly read: ReadStatement }
   /**
    * A write. `mayJoin` is true if the SQL is one INSERT, UPDATE or DELETE without RETURNING, which can run in a group.
@@ -60,11 +60,11 @@ export type Compiled =
   | { readonly kind: 'session' }
   /** An SQL string that contains no statement. */
   | { readonly kind: 'empty' }
-  | { readonly kind: 'error'; readonly error: SqliteError };
+  | { readonly kind: 'error'; readonly error: SqlError };
 
 export class ReadConnection {
-  readonly connection: Connection;
-  readonly #keeper: Statement;
+  readonly connection: SqlConnection;
+  readonly #keeper: SqlStatement;
   readonly #maxRowBytes: number;
   /** The version that the open transaction reads, 0 if none is open. */
   version = 0;
@@ -77,12 +77,12 @@ export class ReadConnection {
   #cookie = -1;
 
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
-    this.connection = new Connection(sqlite, store, 'shared');
+    this.connection = new SqlConnection(sqlite, store, 'shared');
     this.#maxRowBytes = maxRowBytes;
-    this.#keeper = this.connection.prepareOwn(KEEPER);
+    this.#keeper = this.connection.prepareInternal(KEEP_OPEN_SQL);
   }
 
-  /** Moves on to the newest committed version. No result may be open. Throws SqliteError. */
+  /** Moves on to the newest committed version. No result may be open. Throws SqlError. */
   renew(): void {
     const { store } = this.connection.file;
     if (this.version === store.committed) return;
@@ -103,18 +103,18 @@ export class ReadConnection {
     this.version = 0;
   }
 
-  compile(text: SqlText): Compiled {
+  compile(text: SqlSource): SharedStatement {
     const present = this.#cache.get(text.key, this.#cookie);
     if (present !== undefined) return { kind: 'read', read: present };
     try {
       return this.#compile(text);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
-      return (this.connection.facts & FACT_SESSION) !== 0 ? { kind: 'session' } : { kind: 'error', error };
+      if (!(error instanceof SqlError)) throw error;
+      return (this.connection.sqlFlags & STMT_SESSION) !== 0 ? { kind: 'session' } : { kind: 'error', error };
     }
   }
 
-  #compile(text: SqlText): Compiled {
+  #compile(text: SqlSource): SharedStatement {
     const { sql, key } = text;
     const { statement, tail } = compile(this.connection, text, 0, true);
     if (statement === undefined) return { kind: 'empty' };
@@ -124,9 +124,9 @@ export class ReadConnection {
       const mayJoin = columnCount === 0 && !hasStatement(sql, tail) && statementKind(sql) === 'change';
       return { kind: 'write', parameterCount, tail, mayJoin };
     }
-    const cached = this.#cache.accepts(key) && (statement.facts & FACT_CHECK) === 0;
+    const cached = this.#cache.accepts(key) && (statement.sqlFlags & STMT_CHECK) === 0;
     const encoder = new RowEncoder(statement, this.#maxRowBytes);
-    const isAlwaysLong = (statement.facts & FACT_LONG) !== 0;
+    const isAlwaysLong = (statement.sqlFlags & STMT_LONG) !== 0;
     const how = { isLong: isAlwaysLong, isAlwaysLong, maxValueBytes: maxValueOf(statement) };
     const read: ReadStatement = { reader: this, statement, encoder, key, tail, cached, ...how };
     if (cached) this.#cache.set(key, read);
@@ -158,7 +158,7 @@ export class Readers {
   readonly #maxRowBytes: number;
   readonly #readers: ReadConnection[] = [];
   /** Caches the kinds of statements that cannot run as shared reads. */
-  readonly #others = new StatementCache<Compiled>(() => {});
+  readonly #others = new StatementCache<SharedStatement>(() => {});
 
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
     this.#sqlite = sqlite;
@@ -168,9 +168,9 @@ export class Readers {
 
   /**
    * Classifies a statement at the committed version. A read is returned compiled, and invalid SQL as `error`. Throws
-   * SqliteError only if no reader can be opened or moved to that version.
+   * SqlError only if no reader can be opened or moved to that version.
    */
-  compile(text: SqlText): Compiled {
+  compile(text: SqlSource): SharedStatement {
     const { key } = text;
     const other = this.#others.get(key, this.#store.schemaCookieAt(this.#store.committed));
     if (other !== undefined) return other;
@@ -180,7 +180,7 @@ export class Readers {
     return compiled;
   }
 
-  /** Returns a reader at the committed version, without a result. Throws SqliteError. */
+  /** Returns a reader at the committed version, without a result. Throws SqlError. */
   acquire(): ReadConnection {
     let idle: ReadConnection | undefined;
     for (const reader of this.#readers) {
@@ -200,7 +200,7 @@ export class Readers {
    * Releases the old version after a commit, and closes readers that are not needed. A reader with a result keeps its
    * version.
    */
-  committedMoved(): void {
+  committedChanged(): void {
     let idle = 0;
     for (let i = this.#readers.length - 1; i >= 0; i--) {
       const reader = this.#readers[i]!;

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Receipt } from '../../disk-format/index.ts';
+import type { LoggedReceipt } from '../../disk-format/index.ts';
 import { CommittedReceipts } from './receipts.ts';
 
-const receiptOf = (writer: number, sequence: number): Receipt => ({
+const receiptOf = (writer: number, sequence: number): LoggedReceipt => ({
   ...{ writer: BigInt(writer), sequence, tail: 0 },
   response: new Uint8Array(1000),
 });
@@ -12,7 +12,7 @@ test('each writer uses the memory of only one receipt, however often it writes',
   const receipts = new CommittedReceipts(5000);
   receipts.add('a', 1, [receiptOf(1, 1)]);
   for (let index = 2; index < 1000; index++) receipts.add('a', index, [receiptOf(2, index)]);
-  assert.equal((receipts.find('a', receiptOf(1, 1), 0) as Receipt).sequence, 1);
+  assert.equal((receipts.find('a', receiptOf(1, 1), 0) as LoggedReceipt).sequence, 1);
   assert.equal(receipts.find('a', receiptOf(2, 1000), 0), 'absent');
   assert.equal(receipts.find('a', receiptOf(2, 998), 0), 'forgotten');
   assert.equal(receipts.find('b', receiptOf(1, 1), 0), 'absent', 'clients of other databases get no response');
@@ -21,9 +21,9 @@ test('each writer uses the memory of only one receipt, however often it writes',
 test('a request whose receipt may have been evicted is never reported as absent', () => {
   const receipts = new CommittedReceipts(5000);
   for (let index = 1; index <= 10; index++) receipts.add('a', index, [receiptOf(index, 1)]);
-  const found = (writer: number): string | Receipt => receipts.find('a', receiptOf(writer, 1), writer - 1);
+  const found = (writer: number): string | LoggedReceipt => receipts.find('a', receiptOf(writer, 1), writer - 1);
   for (let writer = 1; writer <= 7; writer++) assert.equal(found(writer), 'forgotten');
-  for (let writer = 8; writer <= 10; writer++) assert.equal((found(writer) as Receipt).writer, BigInt(writer));
+  for (let writer = 8; writer <= 10; writer++) assert.equal((found(writer) as LoggedReceipt).writer, BigInt(writer));
   assert.equal(found(11), 'absent');
 });
 

@@ -7,8 +7,8 @@ import { Writer } from '../../../base/lib/bytes.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { writeFailure, writeResult } from '../../../protocol/wire/index.ts';
-import type { Receipt } from '../../disk-format/index.ts';
-import type { ClientCounters, SqliteError } from '../../sqlite/index.ts';
+import type { LoggedReceipt } from '../../disk-format/index.ts';
+import type { ClientCounters, SqlError } from '../../sqlite/index.ts';
 
 /** The limit for the rows of RETURNING in one receipt. */
 const MAX_ROW_BYTES = 2 ** 20;
@@ -20,16 +20,16 @@ const ROWS_LOST =
   'the statement was committed, but its response was lost, and a result larger than 1 MiB cannot be recovered. Do not run it again';
 
 /** Identifies a request. */
-export type Tag = Pick<Receipt, 'writer' | 'sequence'>;
+export type RequestTag = Pick<LoggedReceipt, 'writer' | 'sequence'>;
 
 /** The receipt of a statement that has made a version which is not proposed yet. */
 export class PendingReceipt {
   readonly version: number;
-  readonly #tag: Tag;
+  readonly #tag: RequestTag;
   readonly #tail: number;
   readonly #response = new Writer(32);
 
-  constructor(tag: Tag, version: number, tail: number, { lastInsertId, changes }: ClientCounters) {
+  constructor(tag: RequestTag, version: number, tail: number, { lastInsertId, changes }: ClientCounters) {
     this.#tag = tag;
     this.version = version;
     this.#tail = tail;
@@ -42,11 +42,11 @@ export class PendingReceipt {
     else writeFailure(this.#response, SQLITE_TOOBIG, ROWS_LOST, true);
   }
 
-  failed({ code, message, keptRows }: SqliteError): void {
+  failed({ code, message, keptRows }: SqlError): void {
     writeFailure(this.#response, code, message, keptRows);
   }
 
-  get receipt(): Receipt {
+  get receipt(): LoggedReceipt {
     const { writer, sequence } = this.#tag;
     return { writer, sequence, tail: this.#tail, response: this.#response.written() };
   }
@@ -55,9 +55,9 @@ export class PendingReceipt {
 /** The pending receipts of one database, in the order of their versions. */
 export class PendingReceipts extends Queue<PendingReceipt> {
   /** Takes the latest receipt of each writer up to a version. */
-  takeUpTo(version: number): Receipt[] {
+  takeUpTo(version: number): LoggedReceipt[] {
     if (this.length === 0) return [];
-    const latest = new Map<bigint, Receipt>();
+    const latest = new Map<bigint, LoggedReceipt>();
     while ((this.peek()?.version ?? Infinity) <= version) {
       const { receipt } = this.shift()!;
       latest.set(receipt.writer, receipt);
@@ -66,7 +66,7 @@ export class PendingReceipts extends Queue<PendingReceipt> {
   }
 }
 
-interface KeptReceipt extends Receipt {
+interface StoredReceipt extends LoggedReceipt {
   readonly database: string;
   /** The log entry that has it. */
   readonly index: number;
@@ -75,7 +75,7 @@ interface KeptReceipt extends Receipt {
 /** The latest committed receipt of each writer, for all databases of a node. */
 export class CommittedReceipts {
   /** The oldest first. */
-  readonly #kept = new Map<bigint, KeptReceipt>();
+  readonly #kept = new Map<bigint, StoredReceipt>();
   readonly #maxBytes: number;
   #bytes = 0;
   /** Receipts of entries up to this one may be missing. */
@@ -85,7 +85,7 @@ export class CommittedReceipts {
     this.#maxBytes = maxBytes;
   }
 
-  add(database: string, index: number, receipts: readonly Receipt[]): void {
+  add(database: string, index: number, receipts: readonly LoggedReceipt[]): void {
     for (const { writer, sequence, tail, response } of receipts) {
       this.#remove(writer);
       // A view would keep the whole entry in memory.
@@ -115,7 +115,7 @@ export class CommittedReceipts {
   }
 
   /** Looks up a request that was sent after the entry `since` was committed. */
-  find(database: string, { writer, sequence }: Tag, since: number): Receipt | 'absent' | 'forgotten' {
+  find(database: string, { writer, sequence }: RequestTag, since: number): LoggedReceipt | 'absent' | 'forgotten' {
     const kept = this.#kept.get(writer);
     if (kept?.database !== database) return since >= this.#horizon ? 'absent' : 'forgotten';
     if (kept.sequence === sequence) return kept;

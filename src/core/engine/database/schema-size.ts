@@ -4,7 +4,7 @@
  */
 
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Connection } from '../../sqlite/index.ts';
+import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 
 /** SQLite needs at most about this many bytes for each byte of a definition. */
 const BYTES_PER_CHARACTER = 8;
@@ -18,7 +18,7 @@ export class SchemaSize {
   #unmeasured = 0;
 
   /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */
-  refusal(connection: Connection, length: number, maxBytes: number): SqliteError | undefined {
+  refusal(connection: SqlConnection, length: number, maxBytes: number): SqlError | undefined {
     this.#unmeasured -= length;
     if (this.#unmeasured <= 0) {
       this.#bytes = connection.schemaBytes;
@@ -26,6 +26,6 @@ export class SchemaSize {
     }
     if (this.#bytes <= maxBytes) return undefined;
     const message = `the database schema uses more than ${maxBytes} bytes of memory (maxSchemaBytes): drop unused schema objects, or split the database`;
-    return new SqliteError(SQLITE_TOOBIG, message);
+    return new SqlError(SQLITE_TOOBIG, message);
   }
 }

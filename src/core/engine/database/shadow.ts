@@ -1,24 +1,24 @@
 /**
  * A shadow connection runs a client's statement a second time, on another version of the database. Equal responses
- * prove that the client need not wait for a commit (design rules, "Lock barrier" and "Early answers"). Every failure
+ * prove that the client need not wait for a commit (design rules, "Lock barrier" and "Early responses"). Every failure
  * counts as a difference.
  */
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import type { PageStore } from '../../pages/index.ts';
 import {
-  Connection,
-  SqliteError,
+  SqlConnection,
+  SqlError,
   type ClientCounters,
   type Sqlite,
-  type Statement,
+  type SqlStatement,
   type View,
 } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
-import { maxValueOf, readAtOnce } from '../rows/quick-read.ts';
+import { RowCursor } from '../rows/cursor.ts';
+import { maxValueOf, tryFastRead } from '../rows/fast-read.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { countersOf, runRequest, type RequestClient } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
@@ -26,7 +26,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 
 /** A comparison that takes longer than a commit gains nothing. */
 const COMPARISON_MS = 2;
-/** Longer SQL strings can take long to compile, and SQLite cannot be interrupted while it plans a query. */
+/** Longer SQL strings can take a long time to compile, and SQLite cannot be interrupted while it plans a query. */
 const MAX_SQL_BYTES = 4096;
 const CACHED_STATEMENTS = 64;
 
@@ -43,27 +43,27 @@ export const sameRows = (a: Writer | undefined, b: Writer | undefined): boolean 
 
 /**
  * Returns all rows of a read, or undefined if it is too slow or too large. By default, a slow read can end the
- * connection's transaction. The caller must reset the statement. Throws SqliteError.
+ * connection's transaction. The caller must reset the statement. Throws SqlError.
  */
 export function readForComparison(
-  statement: Statement,
+  statement: SqlStatement,
   request: ExecutionRequest,
   { engine, storedValues }: ShadowClient,
   { maxMs = COMPARISON_MS, keepsTransaction = false }: { maxMs?: number; keepsTransaction?: boolean } = {},
 ): Writer | undefined {
   const { maxRowBytes, maxStepMs, maxFastMs } = engine.options;
   bindParameters(statement, request);
-  const cursor = new Cursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
+  const cursor = new RowCursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
   const rows = new Writer(256);
   const limits = { maxMs: Math.min(maxFastMs, maxMs), maxValueBytes: maxValueOf(statement), keepsTransaction };
-  return readAtOnce(cursor, rows, limits) ? rows : undefined;
+  return tryFastRead(cursor, rows, limits) ? rows : undefined;
 }
 
 export class Shadow {
   readonly #store: PageStore;
   readonly #view: View;
   /** Opened at first use. */
-  #connection: Connection | undefined = undefined;
+  #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
 
   /** The schema of `view` must be the committed one whenever a statement runs. */
@@ -86,7 +86,7 @@ export class Shadow {
       connection.execute('BEGIN');
       connection.continueCounting(counters);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       this.close();
     }
   }
@@ -115,7 +115,7 @@ export class Shadow {
       const before = { ...countersOf(connection), storedValues: client.storedValues };
       const { result, error } = runRequest(statement, request, undefined, before, rules);
       connection.limitValues();
-      return error === undefined && !sqlite.wasLate ? { ...countersOf(connection), rows: result } : undefined;
+      return error === undefined && !sqlite.timedOut ? { ...countersOf(connection), rows: result } : undefined;
     });
     if (written === undefined) this.rollBack();
     return written;
@@ -126,31 +126,31 @@ export class Shadow {
     if (this.inTransaction) this.close();
   }
 
-  #run<T>(request: ExecutionRequest, { engine }: ShadowClient, work: (statement: Statement) => T): T | undefined {
+  #run<T>(request: ExecutionRequest, { engine }: ShadowClient, work: (statement: SqlStatement) => T): T | undefined {
     if (request.sql.length > MAX_SQL_BYTES || !this.#cache.accepts(request.key)) return undefined;
-    let statement: Statement | undefined;
+    let statement: SqlStatement | undefined;
     let result: T | undefined;
     try {
       statement = this.#compile(this.#open(engine.sqlite), request);
       if (statement !== undefined) result = work(statement);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
     }
     statement?.finish(true);
     return result;
   }
 
-  /** Throws SqliteError. */
-  #open(sqlite: Sqlite): Connection {
+  /** Throws SqlError. */
+  #open(sqlite: Sqlite): SqlConnection {
     if (this.isOpen) return this.#connection!;
     this.#cache = newCache();
-    this.#connection = new Connection(sqlite, this.#store, 'shared');
-    this.#connection.lookAt(this.#view);
+    this.#connection = new SqlConnection(sqlite, this.#store, 'shared');
+    this.#connection.selectView(this.#view);
     return this.#connection;
   }
 
-  /** Throws SqliteError. */
-  #compile(connection: Connection, request: ExecutionRequest): Statement | undefined {
+  /** Throws SqlError. */
+  #compile(connection: SqlConnection, request: ExecutionRequest): SqlStatement | undefined {
     const cached = this.#cache.get(request.key, connection.file.schemaCookie);
     if (cached !== undefined) return cached;
     const { statement } = compile(connection, request, 0, true);
@@ -168,5 +168,5 @@ export class Shadow {
   }
 }
 
-const newCache = (): StatementCache<Statement> =>
+const newCache = (): StatementCache<SqlStatement> =>
   new StatementCache(statement => statement.finalize(), CACHED_STATEMENTS);

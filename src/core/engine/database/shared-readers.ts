@@ -5,11 +5,11 @@
 
 import { SharedTable, type HeldVersion, type PageStore } from '../../pages/index.ts';
 import type { ReaderPort } from '../interfaces.ts';
-import type { ChangeListener, Changes } from './changes.ts';
+import type { ChangeListener, ChangeHub } from './changes.ts';
 
 export class SharedReaders {
   readonly #store: PageStore;
-  readonly #changes: Changes;
+  readonly #changes: ChangeHub;
   readonly #left: () => void;
   readonly #ports = new Set<ReaderPort>();
   #table: SharedTable | undefined = undefined;
@@ -20,7 +20,7 @@ export class SharedReaders {
   };
 
   /** `left` is called when the last reader disconnects. */
-  constructor(store: PageStore, changes: Changes, left: () => void) {
+  constructor(store: PageStore, changes: ChangeHub, left: () => void) {
     this.#store = store;
     this.#changes = changes;
     this.#left = left;

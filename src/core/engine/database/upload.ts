@@ -18,13 +18,13 @@ import {
   SQLITE_TOOBIG,
 } from '../../../base/lib/sqlite-codes.ts';
 import {
-  headerDefect,
+  headerError,
   isSchemaEmpty,
   isUtf16,
   isWalMode,
   LOCK_BYTE_PAGE,
   PAGE_SIZE,
-  restate,
+  setValidSize,
   setFreePages,
   setSchemaCookie,
   statedSize,
@@ -37,21 +37,21 @@ import {
   type PageStore,
   type SharedVersion,
 } from '../../pages/index.ts';
-import { databasesFull, pageFileError, sizeRefusal, SqliteError } from '../../sqlite/index.ts';
+import { databasesFull, pageFileError, sizeRefusal, SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import { cannotShrink, clientLeft, databaseLocked } from '../failure.ts';
+import { cannotShrink, clientClosed, databaseLocked } from '../failure.ts';
 import { checkContent } from './file-check.ts';
-import type { Callback } from '../interfaces.ts';
+import type { DoneCallback } from '../interfaces.ts';
 import type { LongReads } from '../runners/remote-read.ts';
 import { DatabaseImage } from './database-image.ts';
-import type { LockOwner, Waiter } from './write-lock.ts';
+import type { LockOwner, LockWaiter } from './write-lock.ts';
 
 /** The number of pages in a chunk. One page of SQLite's free list holds 1016 page numbers. */
-const PIECE_PAGES = 1000;
+const CHUNK_PAGES = 1000;
 /** All chunks but the last have this size. */
-export const UPLOAD_PIECE_BYTES: number = PIECE_PAGES * PAGE_SIZE;
+export const UPLOAD_CHUNK_BYTES: number = CHUNK_PAGES * PAGE_SIZE;
 
-export interface UploadOptions {
+export interface FileUploadOptions {
   /** Whether the file replaces the database's contents. Otherwise the database must be empty. */
   readonly replaces: boolean;
   /** Returns the database, which is created if it does not exist. */
@@ -61,17 +61,17 @@ export interface UploadOptions {
   readonly runners: LongReads | undefined;
   readonly clock: Clock;
   /** Returns why nothing can be written now, or undefined. */
-  readonly refusal: () => SqliteError | undefined;
+  readonly refusal: () => SqlError | undefined;
   /** Returns the error if the client has lost its permission to write the file, or undefined. */
-  readonly rightRefusal: () => SqliteError | undefined;
+  readonly permissionError: () => SqlError | undefined;
   /** The maximum size of one transaction, in bytes. */
   readonly maxBytes: number;
 }
 
 export class Upload implements LockOwner {
   readonly idleSince = undefined;
-  readonly isUsual = false;
-  readonly #options: UploadOptions;
+  readonly isOrdinary = false;
+  readonly #options: FileUploadOptions;
   /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
   readonly #held = new Map<number, Uint8Array>();
   /** The last transaction. With `replaces`, it has the whole file. */
@@ -85,14 +85,14 @@ export class Upload implements LockOwner {
   /** The newest page of the free list, and the number of free pages. */
   #trunk = 0;
   #free = 0;
-  /** The database, and its version after the piece that was written last. */
+  /** The database, and its version after the chunk that was written last. */
   #left: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
   #isClosed = false;
   /** The file is in WAL mode: its newest pages may be in another file. */
   isWalMode = false;
 
-  constructor(options: UploadOptions) {
+  constructor(options: FileUploadOptions) {
     this.#options = options;
   }
 
@@ -100,9 +100,9 @@ export class Upload implements LockOwner {
    * Writes the next chunk. Calls back when it is committed or staged, or with an error. After an error, the database
    * keeps its previous contents.
    */
-  add(piece: Uint8Array, isLast: boolean, finished: Callback): void {
+  add(chunk: Uint8Array, isLast: boolean, finished: DoneCallback): void {
     this.#isBusy = true;
-    const done: Callback = error => {
+    const done: DoneCallback = error => {
       this.#isBusy = false;
       if (this.#isClosed) this.#clean();
       finished(error);
@@ -110,12 +110,12 @@ export class Upload implements LockOwner {
     let next = (): void => done(undefined);
     try {
       const database = this.#options.database();
-      const refusal = this.#defectOf(piece, isLast) ?? this.#refusal(database, this.#size + piece.length / PAGE_SIZE);
+      const refusal = this.#validate(chunk, isLast) ?? this.#refusal(database, this.#size + chunk.length / PAGE_SIZE);
       if (refusal !== undefined) throw refusal;
-      if (isLast || this.#options.replaces) this.#stage(database, piece);
+      if (isLast || this.#options.replaces) this.#stage(database, chunk);
       const file = isLast ? this.#complete() : undefined;
       if (file !== undefined) next = () => this.#check(file, done);
-      else if (!this.#options.replaces) next = () => this.#publishFree(piece, done);
+      else if (!this.#options.replaces) next = () => this.#publishFree(chunk, done);
     } catch (error) {
       return done(clientErrorOf(error));
     }
@@ -147,30 +147,30 @@ export class Upload implements LockOwner {
     if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.unuse() })) remove();
   }
 
-  /** An upload has the lock only while it takes over the pages of one piece. */
+  /** An upload has the lock only while it takes over the pages of one chunk. */
   abort(): void {}
 
   describe(): string {
     return 'a file upload has been running';
   }
 
-  // --- Refusals -------------------------------------------------------------------------------------------------
+  // --- Validation -----------------------------------------------------------------------------------------------
 
   /** Returns why the file cannot be stored, or undefined. */
-  #defectOf(piece: Uint8Array, isLast: boolean): SqliteError | undefined {
-    const refused = (reason: string): SqliteError => new SqliteError(SQLITE_NOTADB, reason);
+  #validate(chunk: Uint8Array, isLast: boolean): SqlError | undefined {
+    const refused = (reason: string): SqlError => new SqlError(SQLITE_NOTADB, reason);
     if (this.#size === 0) {
-      if (piece.length < PAGE_SIZE) return refused('the file is not an SQLite database: it is shorter than one page');
-      const defect = headerDefect(piece);
-      if (defect !== undefined) {
-        return refused(`the file cannot be used: ${defect}. Use "dqlite-node import" for other page sizes`);
+      if (chunk.length < PAGE_SIZE) return refused('the file is not an SQLite database: it is shorter than one page');
+      const problem = headerError(chunk);
+      if (problem !== undefined) {
+        return refused(`the file cannot be used: ${problem}. Use "dqlite-node import" for other page sizes`);
       }
-      if (isUtf16(piece))
+      if (isUtf16(chunk))
         return refused('the database file is encoded in UTF-16: convert it with "dqlite-node import"');
-      this.isWalMode = isWalMode(piece);
+      this.isWalMode = isWalMode(chunk);
     }
-    const size = this.#size + piece.length / PAGE_SIZE;
-    const stated = statedSize(this.#held.get(1) ?? this.#staged?.firstPage ?? piece) ?? size;
+    const size = this.#size + chunk.length / PAGE_SIZE;
+    const stated = statedSize(this.#held.get(1) ?? this.#staged?.firstPage ?? chunk) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
       return refused(
@@ -181,29 +181,29 @@ export class Upload implements LockOwner {
     const { maxBytes, replaces } = this.#options;
     if (replaces && stated * PAGE_SIZE > maxBytes) {
       const large = `the file is ${stated * PAGE_SIZE} bytes, but the limit for replacing a database is ${maxBytes}`;
-      return new SqliteError(SQLITE_TOOBIG, `${large}: load it into a new database, which can be any size`);
+      return new SqlError(SQLITE_TOOBIG, `${large}: load it into a new database, which can be any size`);
     }
-    if (replaces || !isLast || this.#held.size * PAGE_SIZE + piece.length <= maxBytes) return undefined;
+    if (replaces || !isLast || this.#held.size * PAGE_SIZE + chunk.length <= maxBytes) return undefined;
     const message = `the file is too large: its last transaction would exceed ${maxBytes} bytes. Use "dqlite-node import"`;
-    return new SqliteError(SQLITE_TOOBIG, message);
+    return new SqlError(SQLITE_TOOBIG, message);
   }
 
   /** Returns why the database cannot have the first `size` pages of the file now, or undefined. */
-  #refusal(database: ReplicatedDatabase, size: number): SqliteError | undefined {
+  #refusal(database: ReplicatedDatabase, size: number): SqlError | undefined {
     const { store } = database;
     const { replaces } = this.#options;
-    if (this.#isClosed) return clientLeft();
-    const refusal = this.#options.refusal() ?? this.#options.rightRefusal();
+    if (this.#isClosed) return clientClosed();
+    const refusal = this.#options.refusal() ?? this.#options.permissionError();
     if (refusal !== undefined) return refusal;
-    if (!store.mayHave(this.#statedSize)) return new SqliteError(SQLITE_FULL, databasesFull(store));
+    if (!store.mayHave(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFull(store));
     if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
     if (replaces) return undefined;
     if (this.#left !== undefined) {
       if (this.#left.database === database && this.#left.version === store.newest) return undefined;
-      return new SqliteError(SQLITE_BUSY, 'another client wrote to the database during the upload');
+      return new SqlError(SQLITE_BUSY, 'another client wrote to the database during the upload');
     }
     if (isSchemaEmpty(store.firstPage(store.newest))) return undefined;
-    return new SqliteError(
+    return new SqlError(
       SQLITE_CONSTRAINT,
       'the database is not empty: choose a new name, or overwrite it with "import --replace" ("?replace" over HTTP)',
     );
@@ -211,17 +211,17 @@ export class Upload implements LockOwner {
 
   // --- Pages ----------------------------------------------------------------------------------------------------
 
-  /** Adds a chunk to the last transaction. Throws SqliteError. */
-  #stage(database: ReplicatedDatabase, piece: Uint8Array): void {
+  /** Adds a chunk to the last transaction. Throws SqlError. */
+  #stage(database: ReplicatedDatabase, chunk: Uint8Array): void {
     const { pool } = this.#options;
     if (this.#left !== undefined) this.#base = new DatabaseImage(database);
     const set = (this.#staged ??= this.#base === undefined ? new WriteSet(pool) : database.store.begin());
-    for (const [page, content] of [...this.#held, ...this.#pagesOf(piece)]) {
+    for (const [page, content] of [...this.#held, ...this.#pagesOf(chunk)]) {
       const refusal = sizeRefusal(set, pool.limits, Infinity);
-      if (refusal !== undefined) throw new SqliteError(SQLITE_FULL, refusal);
+      if (refusal !== undefined) throw new SqlError(SQLITE_FULL, refusal);
       set.write(page, content);
     }
-    this.#size += piece.length / PAGE_SIZE;
+    this.#size += chunk.length / PAGE_SIZE;
   }
 
   /** Returns the complete file, for the runner that checks it. Throws if the page file fails. */
@@ -229,29 +229,29 @@ export class Upload implements LockOwner {
     const set = this.#staged!;
     set.truncate(this.#size);
     toStored(set.firstPage!, 0);
-    restate(set.firstPage!, this.#size);
+    setValidSize(set.firstPage!, this.#size);
     return this.#base?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
   }
 
-  *#pagesOf(piece: Uint8Array): Generator<[page: number, content: Uint8Array]> {
-    for (let offset = 0; offset < piece.length; offset += PAGE_SIZE) {
+  *#pagesOf(chunk: Uint8Array): Generator<[page: number, content: Uint8Array]> {
+    for (let offset = 0; offset < chunk.length; offset += PAGE_SIZE) {
       const page = this.#size + offset / PAGE_SIZE + 1;
-      if (page !== LOCK_BYTE_PAGE) yield [page, piece.subarray(offset, offset + PAGE_SIZE)];
+      if (page !== LOCK_BYTE_PAGE) yield [page, chunk.subarray(offset, offset + PAGE_SIZE)];
     }
   }
 
   /** Checks the integrity of the complete file, and then publishes it. */
-  #check(file: SharedVersion, done: Callback): void {
+  #check(file: SharedVersion, done: DoneCallback): void {
     const { runners, clock } = this.#options;
     if (runners?.isAvailable !== true) return this.#publishAll(done);
-    const checked: Callback = error => (error === undefined ? this.#publishAll(done) : done(error));
+    const checked: DoneCallback = error => (error === undefined ? this.#publishAll(done) : done(error));
     checkContent(runners, file, clock.wallMs(), checked);
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------
 
   /** Calls `write` under the write lock, and calls back when the version that it publishes is committed. */
-  #whenLocked(size: number, done: Callback, write: (database: ReplicatedDatabase) => void): void {
+  #whenLocked(size: number, done: DoneCallback, write: (database: ReplicatedDatabase) => void): void {
     // If the database was empty and unused, it may have been dropped in the meantime.
     let database: ReplicatedDatabase;
     try {
@@ -271,7 +271,7 @@ export class Upload implements LockOwner {
       }
       return this.#published(database, done);
     };
-    const waiter: Waiter = {
+    const waiter: LockWaiter = {
       owner: this,
       deadlineMs: 0,
       granted,
@@ -281,7 +281,7 @@ export class Upload implements LockOwner {
     if (lock.request(waiter)) granted();
   }
 
-  #published(database: ReplicatedDatabase, done: Callback): void {
+  #published(database: ReplicatedDatabase, done: DoneCallback): void {
     const version = database.store.newest;
     if (this.#left === undefined) database.use();
     this.#left = { database, version };
@@ -290,7 +290,7 @@ export class Upload implements LockOwner {
   }
 
   /** Publishes all pages that were held back. Then the file is the content of the database. */
-  #publishAll(done: Callback): void {
+  #publishAll(done: DoneCallback): void {
     this.#whenLocked(this.#size, done, database => {
       const { store, changes } = database;
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
@@ -300,22 +300,22 @@ export class Upload implements LockOwner {
     });
   }
 
-  #publishFree(piece: Uint8Array, done: Callback): void {
-    this.#whenLocked(this.#size + PIECE_PAGES, done, database => {
+  #publishFree(chunk: Uint8Array, done: DoneCallback): void {
+    this.#whenLocked(this.#size + CHUNK_PAGES, done, database => {
       const { store } = database;
       const set = store.begin();
       set.keepInMemory();
-      this.#writeFree(set, store, piece);
+      this.#writeFree(set, store, chunk);
       set.truncate(this.#size);
       database.changes.publish(set);
     });
   }
 
-  /** Writes a piece as free pages. Holds back the pages that the free list needs. */
-  #writeFree(set: WriteSet, store: PageStore, piece: Uint8Array): void {
+  /** Writes a chunk as free pages. Holds back the pages that the free list needs. */
+  #writeFree(set: WriteSet, store: PageStore, chunk: Uint8Array): void {
     let trunk: number | undefined;
     const free: number[] = [];
-    for (const [page, content] of this.#pagesOf(piece)) {
+    for (const [page, content] of this.#pagesOf(chunk)) {
       if (page === 1 || trunk === undefined) {
         this.#held.set(page, new Uint8Array(content));
         if (page > 1) trunk = page;
@@ -327,7 +327,7 @@ export class Upload implements LockOwner {
     const previous = this.#trunk;
     this.#trunk = trunk!;
     this.#free += free.length + 1;
-    this.#size += PIECE_PAGES;
+    this.#size += CHUNK_PAGES;
     const content = new Uint8Array(PAGE_SIZE);
     writeFreeTrunk(content, previous, free);
     set.write(this.#trunk, content);
@@ -336,12 +336,12 @@ export class Upload implements LockOwner {
     writeTemplate(first, 0);
     setSchemaCookie(first, store.schemaCookieAt(store.newest));
     setFreePages(first, this.#trunk, this.#free);
-    restate(first, this.#size);
+    setValidSize(first, this.#size);
   }
 }
 
-function clientErrorOf(error: unknown): SqliteError {
+function clientErrorOf(error: unknown): SqlError {
   const failure = pageFileError(error);
-  if (failure instanceof SqliteError) return failure;
+  if (failure instanceof SqlError) return failure;
   throw error;
 }

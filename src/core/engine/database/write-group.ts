@@ -15,7 +15,7 @@
 
 import { SQLITE_DONE } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../pages/index.ts';
-import { Connection, type Sqlite, type SqliteError, type Statement } from '../../sqlite/index.ts';
+import { SqlConnection, type Sqlite, type SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import type { GroupDatabase } from '../interfaces.ts';
 import { BATCH_BYTES, type EngineOptions } from '../options.ts';
 import { GroupStatements, type GroupOutcome } from './group-statements.ts';
@@ -26,17 +26,17 @@ export interface GroupMember {
   /** Runs in the open transaction of the group. Returns undefined if it must run alone, and has changed nothing. */
   run(statements: GroupStatements): GroupOutcome | undefined;
   /**
-   * Called after the commit. `version` is the newest version that the group saw. `isOwn` is true if the group created
+   * Called after the commit. `version` is the newest version that the group saw. `isCreator` is true if the group created
    * it, and false if the group changed nothing.
    */
-  groupCommitted(outcome: GroupOutcome, version: number, isOwn: boolean): void;
+  groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void;
   /** The member must run again, alone. */
   groupRolledBack(): void;
   /** The member is lost, by an undo or because the SQLite instance broke. It does not run again. */
-  groupLost(error: SqliteError): void;
+  groupLost(error: SqlError): void;
 }
 
-interface Ran {
+interface MemberResult {
   readonly member: GroupMember;
   readonly outcome: GroupOutcome;
 }
@@ -46,36 +46,36 @@ const MAX_MEMBERS = 1000;
 
 export class WriteGroup implements LockOwner {
   readonly idleSince = undefined;
-  readonly isUsual = true;
+  readonly isOrdinary = true;
   readonly #database: GroupDatabase;
   readonly #sqlite: Sqlite;
   readonly #options: EngineOptions;
-  readonly #connection: Connection;
-  readonly #begin: Statement;
-  readonly #commit: Statement;
-  readonly #rollback: Statement;
+  readonly #connection: SqlConnection;
+  readonly #begin: SqlStatement;
+  readonly #commit: SqlStatement;
+  readonly #rollback: SqlStatement;
   readonly #statements: GroupStatements;
-  #ran: Ran[] = [];
+  #ran: MemberResult[] = [];
   /** Newest version when the group began. */
   #base = 0;
   isOpen = false;
 
-  /** Throws SqliteError. */
+  /** Throws SqlError. */
   constructor(database: GroupDatabase, sqlite: Sqlite, options: EngineOptions) {
     this.#database = database;
     this.#sqlite = sqlite;
     this.#options = options;
-    this.#connection = new Connection(sqlite, database.store, 'shared');
-    this.#connection.lookAt('newest');
-    this.#begin = this.#connection.prepareOwn('BEGIN IMMEDIATE');
-    this.#commit = this.#connection.prepareOwn('COMMIT');
-    this.#rollback = this.#connection.prepareOwn('ROLLBACK');
+    this.#connection = new SqlConnection(sqlite, database.store, 'shared');
+    this.#connection.selectView('newest');
+    this.#begin = this.#connection.prepareInternal('BEGIN IMMEDIATE');
+    this.#commit = this.#connection.prepareInternal('COMMIT');
+    this.#rollback = this.#connection.prepareInternal('ROLLBACK');
     this.#statements = new GroupStatements(this.#connection, database, options);
   }
 
   /**
-   * Runs a member. Returns false if it must run alone. Otherwise the member gets its outcome when the group ends, perhaps
-   * before this returns.
+   * Runs a member. Returns false if it must run alone. Otherwise the member gets its outcome when the group ends,
+   * possibly before this returns.
    */
   run(member: GroupMember): boolean {
     if (!this.isOpen && !this.#open()) return false;
@@ -86,13 +86,13 @@ export class WriteGroup implements LockOwner {
     if (this.#ran.length === 1) this.#database.groupBegan();
     const { set } = connection.file;
     const isFull = this.#ran.length >= MAX_MEMBERS || (set !== undefined && set.pageCount * PAGE_SIZE >= BATCH_BYTES);
-    if (outcome.isDoubtful || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
+    if (outcome.isUncertain || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
     else if (isFull) this.close();
     return true;
   }
 
   /**
-   * Commits the transaction, which makes one version if it has changed something, and gives the members their outcomes.
+   * Commits the transaction, which makes one version if it has changed something, and delivers the members' outcomes.
    */
   close(): void {
     if (!this.isOpen) return;
@@ -105,11 +105,11 @@ export class WriteGroup implements LockOwner {
       this.#rollBack();
       return;
     }
-    const isOwn = file.published > 0;
-    const version = isOwn ? file.published : this.#base;
+    const isCreator = file.published > 0;
+    const version = isCreator ? file.published : this.#base;
     const ran = this.#end();
-    if (isOwn) this.#database.changes.published();
-    for (const { member, outcome } of ran) member.groupCommitted(outcome, version, isOwn);
+    if (isCreator) this.#database.changes.published();
+    for (const { member, outcome } of ran) member.groupCommitted(outcome, version, isCreator);
     this.#database.lock.release(this);
   }
 
@@ -133,11 +133,11 @@ export class WriteGroup implements LockOwner {
     if (!lock.take(this)) return false;
     this.#base = store.newest;
     this.#statements.groupBegins();
-    this.#connection.file.ticket = true;
+    this.#connection.file.hasWritePermit = true;
     const code = this.#begin.step();
     this.#begin.reset();
     if (code !== SQLITE_DONE) {
-      this.#connection.file.ticket = false;
+      this.#connection.file.hasWritePermit = false;
       lock.release(this);
       return false;
     }
@@ -150,17 +150,17 @@ export class WriteGroup implements LockOwner {
       this.#rollback.step();
       this.#rollback.reset();
     }
-    this.#connection.letGo();
+    this.#connection.endAccess();
     const ran = this.#end();
     this.#database.lock.release(this);
     for (const { member } of ran) member.groupRolledBack();
   }
 
-  #end(): Ran[] {
+  #end(): MemberResult[] {
     const ran = this.#ran;
     this.#ran = [];
     this.isOpen = false;
-    this.#connection.file.ticket = false;
+    this.#connection.file.hasWritePermit = false;
     return ran;
   }
 }

@@ -9,7 +9,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { Observer } from '../../../base/lib/observer.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { Pause } from './pause.ts';
 
 /** A holder of the write lock. */
@@ -20,17 +20,17 @@ export interface LockOwner {
    */
   readonly idleSince: number | undefined;
   /** The owner is a client transaction or is similarly short-lived. These are the only kinds of owner in C dqlite. */
-  readonly isUsual: boolean;
+  readonly isOrdinary: boolean;
   /** The owner may stay idle indefinitely unless another writer wants the lock. */
   readonly keepsIdleLock?: boolean;
   /** Makes the owner release the lock. Owners that soon do so by themselves do nothing. */
-  abort(cause: SqliteError): void;
+  abort(cause: SqlError): void;
   /** Describes the owner's activity, in a phrase that can be followed by "for 5 s". */
   describe(): string;
 }
 
 /** A request for the lock, while it is in the queue. */
-export interface Waiter {
+export interface LockWaiter {
   /** Gets the lock, and must release it. */
   readonly owner: LockOwner;
   /** Set by the lock. */
@@ -47,15 +47,15 @@ export class WriteLock {
   readonly #clock: Clock;
   readonly #timeoutMs: number;
   readonly #pause: Pause;
-  readonly #queue = new Queue<Waiter>();
+  readonly #queue = new Queue<LockWaiter>();
   #owner: LockOwner | undefined = undefined;
   /** When the owner got the lock, on the monotonic clock. */
   #sinceMs = 0;
-  /** How often the lock has gone to a waiter. */
+  /** How many times the lock was granted to a waiter. */
   grants = 0;
   #isGranting = false;
   /** Granting the lock is postponed until the pause after a long step is over. */
-  #isPutOff = false;
+  #isPostponed = false;
   #timer: Timer | undefined = undefined;
   /** The lock is not granted while this set has entries. */
   readonly #pauseReasons = new Set<PauseReason>();
@@ -108,7 +108,7 @@ export class WriteLock {
   }
 
   /** Takes the lock, or puts the waiter into the queue. Returns whether its owner has the lock now. */
-  request(waiter: Waiter): boolean {
+  request(waiter: LockWaiter): boolean {
     if (this.#owner === waiter.owner || this.take(waiter.owner)) return true;
     waiter.deadlineMs = this.#clock.monotonicMs() + this.#timeoutMs;
     this.#queue.push(waiter);
@@ -132,11 +132,11 @@ export class WriteLock {
     if (owner.keepsIdleLock === true && wantedBy === undefined && this.#queue.length === 0) return;
     if (this.#clock.monotonicMs() - owner.idleSince <= limitMs) return;
     const cause = `the client was idle for more than ${limitMs} ms inside a write transaction`;
-    owner.abort(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
+    owner.abort(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
   }
 
   /** Takes a waiter out of the queue. */
-  withdraw(waiter: Waiter): void {
+  withdraw(waiter: LockWaiter): void {
     this.#queue.remove(waiter);
   }
 
@@ -146,7 +146,7 @@ export class WriteLock {
     this.#grant();
   }
 
-  /** Gives the lock to another owner, bypassing the queue. */
+  /** Passes the lock to another owner, bypassing the queue. */
   pass(from: LockOwner, to: LockOwner): void {
     assert(this.#owner === from, 'the lock is passed on by its owner');
     this.#setOwner(to);
@@ -165,7 +165,7 @@ export class WriteLock {
    * Empties the queue and frees the lock, when the owner's transaction is undone. Returns the waiters: the caller must
    * call their `expired`.
    */
-  reset(): Waiter[] {
+  reset(): LockWaiter[] {
     this.#owner = undefined;
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -182,7 +182,7 @@ export class WriteLock {
     try {
       while (this.#owner === undefined && this.#pauseReasons.size === 0 && this.#queue.length > 0) {
         if (this.#pause.isOn) {
-          this.#putOff();
+          this.#postpone();
           break;
         }
         const waiter = this.#queue.shift()!;
@@ -197,15 +197,15 @@ export class WriteLock {
   }
 
   /** Reports how long a waiter was in the queue, even if it did not get the lock. */
-  #waited({ deadlineMs }: Waiter): void {
+  #waited({ deadlineMs }: LockWaiter): void {
     this.#observer()?.lockWaited(this.#clock.monotonicMs() - deadlineMs + this.#timeoutMs);
   }
 
-  #putOff(): void {
-    if (this.#isPutOff) return;
-    this.#isPutOff = true;
+  #postpone(): void {
+    if (this.#isPostponed) return;
+    this.#isPostponed = true;
     this.#pause.whenOver(() => {
-      this.#isPutOff = false;
+      this.#isPostponed = false;
       this.#grant();
     });
   }

@@ -6,27 +6,27 @@
 import type { Clock } from '../../../base/host/types.ts';
 import { SQLITE_ERROR, SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { ChangeListener, CommittedChange } from '../database/changes.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
-import { bytesKey, sqlText, type SqlText } from '../text/sql-text.ts';
+import { bytesKey, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchBytes } from './page-watchers.ts';
-import { rejectClock, runHere, runRemotely, type RunEngine, type RunResult } from './run.ts';
+import { rejectClock, runLocally, runRemotely, type LiveRunEngine, type LiveResult } from './run.ts';
 
 const MIB = 1024 * 1024;
 /** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
 const MAX_BYTES = 32 * MIB;
 const QUERY_BYTES = 1000;
 const SUBSCRIBER_BYTES = 300;
-/** Longer statements take long to compile on the main thread, which every run does. */
+/** Longer statements take a long time to compile on the main thread, which every run does. */
 const MAX_SQL_BYTES = 64 * 1024;
-/** Runs yield to other work after this time. It is short because nobody else asked for them. */
+/** Runs yield to other work after this time. It is short, because these runs delay the requests of other clients. */
 const SLICE_MS = 2;
 /** If commits change more pages during a run on a runner, its result counts as stale. */
 const MAX_CHANGED_PAGES = 10_000;
 
-export interface LiveEngine extends RunEngine {
+export interface LiveEngine extends LiveRunEngine {
   readonly clock: Clock;
   readonly isInstalling: boolean;
   whenReadable(ready: () => void): void;
@@ -39,7 +39,7 @@ export interface LiveSubscriber {
   /** Answers `next`. `rows` is the body of a ROWS message with stored values. */
   changed(rows: Uint8Array, digest: string): void;
   /** The subscription has ended. */
-  failed(error: SqliteError): void;
+  failed(error: SqlError): void;
 }
 
 export interface LiveSubscription {
@@ -103,15 +103,15 @@ export class LiveQueries {
     return this.#subscriptionBytes + this.#resultBytes;
   }
 
-  /** The caller must keep the database open, and check the subscriber's permission. Throws SqliteError. */
+  /** The caller must keep the database open, and check the subscriber's permission. Throws SqlError. */
   subscribe(
     database: ReplicatedDatabase,
-    { sql, strictNames }: Omit<SqlText, 'key'>,
+    { sql, strictNames }: Omit<SqlSource, 'key'>,
     parameters: ParameterTuple,
     subscriber: LiveSubscriber,
   ): LiveSubscription {
     if (sql.length > MAX_SQL_BYTES) {
-      throw new SqliteError(SQLITE_TOOBIG, `the SQL of a live query exceeds ${MAX_SQL_BYTES} bytes: use parameters`);
+      throw new SqlError(SQLITE_TOOBIG, `the SQL of a live query exceeds ${MAX_SQL_BYTES} bytes: use parameters`);
     }
     const values = parameters.bytes.subarray(parameters.start);
     const key = `${Number(strictNames)}${parameters.schema}${bytesKey(sql)}\0${bytesKey(values)}`;
@@ -120,7 +120,7 @@ export class LiveQueries {
     const bytes = SUBSCRIBER_BYTES + (query === undefined ? queryBytes(key) : 0);
     if (this.#subscriptionBytes + bytes > MAX_BYTES) {
       const message = `the live queries of this node would exceed ${MAX_BYTES} bytes: end some, or use another node`;
-      throw new SqliteError(SQLITE_NOMEM, message);
+      throw new SqlError(SQLITE_NOMEM, message);
     }
     this.#subscriptionBytes += bytes;
     if (query === undefined) {
@@ -240,12 +240,12 @@ export class LiveQueries {
     const version = database.store.committed;
     const isNext = this.#dueRemotely.delete(query) || this.#dueRemotely.size === 0;
     this.#due.delete(query);
-    let outcome = new SqliteError(SQLITE_ERROR, 'the SQL engine failed in a live query') as Outcome | undefined;
+    let outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query') as Outcome | undefined;
     engine.guard(() => {
       try {
-        outcome = runHere(engine, database, query.request, query.isLong);
+        outcome = runLocally(engine, database, query.request, query.isLong);
       } catch (error) {
-        if (!(error instanceof SqliteError)) throw error;
+        if (!(error instanceof SqlError)) throw error;
         outcome = error;
       }
     });
@@ -266,7 +266,7 @@ export class LiveQueries {
 
   /** Delivers the outcome of a run at `version`. `changed` has the pages that changed since, if they are known. */
   #finish(query: LiveQuery, outcome: Outcome, version: number, changed: readonly number[] | undefined): void {
-    if (outcome instanceof SqliteError) {
+    if (outcome instanceof SqlError) {
       const subscribers = [...query.subscribers];
       for (const subscriber of subscribers) this.#unsubscribe(query, subscriber);
       for (const subscriber of subscribers) subscriber.failed(outcome);
@@ -286,18 +286,18 @@ export class LiveQueries {
   }
 
   /** Keeps as much of a result as fits. Without its rows or pages, the query only runs more often. */
-  #keep(query: LiveQuery, { rows, digest, pages }: RunResult): void {
-    const hasPages = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
+  #keep(query: LiveQuery, { rows, digest, pages }: LiveResult): void {
+    const hasShippedPages = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
     // Page lists save more runs per byte, so rows may use only half of the memory.
-    const hasRows = hasPages && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
-    const bytes = (hasPages ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
+    const hasRows = hasShippedPages && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
+    const bytes = (hasShippedPages ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
     this.#resultBytes += bytes;
     query.current = { digest, rows: hasRows ? rows : undefined, bytes };
-    query.group.watchers.add(query, hasPages ? pages : undefined);
+    query.group.watchers.add(query, hasShippedPages ? pages : undefined);
   }
 }
 
-type Outcome = RunResult | SqliteError;
+type Outcome = LiveResult | SqlError;
 
 /** A query holds its SQL three times: as its key, as bytes, and as the key of the statement cache. */
 const queryBytes = (key: string): number => QUERY_BYTES + 3 * key.length;

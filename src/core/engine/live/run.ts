@@ -5,15 +5,15 @@ import { fingerprint } from '../../../base/lib/fingerprint.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import { SQLITE_ERROR, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { FrameParser, writeRowsEnd } from '../../../protocol/wire/index.ts';
-import { FACT_CHECK, FACT_RANDOM, ReadSet, SqliteError, type Dependencies, type Sqlite } from '../../sqlite/index.ts';
+import { STMT_CHECK, STMT_RANDOM, ReadSet, SqlError, type Dependencies, type Sqlite } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReadStatement } from '../database/readers.ts';
-import { FAST_BYTES, type EngineOptions } from '../options.ts';
-import { refuseTail, type ExecutionRequest } from '../request.ts';
+import { FAST_READ_BYTES, type EngineOptions } from '../options.ts';
+import { rejectTail, type ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
-import { readAtOnce } from '../rows/quick-read.ts';
+import { RowCursor } from '../rows/cursor.ts';
+import { tryFastRead } from '../rows/fast-read.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { ReadRunners } from '../runners/read-runners.ts';
 import { StatementMeter } from '../statistics/meter.ts';
@@ -25,14 +25,14 @@ const MAX_RESULT_BYTES = 8 * 1024 * 1024;
 const MARKER_BYTES = 8;
 const NO_CHANGES = { totalChanges: 0 };
 
-export interface RunEngine {
+export interface LiveRunEngine {
   readonly options: EngineOptions;
   readonly sqlite: Sqlite;
   readonly readRunners: ReadRunners | undefined;
   readonly statistics: StatisticsStore;
 }
 
-export interface RunResult {
+export interface LiveResult {
   /** The body of one ROWS message with stored values. */
   readonly rows: Uint8Array;
   /** The same on every node for the same columns and rows. */
@@ -42,15 +42,15 @@ export interface RunResult {
   readonly isLong: boolean;
 }
 
-const rejected = (reason: string): SqliteError => new SqliteError(SQLITE_ERROR, `a live query ${reason}`);
-const usesClock = (): SqliteError =>
+const rejected = (reason: string): SqlError => new SqlError(SQLITE_ERROR, `a live query ${reason}`);
+const usesClock = (): SqlError =>
   rejected('cannot use the current time, because time passes without a commit: pass the time as a parameter');
 
 const CLOCK =
   / current_(?:date|time|timestamp) | (?:date|time|datetime|julianday|unixepoch|timediff) \( (?:\)|'now'|'subsec(?:ond)?') | strftime \( '[^']*' (?:\)|, 'now') /;
 
 /**
- * Throws SqliteError if the SQL names the current time. A run finds every other use of the clock, but only once a row
+ * Throws SqlError if the SQL names the current time. A run finds every other use of the clock, but only once a row
  * reaches it, which may be long after the application was tested.
  */
 export function rejectClock(sql: Uint8Array): void {
@@ -61,14 +61,14 @@ export function rejectClock(sql: Uint8Array): void {
 
 /**
  * Returns the result, or undefined if the query must move to a runner. With `isLong`, only validates the statement if
- * runners are available. Throws SqliteError or InstanceBroken.
+ * runners are available. Throws SqlError or InstanceBroken.
  */
-export function runHere(
-  { sqlite, options, readRunners, statistics }: RunEngine,
+export function runLocally(
+  { sqlite, options, readRunners, statistics }: LiveRunEngine,
   database: ReplicatedDatabase,
   request: ExecutionRequest,
   isLong: boolean,
-): RunResult | undefined {
+): LiveResult | undefined {
   const compiled = database.readers(sqlite).compile(request);
   if (compiled.kind === 'error') throw compiled.error;
   if (compiled.kind === 'write') throw rejected('cannot write: use a SELECT statement');
@@ -87,10 +87,10 @@ export function runHere(
     bindParameters(statement, request);
     reader.connection.shrink();
     sqlite.vfs.readSet = readSet;
-    const cursor = new Cursor(statement, encoder, options.maxStepMs, true);
+    const cursor = new RowCursor(statement, encoder, options.maxStepMs, true);
     const writer = new Writer(512);
     const maxMs = mayMove ? options.maxFastMs : options.maxStepMs || Infinity;
-    if (!readAtOnce(cursor, writer, { maxMs, maxValueBytes })) {
+    if (!tryFastRead(cursor, writer, { maxMs, maxValueBytes })) {
       if (mayMove) return undefined;
       throw rejected('that is this slow or large needs worker threads, which this node cannot start');
     }
@@ -114,48 +114,48 @@ export function runHere(
   }
 }
 
-function validate({ statement: { facts }, tail }: ReadStatement, request: ExecutionRequest): void {
-  refuseTail(request, tail);
-  if ((facts & FACT_CHECK) !== 0) throw rejected('cannot run an integrity check');
-  if ((facts & FACT_RANDOM) !== 0) {
+function validate({ statement: { sqlFlags }, tail }: ReadStatement, request: ExecutionRequest): void {
+  rejectTail(request, tail);
+  if ((sqlFlags & STMT_CHECK) !== 0) throw rejected('cannot run an integrity check');
+  if ((sqlFlags & STMT_RANDOM) !== 0) {
     throw rejected('cannot use random() or randomblob(), because its rows would change without a commit');
   }
 }
 
 /** Runs a validated query on a runner, and calls back in a later turn. Returns a function that cancels the run. */
 export function runRemotely(
-  { options, readRunners, statistics }: RunEngine,
+  { options, readRunners, statistics }: LiveRunEngine,
   database: ReplicatedDatabase,
   request: ExecutionRequest,
-  finished: (outcome: RunResult | SqliteError) => void,
+  finished: (outcome: LiveResult | SqlError) => void,
 ): () => void {
   // A query that reads the clock is rejected, so the time does not matter.
   const job = { ...readJobOf(request, true, 0), recordsReads: true };
   const meter = new StatementMeter(statistics, database.key, request, NO_CHANGES);
   const read = readRunners!.start(job, new DatabaseImage(database), meter);
   const writer = new Writer();
-  const take = (): RunResult | undefined => {
+  const take = (): LiveResult | undefined => {
     const isComplete = read.fill(writer);
     if (writer.offset > MAX_RESULT_BYTES) {
       const message = `the result of a live query exceeds ${MAX_RESULT_BYTES} bytes: add a LIMIT, or use changes()`;
-      throw new SqliteError(SQLITE_TOOBIG, message);
+      throw new SqlError(SQLITE_TOOBIG, message);
     }
     if (!isComplete) return undefined;
-    const isLong = read.computedMs >= options.maxFastMs / 2 || read.bytes >= FAST_BYTES / 2;
+    const isLong = read.computedMs >= options.maxFastMs / 2 || read.bytes >= FAST_READ_BYTES / 2;
     return resultOf(writer.written(), read.dependencies!, isLong);
   };
   const filled = (): void => {
     if (read.isClosed) return;
-    let outcome: RunResult | SqliteError | undefined;
+    let outcome: LiveResult | SqlError | undefined;
     try {
       outcome = take();
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       outcome = error;
     }
     if (outcome === undefined) return read.whenFilled(filled);
     read.close();
-    if (outcome instanceof SqliteError) meter.fail();
+    if (outcome instanceof SqlError) meter.fail();
     meter.end();
     finished(outcome);
   };
@@ -166,7 +166,7 @@ export function runRemotely(
 }
 
 /** Joins the messages of a result, because a runner splits them by time, and equal rows must have equal digests. */
-function resultOf(messages: Uint8Array, { pages, usedClock }: Dependencies, isLong: boolean): RunResult {
+function resultOf(messages: Uint8Array, { pages, usedClock }: Dependencies, isLong: boolean): LiveResult {
   if (usedClock) throw usesClock();
   const parser = new FrameParser(Infinity);
   parser.push(messages);

@@ -5,7 +5,7 @@
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_OK, SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Statement } from '../../sqlite/index.ts';
+import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { ParameterCursor, valueType, type ParameterTuple } from '../../../protocol/wire/index.ts';
 import type { JsonForm } from './form.ts';
 import { bindAll } from './json/parameters.ts';
@@ -13,10 +13,10 @@ import type { ExecutionRequest } from '../request.ts';
 
 /**
  * Binds the parameters of a request to its current statement. In a script, each statement consumes as many parameters
- * as it needs and leaves the rest for the next one; `cursor` tracks the position. Throws SqliteError.
+ * as it needs and leaves the rest for the next one; `cursor` tracks the position. Throws SqlError.
  */
 export function bindParameters(
-  statement: Statement,
+  statement: SqlStatement,
   { parameters, form, mode }: Pick<ExecutionRequest, 'parameters' | 'mode'> & { readonly form: JsonForm | undefined },
   cursor?: ParameterCursor,
 ): void {
@@ -28,7 +28,7 @@ export function bindParameters(
   if (parameters === undefined) return;
   const rest = cursor ?? new ParameterCursor(parameters);
   bindValues(statement, rest);
-  if (mode === 'query') refuseLeftovers(rest);
+  if (mode === 'query') rejectExtraParameters(rest);
 }
 
 /** Returns a cursor positioned after the first `count` parameters, which earlier statements consumed. */
@@ -53,13 +53,13 @@ export function integersOf(tuple: ParameterTuple | undefined): number[] {
 }
 
 /** Binds as many values as the statement has parameters; missing ones are NULL. */
-function bindValues(statement: Statement, cursor: ParameterCursor): void {
+function bindValues(statement: SqlStatement, cursor: ParameterCursor): void {
   for (let index = 1; index <= statement.parameterCount; index++) {
     let more: boolean;
     try {
       more = cursor.next();
     } catch (error) {
-      if (error instanceof DecodeError) throw new SqliteError(SQLITE_ERROR, 'bind parameters');
+      if (error instanceof DecodeError) throw new SqlError(SQLITE_ERROR, 'bind parameters');
       throw error;
     }
     if (!more) return;
@@ -69,7 +69,7 @@ function bindValues(statement: Statement, cursor: ParameterCursor): void {
 }
 
 /** QUERY and QUERY_SQL must have no more values than their statement has parameters. */
-function refuseLeftovers(cursor: ParameterCursor): void {
+function rejectExtraParameters(cursor: ParameterCursor): void {
   let more = false;
   try {
     more = cursor.next();
@@ -77,10 +77,10 @@ function refuseLeftovers(cursor: ParameterCursor): void {
     if (!(error instanceof DecodeError)) throw error;
     more = true;
   }
-  if (more) throw new SqliteError(SQLITE_RANGE, 'column index out of range');
+  if (more) throw new SqlError(SQLITE_RANGE, 'column index out of range');
 }
 
-function bindValue(statement: Statement, index: number, cursor: ParameterCursor): number {
+function bindValue(statement: SqlStatement, index: number, cursor: ParameterCursor): number {
   const { exports } = statement.connection.sqlite;
   const { pointer } = statement;
   switch (cursor.type) {
@@ -101,7 +101,7 @@ function bindValue(statement: Statement, index: number, cursor: ParameterCursor)
   }
 }
 
-function bindInteger(statement: Statement, index: number, cursor: ParameterCursor): number {
+function bindInteger(statement: SqlStatement, index: number, cursor: ParameterCursor): number {
   const { exports } = statement.connection.sqlite;
   const { bytes, offset } = cursor;
   const low = bytes[offset]! | (bytes[offset + 1]! << 8) | (bytes[offset + 2]! << 16) | (bytes[offset + 3]! << 24);

@@ -5,9 +5,9 @@
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Statement } from '../../sqlite/index.ts';
+import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../../protocol/wire/index.ts';
-import { FAST_BYTES, SLICE_MS } from '../options.ts';
+import { FAST_READ_BYTES, SLICE_MS } from '../options.ts';
 import type { RowWriter } from './row-encoder.ts';
 
 /**
@@ -26,8 +26,8 @@ export function noRows(): Writer {
   return rows;
 }
 
-export class Cursor {
-  readonly statement: Statement;
+export class RowCursor {
+  readonly statement: SqlStatement;
   readonly #encoder: RowWriter;
   readonly #maxStepMs: number;
   readonly #isStored: boolean;
@@ -43,7 +43,7 @@ export class Cursor {
   cutsByTime = true;
 
   /** `isStored` requests values as SQLite stores them. */
-  constructor(statement: Statement, encoder: RowWriter, maxStepMs: number, isStored: boolean) {
+  constructor(statement: SqlStatement, encoder: RowWriter, maxStepMs: number, isStored: boolean) {
     this.statement = statement;
     this.#encoder = encoder;
     this.#maxStepMs = maxStepMs;
@@ -52,7 +52,7 @@ export class Cursor {
 
   /**
    * Appends whole messages to `writer` until it has `size` bytes or `SLICE_MS` have passed. Returns whether the result
-   * is complete. Throws SqliteError or InstanceBroken. After SqliteError, `writer` has the complete messages, and the
+   * is complete. Throws SqlError or InstanceBroken. After SqlError, `writer` has the complete messages, and the
    * caller must reset the statement.
    */
   fill(writer: Writer, size: number, maxStepMs: number = this.#maxStepMs, grantedMs?: number): boolean {
@@ -62,7 +62,7 @@ export class Cursor {
       for (;;) {
         const done = this.#message(writer, this.cutsByTime ? sliceEndMs : Infinity);
         if (done) return true;
-        if (writer.offset >= size || sqlite.lookedAtMs > sliceEndMs) return false;
+        if (writer.offset >= size || sqlite.clockCheckedMs > sliceEndMs) return false;
       }
     };
     return sqlite.run(() => sqlite.limited({ maxStepMs, grantedMs }, readSlice, this.statement));
@@ -70,9 +70,9 @@ export class Cursor {
 
   /**
    * Writes the whole result, if it is small and takes less than `maxMs`. Otherwise writes nothing and returns false: the
-   * statement must start again on a runner. Throws SqliteError or InstanceBroken.
+   * statement must start again on a runner. Throws SqlError or InstanceBroken.
    */
-  fillAtOnce(writer: Writer, maxMs: number, keepsTransaction: boolean): boolean {
+  tryFillAll(writer: Writer, maxMs: number, keepsTransaction: boolean): boolean {
     const { sqlite } = this.statement.connection;
     const start = writer.offset;
     const refusal = keepsTransaction ? 'nothing' : 'pages';
@@ -81,13 +81,13 @@ export class Cursor {
       try {
         // A single row may be of any size.
         for (let messages = 1; !this.#message(writer, Infinity); messages++) {
-          if (messages > 1 && writer.offset - start >= FAST_BYTES) return false;
+          if (messages > 1 && writer.offset - start >= FAST_READ_BYTES) return false;
         }
       } catch (error) {
-        if (error instanceof SqliteError && sqlite.wasLate) return false;
+        if (error instanceof SqlError && sqlite.timedOut) return false;
         throw error;
       }
-      return !sqlite.wasLate;
+      return !sqlite.timedOut;
     };
     const isComplete = sqlite.run(() => sqlite.limited(limits, readAll, this.statement));
     if (!isComplete) writer.offset = start;
@@ -102,7 +102,7 @@ export class Cursor {
     this.rows = 0;
   }
 
-  /** Skips the rows that the client already has. Throws SqliteError. */
+  /** Skips the rows that the client already has. Throws SqlError. */
   skip(count: number, maxStepMs: number): void {
     const { sqlite } = this.statement.connection;
     sqlite.limited({ maxStepMs }, () => {
@@ -124,7 +124,7 @@ export class Cursor {
     const start = this.#encoder.begin(writer);
     let rows = 0;
     for (; ; rows++) {
-      const full = writer.offset - start >= FULL_MESSAGE || sqlite.lookedAtMs > sliceEndMs;
+      const full = writer.offset - start >= FULL_MESSAGE || sqlite.clockCheckedMs > sliceEndMs;
       if (full && rows > 0) break;
       const code = rows > 0 ? this.statement.stepAgain() : (this.#ahead ?? this.statement.step());
       this.#ahead = undefined;

@@ -3,9 +3,9 @@
  * columns, and `script` ignores rows.
  */
 
-import type { Statement } from '../../sqlite/index.ts';
+import type { SqlStatement } from '../../sqlite/index.ts';
 import type { Parameters } from './json/parameters.ts';
-import { columnsOf, type Column, type RowStyle } from './json/rows.ts';
+import { columnsOf, type ResultColumn, type RowStyle } from './json/rows.ts';
 
 /** What a runner needs: only data, because it travels in a message. */
 export interface JsonForm {
@@ -16,7 +16,7 @@ export interface JsonForm {
 export interface StatementDescription {
   /** Undefined for a `?` or an unused number. */
   readonly parameterNames: readonly (string | undefined)[];
-  readonly columns: readonly Column[];
+  readonly columns: readonly ResultColumn[];
   readonly isExplain: boolean;
   readonly isReadOnly: boolean;
 }
@@ -26,7 +26,7 @@ export interface Form extends JsonForm {
   readonly compiled?: ((statement: StatementDescription) => void) | undefined;
 }
 
-export function describeStatement(statement: Statement): StatementDescription {
+export function describeStatement(statement: SqlStatement): StatementDescription {
   const { parameterCount, isExplain, isReadOnly } = statement;
   const parameterNames = Array.from({ length: parameterCount }, (_, index) => statement.parameterName(index + 1));
   return { parameterNames, columns: columnsOf(statement), isExplain, isReadOnly };

@@ -1,9 +1,9 @@
-/** How a read moves from the node's own thread to a runner. */
+/** How a read moves from the main thread to a runner. */
 
 import type { RemoteRead } from '../runners/remote-read.ts';
 
-/** How a read goes on if it takes long. */
-export interface Move {
+/** Describes how a slow read continues on a runner. */
+export interface ReadMove {
   /** How long it may compute on this thread. */
   readonly maxMs: number;
   /** Largest value that it may touch on this thread, in bytes. */

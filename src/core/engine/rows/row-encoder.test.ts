@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
 import { WORD_SIZE, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { VALUE_FLAGS, VALUE_INTEGER, VALUE_TEXT, type Statement } from '../../sqlite/index.ts';
+import { VALUE_FLAGS, VALUE_INTEGER, VALUE_TEXT, type SqlStatement } from '../../sqlite/index.ts';
 import { column, prepare, run, World, type Value } from '../../sqlite/sqlite.test.helpers.ts';
 import { RowsReader, type WireValue } from '../../../protocol/wire/index.ts';
 import { RowEncoder } from './row-encoder.ts';
@@ -17,7 +17,7 @@ const WHOLE_REAL = 0x20;
 const ZEROS = 0x400;
 
 /** The row that the statement stands on, by way of the wire. */
-function encoded(statement: Statement): WireValue[] {
+function encoded(statement: SqlStatement): WireValue[] {
   const encoder = new RowEncoder(statement, 1e6);
   encoder.refresh(false);
   const writer = new Writer();
@@ -41,7 +41,7 @@ function plain({ value }: WireValue): Value {
 }
 
 /** Compares every row of a statement with what SQLite's own functions say of it. */
-function compare(statement: Statement): void {
+function compare(statement: SqlStatement): void {
   let rows = 0;
   while (statement.step() === SQLITE_ROW) {
     const wire = encoded(statement).map(plain);
@@ -53,7 +53,7 @@ function compare(statement: Statement): void {
   statement.finalize();
 }
 
-function flagsOf(statement: Statement, index: number): { read(): number; write(flags: number): void } {
+function flagsOf(statement: SqlStatement, index: number): { read(): number; write(flags: number): void } {
   const { heap, exports, valueLayout } = statement.connection.sqlite;
   const word = exports.sqlite3_column_value(statement.pointer, index) + valueLayout!.flags;
   return {

@@ -8,7 +8,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import { WORD_SIZE, Writer, encodeUtf8, pad8 } from '../../../base/lib/bytes.ts';
 import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import {
-  SqliteError,
+  SqlError,
   TYPE_BLOB,
   TYPE_FLOAT,
   TYPE_INTEGER,
@@ -23,7 +23,7 @@ import {
   type Heap,
   type Pointer,
   type Sqlite,
-  type Statement,
+  type SqlStatement,
   type ValueLayout,
 } from '../../sqlite/index.ts';
 import {
@@ -61,14 +61,14 @@ export interface RowWriter {
   refresh(isStored: boolean, rows: number): void;
   /** Begins a chunk of the result. Returns its offset. */
   begin(writer: Writer): number;
-  /** Writes the current row of the statement. Throws SqliteError if it is too large. */
+  /** Writes the current row of the statement. Throws SqlError if it is too large. */
   writeRow(writer: Writer): void;
   /** Ends the chunk that began at `start`. `isLast` marks the end of the result. */
   end(writer: Writer, start: number, isLast: boolean): void;
 }
 
 export class RowEncoder implements RowWriter {
-  readonly #statement: Statement;
+  readonly #statement: SqlStatement;
   readonly #sqlite: Sqlite;
   readonly #layout: ValueLayout;
   readonly maxRowBytes: number;
@@ -81,7 +81,7 @@ export class RowEncoder implements RowWriter {
   /** The encoded columns, with which every message begins. */
   #columns: Uint8Array = new Uint8Array(0);
 
-  constructor(statement: Statement, maxRowBytes: number) {
+  constructor(statement: SqlStatement, maxRowBytes: number) {
     this.#statement = statement;
     const { sqlite } = statement.connection;
     this.#sqlite = sqlite;
@@ -141,7 +141,7 @@ export class RowEncoder implements RowWriter {
       }
       setColumnType(writer, header, column, this.#writeValue(writer, column, words, value, kind));
       if (writer.offset - header > this.maxRowBytes) {
-        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.maxRowBytes} bytes`);
+        throw new SqlError(SQLITE_TOOBIG, `a result row is larger than ${this.maxRowBytes} bytes`);
       }
     }
   }

@@ -23,24 +23,24 @@ import {
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
 import {
-  FACT_EDITS_SCHEMA,
-  FACT_KEY_ACTION,
-  SqliteError,
+  STMT_EDITS_SCHEMA,
+  STMT_KEY_ACTION,
+  SqlError,
   type ClientCounters,
-  type Statement,
+  type SqlStatement,
   type TimeLimits,
 } from '../../sqlite/index.ts';
-import { keysStayOn, rowsFromExec } from '../failure.ts';
+import { foreignKeysStayOn, rowsFromExec } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import type { UnreadAnswers } from '../unread.ts';
+import type { UnreadResponses } from '../unread.ts';
 import { bindParameters } from './bind.ts';
-import { Cursor } from './cursor.ts';
+import { RowCursor } from './cursor.ts';
 import { rowWriter } from './row-writer.ts';
 import { editSchema } from './schema-edit.ts';
 
 export interface StatementRules extends TimeLimits {
   /** Reject the statement if foreign key actions change rows (design rules, "Foreign keys that stay on"). */
-  readonly keepsChildren?: boolean;
+  readonly guardsForeignKeys?: boolean;
 }
 
 export interface RequestRules extends StatementRules {
@@ -53,11 +53,11 @@ export interface RequestRules extends StatementRules {
 
 /**
  * The result or the error of a statement. Afterwards, the connection holds the client's updated counters, and
- * `Sqlite.wasLate` reports whether the statement hit a time limit.
+ * `Sqlite.timedOut` reports whether the statement hit a time limit.
  */
-export type Outcome<T> =
+export type StepOutcome<T> =
   | { readonly result: T; readonly error: undefined }
-  | { readonly result: undefined; readonly error: SqliteError };
+  | { readonly result: undefined; readonly error: SqlError };
 
 /** The client's row format, and its counters as they were before the statement. */
 export interface RequestClient extends ClientCounters {
@@ -66,18 +66,18 @@ export interface RequestClient extends ClientCounters {
 
 /** Runs a statement. `bind` binds its parameters, and `step` steps it to completion. `isAtomic` forces a savepoint. */
 export function runStatement<T>(
-  statement: Statement,
+  statement: SqlStatement,
   counters: ClientCounters,
   rules: StatementRules,
   bind: () => void,
-  step: (statement: Statement) => T,
+  step: (statement: SqlStatement) => T,
   isAtomic = false,
-): Outcome<T> {
-  const { connection, facts } = statement;
-  const isGuarded = rules.keepsChildren === true && (facts & FACT_KEY_ACTION) !== 0;
+): StepOutcome<T> {
+  const { connection, sqlFlags } = statement;
+  const isGuarded = rules.guardsForeignKeys === true && (sqlFlags & STMT_KEY_ACTION) !== 0;
   const work = (): T => {
     bind();
-    if ((facts & FACT_EDITS_SCHEMA) !== 0)
+    if ((sqlFlags & STMT_EDITS_SCHEMA) !== 0)
       return inSavepoint(statement, counters, () => editSchema(statement, step), false);
     return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step(statement);
   };
@@ -85,7 +85,7 @@ export function runStatement<T>(
   try {
     return { result: connection.sqlite.limited(rules, work, statement), error: undefined };
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     return { result: undefined, error };
   }
 }
@@ -96,26 +96,26 @@ export function runStatement<T>(
  * (`unread`).
  */
 export function runRequest(
-  statement: Statement,
+  statement: SqlStatement,
   request: Pick<ExecutionRequest, 'parameters' | 'mode' | 'form'>,
   parameters: ParameterCursor | undefined,
   client: RequestClient,
   rules: RequestRules,
-  unread?: UnreadAnswers,
-): Outcome<Writer | undefined> {
+  unread?: UnreadResponses,
+): StepOutcome<Writer | undefined> {
   const { form, mode } = request;
   const { kind, inTransaction } = rules;
   const hasColumns = statement.columnCount > 0;
   const hasRows = form === undefined ? mode === 'query' : hasColumns;
   const bind = (): void => bindParameters(statement, request, parameters);
-  const step = hasRows ? (): Writer => spool(statement, form, client, rules, unread) : stepWithoutRows;
+  const step = hasRows ? (): Writer => bufferRows(statement, form, client, rules, unread) : stepWithoutRows;
   // A write with RETURNING has made all its changes before its first row. If its rows are rejected, resetting the
   // statement would commit them. Pragmas return rows too, but some cannot run inside a savepoint.
   const isAtomic = !statement.isReadOnly && ((hasColumns && kind !== 'pragma') || (inTransaction && kind === 'change'));
   return runStatement<Writer | undefined>(statement, client, rules, bind, step, isAtomic);
 }
 
-function stepWithoutRows(statement: Statement): undefined {
+function stepWithoutRows(statement: SqlStatement): undefined {
   for (;;) {
     const code = statement.step();
     if (code === SQLITE_DONE) return undefined;
@@ -125,25 +125,25 @@ function stepWithoutRows(statement: Statement): undefined {
   }
 }
 
-function spool(
-  statement: Statement,
+function bufferRows(
+  statement: SqlStatement,
   form: ExecutionRequest['form'],
   { storedValues }: RequestClient,
   { maxSpoolBytes, maxStepMs, grantedMs }: RequestRules,
-  unread: UnreadAnswers | undefined,
+  unread: UnreadResponses | undefined,
 ): Writer {
   const { sqlite } = statement.connection;
-  const cursor = new Cursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
+  const cursor = new RowCursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
   // A replay compares these bytes.
   cursor.cutsByTime = false;
-  const endMs = maxStepMs === 0 ? Infinity : sqlite.lookedAtMs + maxStepMs;
+  const endMs = maxStepMs === 0 ? Infinity : sqlite.clockCheckedMs + maxStepMs;
   const rows = new Writer(512);
   while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {
     if (rows.offset > maxSpoolBytes) {
-      throw new SqliteError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
+      throw new SqlError(SQLITE_TOOBIG, `a write returned more than ${maxSpoolBytes} bytes of rows`);
     }
     // The time limit covers all steps together, because other clients are blocked until the last step is done.
-    if (sqlite.lookedAtMs > endMs) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (sqlite.clockCheckedMs > endMs) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
   }
   unread?.admit(rows.offset);
   return rows;
@@ -151,13 +151,13 @@ function spool(
 
 /**
  * Runs a write inside a savepoint, and rolls back to the savepoint if the write fails and SQLite does not undo it.
- * Throws SqliteError.
+ * Throws SqlError.
  */
 function inSavepoint<T>(
-  statement: Statement,
+  statement: SqlStatement,
   before: ClientCounters,
-  step: (statement: Statement) => T,
-  keepsChildren: boolean,
+  step: (statement: SqlStatement) => T,
+  guardsForeignKeys: boolean,
 ): T {
   const { connection } = statement;
   connection.savepoint('begin');
@@ -165,11 +165,11 @@ function inSavepoint<T>(
   // counters.
   connection.continueCounting(before);
   let result: T | undefined;
-  let failure: SqliteError | undefined;
+  let failure: SqlError | undefined;
   try {
     result = step(statement);
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     failure = error;
   }
   const isRefusedBySqlite = statement.reset() !== SQLITE_OK;
@@ -179,13 +179,13 @@ function inSavepoint<T>(
   try {
     if (failure !== undefined && !undoesItself(failure)) throw failure;
     // `changes` counts only the statement's direct changes, including the rows that DROP TABLE deletes.
-    if (keepsChildren && after.totalChanges - before.totalChanges > after.changes) throw keysStayOn();
+    if (guardsForeignKeys && after.totalChanges - before.totalChanges > after.changes) throw foreignKeysStayOn();
     // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
     connection.continueCounting(after);
   } catch (error) {
     // A disk error during RELEASE can end the transaction too.
-    if (!(error instanceof SqliteError) || connection.autocommit) throw error;
+    if (!(error instanceof SqlError) || connection.autocommit) throw error;
     connection.savepoint('rollBack');
     connection.savepoint('release');
     // If the statement itself succeeded, SQLite has counted its changes, although they are rolled back here.
@@ -220,4 +220,4 @@ const SELF_UNDOING: ReadonlySet<number> = new Set([
 ]);
 
 /** Whether a statement that fails with this error has the same effect inside a transaction as outside one. */
-export const undoesItself = ({ code }: SqliteError): boolean => SELF_UNDOING.has(code);
+export const undoesItself = ({ code }: SqlError): boolean => SELF_UNDOING.has(code);

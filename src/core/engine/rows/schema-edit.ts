@@ -1,11 +1,11 @@
 /** Checks an UPDATE of `sqlite_schema` (design rules, "Schema edits"). */
 
 import { SQLITE_CORRUPT, SQLITE_DONE, SQLITE_ERROR, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
+import { SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
 
-/** Returns the first value of an internal query. Throws SqliteError. */
-function valueOf(connection: Connection, sql: string): string {
-  const statement = connection.prepareOwn(sql);
+/** Returns the first value of an internal query. Throws SqlError. */
+function firstValue(connection: SqlConnection, sql: string): string {
+  const statement = connection.prepareInternal(sql);
   try {
     const code = statement.step();
     if (code === SQLITE_ROW || code === SQLITE_DONE) return statement.text(0);
@@ -19,23 +19,22 @@ function valueOf(connection: Connection, sql: string): string {
 }
 
 /** Returns what is wrong with the database under its new schema, or undefined. */
-function damageOf(connection: Connection): string | undefined {
+function integrityError(connection: SqlConnection): string | undefined {
   try {
-    const result = valueOf(connection, 'PRAGMA main.integrity_check(1)');
+    const result = firstValue(connection, 'PRAGMA main.integrity_check(1)');
     return result === 'ok' ? undefined : result;
   } catch (error) {
-    if (error instanceof SqliteError && [SQLITE_CORRUPT, SQLITE_ERROR].includes(error.code & 0xff))
-      return error.message;
+    if (error instanceof SqlError && [SQLITE_CORRUPT, SQLITE_ERROR].includes(error.code & 0xff)) return error.message;
     throw error;
   }
 }
 
-/** Runs the statement with `step`. It must be in a savepoint, which the caller rolls back if this throws SqliteError. */
-export function editSchema<T>(statement: Statement, step: (statement: Statement) => T): T {
+/** Runs the statement with `step`. It must be in a savepoint, which the caller rolls back if this throws SqlError. */
+export function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) => T): T {
   const { connection } = statement;
   // The statement may have been prepared while edits were allowed.
-  if (!connection.mayEditSchema) throw new SqliteError(SQLITE_ERROR, 'table sqlite_master may not be modified');
-  const cookie = Number(valueOf(connection, 'PRAGMA main.schema_version'));
+  if (!connection.mayEditSchema) throw new SqlError(SQLITE_ERROR, 'table sqlite_master may not be modified');
+  const cookie = Number(firstValue(connection, 'PRAGMA main.schema_version'));
   const result = connection.unprotected(() => {
     const rows = step(statement);
     statement.reset();
@@ -44,12 +43,12 @@ export function editSchema<T>(statement: Statement, step: (statement: Statement)
     return rows;
   });
   connection.forgetSchema();
-  // With the flag set, SQLite would not say what is wrong with a definition.
+  // With the flag set, SQLite would not report what is wrong with a definition.
   connection.mayEditSchema = false;
   try {
-    const damage = damageOf(connection);
+    const damage = integrityError(connection);
     if (damage === undefined) return result;
-    throw new SqliteError(
+    throw new SqlError(
       SQLITE_ERROR,
       `the change to sqlite_schema was undone, because it would corrupt the database: ${damage}`,
     );

@@ -8,23 +8,23 @@ import { TOO_SLOW } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import {
-  FACT_DEFINES,
-  FACT_DELETE_DATABASE,
-  FACT_JOURNAL_MODE,
-  FACT_MAY_WRITE,
-  FACT_RANDOM,
-  SqliteError,
-  type Connection,
+  STMT_DEFINES,
+  STMT_DELETE_DATABASE,
+  STMT_JOURNAL_MODE,
+  STMT_MAY_WRITE,
+  STMT_RANDOM,
+  SqlError,
+  type SqlConnection,
   type Sqlite,
-  type Statement,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import { SchemaSize } from '../database/schema-size.ts';
-import { refuseTail } from '../request.ts';
+import { rejectTail } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { describeStatement } from '../rows/form.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
-import { rightRefusal } from '../text/refusal.ts';
+import { permissionError } from '../text/refusal.ts';
 import { mayActWhenCompiled, statementKind, statementName } from '../text/sql-text.ts';
 import { CHUNK_SIZE, type ReadJob } from './read-messages.ts';
 import {
@@ -72,7 +72,7 @@ export class HostedTransaction {
   readonly #meter: Uint32Array;
   readonly #hasSmallCache: boolean;
   readonly #schemaSize = new SchemaSize();
-  #connection: Connection | undefined = undefined;
+  #connection: SqlConnection | undefined = undefined;
   /** The request of the latest statement. */
   #job: ReadJob | undefined = undefined;
   #query: OpenQuery | undefined = undefined;
@@ -103,7 +103,7 @@ export class HostedTransaction {
     try {
       sqlite.limited({ maxStepMs: this.#maxMs, refusal: 'pages' }, () => this.#perform(action, reply));
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       reply.failure = failureOf(error);
       this.#isDoomed ||= action.kind === 'replay';
     }
@@ -135,7 +135,7 @@ export class HostedTransaction {
         return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
         // Other connections have drawn random numbers since the previous chunk.
-        return this.#fill(reply, (this.#query!.rows.cursor.statement.facts & FACT_RANDOM) === 0);
+        return this.#fill(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
       case 'close':
         this.#isDoomed = true;
     }
@@ -162,7 +162,7 @@ export class HostedTransaction {
     this.#host.clock.liftLimit();
   }
 
-  /** Compiles and runs the client's next statement. Throws SqliteError. */
+  /** Compiles and runs the client's next statement. Throws SqlError. */
   #run(action: RunAction, job: ReadJob, reply: Reply): void {
     const connection = this.#connection!;
     const { mode, offset, mayHaveTail } = action;
@@ -174,17 +174,17 @@ export class HostedTransaction {
     let { statement } = compiled;
     if (statement === undefined) return;
     try {
-      const { facts, isReadOnly, parameterCount, columnCount } = statement;
-      const isRead = isReadOnly && (facts & FACT_MAY_WRITE) === 0 && kind !== 'pragma';
+      const { sqlFlags, isReadOnly, parameterCount, columnCount } = statement;
+      const isRead = isReadOnly && (sqlFlags & STMT_MAY_WRITE) === 0 && kind !== 'pragma';
       const isQuery = isRead && mode === 'query' && columnCount > 0;
-      Object.assign(reply, { traits: { facts, isReadOnly, isQuery }, tail: compiled.tail, parameterCount });
+      Object.assign(reply, { traits: { sqlFlags, isReadOnly, isQuery }, tail: compiled.tail, parameterCount });
       reply.isRefused = needsDedicatedConnection(statement) && !this.#mayStay(statement, action, job);
       if (reply.isRefused) return;
-      if ((facts & FACT_JOURNAL_MODE) !== 0) {
+      if ((sqlFlags & STMT_JOURNAL_MODE) !== 0) {
         statement.finalize();
-        statement = connection.prepareOwn("SELECT 'wal' AS journal_mode");
+        statement = connection.prepareInternal("SELECT 'wal' AS journal_mode");
       }
-      if (mode === 'prepare' || mode === 'query') refuseTail({ mode, sql: job.sql, mayHaveTail }, compiled.tail);
+      if (mode === 'prepare' || mode === 'query') rejectTail({ mode, sql: job.sql, mayHaveTail }, compiled.tail);
       if (mode === 'prepare') reply.description = job.form && describeStatement(statement);
       else if (isQuery) this.#beginQuery(statement, action, job, reply);
       else this.#execute(statement, action, job, kind, reply);
@@ -196,28 +196,28 @@ export class HostedTransaction {
 
   /**
    * Decides about a statement that would leave state on this connection, which ends with the transaction. Returns false
-   * if the transaction should return to the client's connection. Throws SqliteError if there is no way to run it.
+   * if the transaction should return to the client's connection. Throws SqlError if there is no way to run it.
    */
-  #mayStay({ facts }: Statement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
+  #mayStay({ sqlFlags }: SqlStatement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
     if (mayReturn) return false;
     const name = statementName(sql, offset);
-    if ((facts & FACT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
+    if ((sqlFlags & STMT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
       // A pragma has taken effect during compilation.
       this.#isDoomed = true;
-      throw new SqliteError(SQLITE_ERROR, `${CANNOT_RETURN}, where this ${name} cannot run. Run it after the COMMIT`);
+      throw new SqlError(SQLITE_ERROR, `${CANNOT_RETURN}, where this ${name} cannot run. Run it after the COMMIT`);
     }
     this.#usesTemporaryObjects = true;
     return true;
   }
 
-  #execute(statement: Statement, action: RunAction, job: ReadJob, kind: StatementKind, reply: Reply): void {
-    const { connection, needsLock, facts } = statement;
+  #execute(statement: SqlStatement, action: RunAction, job: ReadJob, kind: StatementKind, reply: Reply): void {
+    const { connection, needsLock, sqlFlags } = statement;
     const { offset, refusal } = action;
     if (refusal !== undefined && (needsLock || kind === 'commit' || kind === 'release')) {
-      throw new SqliteError(refusal.code, refusal.message);
+      throw new SqlError(refusal.code, refusal.message);
     }
-    let denial = needsLock ? rightRefusal(action, statement, kind) : undefined;
-    if ((facts & FACT_DEFINES) !== 0) {
+    let denial = needsLock ? permissionError(action, statement, kind) : undefined;
+    if ((sqlFlags & STMT_DEFINES) !== 0) {
       denial ??= this.#schemaSize.refusal(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
@@ -228,31 +228,31 @@ export class HostedTransaction {
     reply.hasRun = true;
     reply.rows = result?.copy();
     // SQLite may have continued after the time limit made an allocation or a page read fail.
-    this.#isDoomed = connection.sqlite.wasLate && (limits.refusal === 'pages' || kind !== 'pragma');
-    if (this.#isDoomed) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    this.#isDoomed = connection.sqlite.timedOut && (limits.refusal === 'pages' || kind !== 'pragma');
+    if (this.#isDoomed) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
     reply.hasNoEffect = settleFailedWrite(statement, error);
     if (error !== undefined) throw error;
     if (connection.autocommit && this.#usesTemporaryObjects) this.#refuseTemporaryObjects(connection);
   }
 
   /** Temporary objects that outlive the transaction would be lost, and their names could resolve to other tables. */
-  #refuseTemporaryObjects(connection: Connection): void {
+  #refuseTemporaryObjects(connection: SqlConnection): void {
     this.#isDoomed = true;
-    const probe = connection.prepareOwn("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
+    const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
     if (probe.step() === SQLITE_ROW) {
       const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
-      throw new SqliteError(SQLITE_ERROR, `${CANNOT_RETURN}, where temporary objects cannot outlive it. ${advice}`);
+      throw new SqlError(SQLITE_ERROR, `${CANNOT_RETURN}, where temporary objects cannot outlive it. ${advice}`);
     }
     this.#isDoomed = false;
   }
 
-  #beginQuery(statement: Statement, { moment, mode }: RunAction, job: ReadJob, reply: Reply): void {
+  #beginQuery(statement: SqlStatement, { timeAndSeed, mode }: RunAction, job: ReadJob, reply: Reply): void {
     const maxMs = this.#maxMs === 0 ? 0 : timeLimitOf(job.sql, this.#maxMs);
     const rows = new VerifiableQuery(statement, job, { ...this.#limits, maxStepMs: maxMs });
-    this.#query = { rows, maxMs, wallMs: moment.wallMs, computedMs: 0 };
+    this.#query = { rows, maxMs, wallMs: timeAndSeed.wallMs, computedMs: 0 };
     setQuerying(this.#meter, true);
     bindParameters(statement, requestOf(job, mode));
-    this.#host.sqlite.at(moment, () => this.#fill(reply, true));
+    this.#host.sqlite.at(timeAndSeed, () => this.#fill(reply, true));
   }
 
   #fill(reply: Reply, isRepeatable: boolean): void {
@@ -273,7 +273,7 @@ export class HostedTransaction {
     query.computedMs += clock.monotonicMs() - startMs;
     // A replay may run on the main thread, so it verifies only the rows that take well below its time limit.
     const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
-    if (isRepeatable && isFast && isComparable(cursor.statement)) reply.read = query.rows.answer(!reply.hasMore);
+    if (isRepeatable && isFast && isComparable(cursor.statement)) reply.read = query.rows.resultDigest(!reply.hasMore);
   }
 
   #endQuery(): void {

@@ -1,17 +1,17 @@
 /** Compiled statements of a connection in the application's thread. */
 
-import type { Connection, Statement } from '../../sqlite/index.ts';
+import type { SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** A database that this thread reads in shared memory (`InProcessReplica`). */
 export interface ReadableReplica {
   /** May run `work` several times. Returns undefined if commits have invalidated every run. */
-  read<T>(work: (connection: Connection) => T): T | undefined;
+  read<T>(work: (connection: SqlConnection) => T): T | undefined;
 }
 
 interface Entry {
-  readonly connection: Connection;
-  readonly statement: Statement | undefined;
+  readonly connection: SqlConnection;
+  readonly statement: SqlStatement | undefined;
 }
 
 /** Finalizes a statement, unless its connection is closed or its SQLite instance is broken. */
@@ -38,7 +38,7 @@ export class LocalStatementCache<T extends Entry> extends StatementCache<T> {
    * Compiles and caches a statement in a separate read. An invalidated read may have seen a torn schema, so its statement
    * is discarded and the result is undefined.
    */
-  compile(key: string, compile: (connection: Connection) => T): T | undefined {
+  compile(key: string, compile: (connection: SqlConnection) => T): T | undefined {
     const attempts: T[] = [];
     let entry: T | undefined;
     try {

@@ -3,7 +3,7 @@
 import type { Dependencies, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonForm } from '../rows/form.ts';
-import type { Evidence } from '../statistics/explain.ts';
+import type { ScanEvidence } from '../statistics/explain.ts';
 
 /** About how many bytes of rows a runner sends at a time. */
 export const CHUNK_SIZE: number = 64 * 1024;
@@ -21,14 +21,14 @@ export interface ReadJob {
   readonly storedValues: boolean;
   /** The time that SQL sees, for example in `datetime('now')`. */
   readonly wallMs: number;
-  /** The settings of the client's connection (`Connection.flags`), if it has one. */
+  /** The settings of the client's connection (`SqlConnection.flags`), if it has one. */
   readonly flags?: number;
   /** The last chunk must have `dependencies`. */
   readonly recordsReads?: boolean;
   /** The statement checks an uploaded file. If it does not compile, it fails with SQLITE_NOTADB or SQLITE_CORRUPT. */
   readonly checksFile?: boolean;
   /** `sql` is a normalized statement, and does not run. The result is one chunk with its `Explanation` as JSON. */
-  readonly explains?: Evidence;
+  readonly explains?: ScanEvidence;
 }
 
 export interface ReadStart extends ReadJob {
@@ -44,7 +44,7 @@ export const CONTROL = {
   /** From the runner: the number of its current job. */
   present: 1,
   /** Written by the runner: the number of times it has read its clock. */
-  looks: 2,
+  clockReads: 2,
   /** From the runner: the number of a job that has no time limit. */
   unlimited: 3,
   size: 4,
@@ -69,15 +69,15 @@ export type ToReadRunner =
   /** The client wants no more rows. */
   | { readonly kind: 'drop'; readonly job: number };
 
-/** An SqliteError as plain data. */
-export interface Failure {
+/** An SqlError as plain data. */
+export interface RunnerFailure {
   readonly code: number;
   readonly message: string;
   readonly offset: number;
 }
 
 /** A runner sends this if its SQLite instance is broken. The node then terminates the thread. */
-export interface Broken {
+export interface BrokenMessage {
   readonly kind: 'broken';
   readonly message: string;
 }
@@ -97,5 +97,5 @@ export type FromReadRunner =
       readonly dependencies: Dependencies | undefined;
       readonly work?: StatementWork | undefined;
     }
-  | ({ readonly kind: 'failed'; readonly work?: StatementWork | undefined } & Failure)
+  | ({ readonly kind: 'failed'; readonly work?: StatementWork | undefined } & RunnerFailure)
   | { readonly kind: 'dropped' };

@@ -10,25 +10,25 @@ import { SQLITE_ERROR, SQLITE_NOTADB } from '../../../base/lib/sqlite-codes.ts';
 import { attachPool, PinnedPages } from '../../pages/index.ts';
 import { ParameterTuple } from '../../../protocol/wire/index.ts';
 import {
-  Connection,
-  FACT_CHECK,
-  FACT_RANDOM,
+  SqlConnection,
+  STMT_CHECK,
+  STMT_RANDOM,
   InstanceBroken,
   ReadSet,
   Sqlite,
-  SqliteError,
-  withStandIns,
-  type Statement,
+  SqlError,
+  withStubFunctions,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { explain, EXPLAIN_MS } from '../statistics/explain.ts';
 import { compile } from '../text/compile.ts';
-import { Cursor } from '../rows/cursor.ts';
+import { RowCursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
-import { MORE_TIME } from './time-limit.ts';
+import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { CHUNK_SIZE } from './read-messages.ts';
-import type { Broken, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
+import type { BrokenMessage, FromReadRunner, ReadJob, ReadStart, ToReadRunner } from './read-messages.ts';
 
 /** The thread's entry point. The first message is always `begin`. */
 export const main: ThreadMain = (port, host) => {
@@ -42,8 +42,8 @@ export const main: ThreadMain = (port, host) => {
 
 interface RunningRead {
   readonly job: ReadJob;
-  readonly cursor: Cursor;
-  readonly connection: Connection;
+  readonly cursor: RowCursor;
+  readonly connection: SqlConnection;
   readonly isRepeatable: boolean;
   readonly readSet: ReadSet | undefined;
 }
@@ -81,10 +81,10 @@ class ReadProgram {
         this.#send({ kind: 'broken', message: error.message });
         return;
       }
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       const work = this.#jobs.get(job)?.cursor.statement.takeWork();
       this.#end(job);
-      this.#send({ kind: 'failed', work, ...failureOf(error, MORE_TIME) });
+      this.#send({ kind: 'failed', work, ...failureOf(error, TIME_LIMIT_ADVICE) });
     }
   }
 
@@ -111,17 +111,17 @@ class ReadProgram {
     if (writer.bytes.length > 16 * CHUNK_SIZE) writer.renew();
     const computedMs = this.#clock.monotonicMs() - startMs;
     const dependencies = isLast ? readSet?.dependencies : undefined;
-    const piece = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
-    this.#send(piece, [bytes.buffer as ArrayBuffer]);
+    const chunk = { kind: 'piece', bytes, rows, isLast, computedMs, isRepeatable, dependencies, work } as const;
+    this.#send(chunk, [bytes.buffer as ArrayBuffer]);
   }
 
-  /** Compiles the statement on a new connection to its version. Throws SqliteError. */
+  /** Compiles the statement on a new connection to its version. Throws SqlError. */
   #start(number: number, start: ReadStart, maxMs: number): void {
     const { version, parameters, form, storedValues, skippedRows, ...job } = start;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     // Record from the start, because a virtual table reads its configuration when the statement is compiled.
     const readSet = (this.#sqlite.vfs.readSet = job.recordsReads === true ? new ReadSet() : undefined);
-    const connection = new Connection(this.#sqlite, store, 'session');
+    const connection = new SqlConnection(this.#sqlite, store, 'session');
     if (job.flags !== undefined) connection.flags = job.flags;
     try {
       const { statement } =
@@ -130,8 +130,8 @@ class ReadProgram {
       const tuple =
         parameters === undefined ? undefined : ParameterTuple.decode(new Reader(parameters.bytes), parameters.schema);
       bindParameters(statement, { parameters: tuple, form, mode: 'query' });
-      const cursor = new Cursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
-      const isRepeatable = (statement.facts & FACT_RANDOM) === 0;
+      const cursor = new RowCursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
+      const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
       this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
       this.#sqlite.limited({ maxStepMs: maxMs, refusal: refusalOf(statement) }, () => cursor.skip(skippedRows, maxMs));
     } catch (error) {
@@ -146,7 +146,7 @@ class ReadProgram {
     sqlite.vfs.readSet = undefined;
     const store = new PinnedPages(attachPool(version, this.#host.blockingFile, []), version);
     const work = (): string => {
-      const connection = new Connection(sqlite, store, 'session');
+      const connection = new SqlConnection(sqlite, store, 'session');
       const explanation = explain(connection, decodeUtf8(sql), explains!, maxMs);
       connection.close();
       return JSON.stringify(explanation);
@@ -169,22 +169,23 @@ class ReadProgram {
     if (running !== undefined) this.#sqlite.run(() => running.connection.close());
   }
 
-  #send(message: FromReadRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
+  #send(message: FromReadRunner | BrokenMessage, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
   }
 }
 
 /** Only the file's structure matters, so CHECK constraints are skipped, and the application's functions return NULL. */
-function compileFileCheck(connection: Connection, sql: Uint8Array): { statement: Statement | undefined } {
+function compileFileCheck(connection: SqlConnection, sql: Uint8Array): { statement: SqlStatement | undefined } {
   const { sqlite, pointer } = connection;
   try {
     connection.execute('PRAGMA ignore_check_constraints = ON');
-    return withStandIns(sqlite, pointer, sqlite.nullCallback, () => connection.prepare(sql));
+    return withStubFunctions(sqlite, pointer, sqlite.nullCallback, () => connection.prepare(sql));
   } catch (error) {
-    const isPlain = error instanceof SqliteError && error.code === SQLITE_ERROR;
-    throw isPlain ? new SqliteError(SQLITE_NOTADB, error.message) : error;
+    const isPlain = error instanceof SqlError && error.code === SQLITE_ERROR;
+    throw isPlain ? new SqlError(SQLITE_NOTADB, error.message) : error;
   }
 }
 
 /** Only an interrupt may stop an integrity check, which would report a denied read or allocation as corruption. */
-const refusalOf = ({ facts }: Statement): 'nothing' | 'pages' => ((facts & FACT_CHECK) === 0 ? 'pages' : 'nothing');
+const refusalOf = ({ sqlFlags }: SqlStatement): 'nothing' | 'pages' =>
+  (sqlFlags & STMT_CHECK) === 0 ? 'pages' : 'nothing';

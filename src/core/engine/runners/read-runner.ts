@@ -3,7 +3,7 @@
 import type { Clock, Threads } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
 import { Queue } from '../../../base/lib/queue.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { FromReadRunner, SpillOptions, ToReadRunner } from './read-messages.ts';
 import { main } from './read-program.ts';
@@ -93,7 +93,7 @@ export class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
         break;
       case 'failed':
         this.#forget(result);
-        result.failed(new SqliteError(message.code, message.message, message.offset));
+        result.failed(new SqlError(message.code, message.message, message.offset));
         break;
       case 'dropped':
         this.#forget(result);

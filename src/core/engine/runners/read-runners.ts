@@ -9,19 +9,19 @@ import type { ReadJob } from './read-messages.ts';
 import { RemoteRead, type LongReads, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
 import { RunnerPool } from './runner-pool.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import type { UnreadAnswers } from '../unread.ts';
+import type { UnreadResponses } from '../unread.ts';
 import { ReadRunner, type ReadRunnerOwner } from './read-runner.ts';
 
 /** Each runner may use half as much memory as SQL on the main thread, so the pool at most doubles memory use. */
 const MAX_RUNNERS = 2;
 
 export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler, ReadRunnerOwner {
-  readonly unread: UnreadAnswers;
+  readonly unread: UnreadResponses;
   readonly #threads: Threads;
   /** Results that are waiting for their next chunk, in request order. */
   readonly #waiting = new Set<RemoteRead>();
 
-  constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadAnswers) {
+  constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(clock, options, logger);
     this.unread = unread;
     this.#threads = threads;
@@ -53,7 +53,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   runnerEnded(runner: ReadRunner, error: Error | undefined): void {
     if (this.isClosed) return;
     this.runners.delete(runner);
-    if (!runner.hasAnswered && error !== undefined) this.#unavailable(error);
+    if (!runner.hasReplied && error !== undefined) this.#unavailable(error);
     else if (runner.running !== undefined) {
       this.logger.warn({}, 'terminated a worker thread because its statement did not stop');
     }

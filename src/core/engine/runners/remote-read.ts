@@ -4,15 +4,15 @@ import type { Clock } from '../../../base/host/types.ts';
 import type { Writer } from '../../../base/lib/bytes.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Dependencies } from '../../sqlite/index.ts';
+import { SqlError, type Dependencies } from '../../sqlite/index.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import { UnreadAnswer, type UnreadAnswers } from '../unread.ts';
+import { UnreadResponse, type UnreadResponses } from '../unread.ts';
 import type { ReadJob, ReadStart } from './read-messages.ts';
 
 /** The number of chunks buffered for a client that reads slowly. */
-const MAX_PIECES = 2;
+const MAX_CHUNKS = 2;
 /** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
-const LARGE_PIECE = 1024 * 1024;
+const LARGE_CHUNK = 1024 * 1024;
 
 const UNREAD =
   'the result was discarded because the client did not read it and other clients needed the memory (maxUnreadBytes)';
@@ -35,7 +35,7 @@ export interface LongReads {
 export interface ResultScheduler<Version = PinnedVersion> {
   readonly clock: Clock;
   /** The memory of answers that clients have not read. */
-  readonly unread: UnreadAnswers;
+  readonly unread: UnreadResponses;
   /** Produces the next chunk when a runner is free. */
   wants(result: RemoteRead<Version>): void;
   drop(result: RemoteRead<Version>): void;
@@ -60,13 +60,13 @@ export class RemoteRead<Version = PinnedVersion> {
   isRepeatable = true;
   /** Set with the last chunk, if the job has `recordsReads`. */
   dependencies: Dependencies | undefined = undefined;
-  readonly #pieces = new Queue<Uint8Array>();
+  readonly #chunks = new Queue<Uint8Array>();
   /** Accounts for the memory of the buffered chunks. */
-  readonly #unread: UnreadAnswer;
+  readonly #unread: UnreadResponse;
   /** The next chunk has been requested. */
   #isWanted = false;
   #isComplete = false;
-  #failure: SqliteError | undefined = undefined;
+  #failure: SqlError | undefined = undefined;
   #isClosed = false;
   #waiting: (() => void) | undefined = undefined;
 
@@ -75,17 +75,17 @@ export class RemoteRead<Version = PinnedVersion> {
     this.job = job;
     this.version = version;
     this.#scheduler = scheduler;
-    this.#unread = new UnreadAnswer(scheduler.unread, () => this.#refuse(new SqliteError(SQLITE_NOMEM, UNREAD)));
+    this.#unread = new UnreadResponse(scheduler.unread, () => this.#refuse(new SqlError(SQLITE_NOMEM, UNREAD)));
   }
 
   /** The error that ended the result, once the client has consumed all preceding chunks. */
-  get failure(): SqliteError | undefined {
-    return this.#pieces.length === 0 ? this.#failure : undefined;
+  get failure(): SqlError | undefined {
+    return this.#chunks.length === 0 ? this.#failure : undefined;
   }
 
   /** Whether `fill` has something to write or to throw, or is at the end. */
   get isFilled(): boolean {
-    return this.#pieces.length > 0 || this.#isComplete || this.#isClosed || this.#failure !== undefined;
+    return this.#chunks.length > 0 || this.#isComplete || this.#isClosed || this.#failure !== undefined;
   }
 
   /** Calls back when `isFilled`. */
@@ -95,21 +95,21 @@ export class RemoteRead<Version = PinnedVersion> {
     this.want();
   }
 
-  /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqliteError. */
+  /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError. */
   fill(writer: Writer): boolean {
-    const piece = this.#pieces.shift();
-    if (piece !== undefined) {
-      this.#unread.set(this.#unread.bytes - piece.length);
-      writer.raw(piece);
+    const chunk = this.#chunks.shift();
+    if (chunk !== undefined) {
+      this.#unread.set(this.#unread.bytes - chunk.length);
+      writer.raw(chunk);
     } else if (this.#failure !== undefined) throw this.#failure;
-    if (piece === undefined || piece.length <= LARGE_PIECE) this.want();
-    return this.#isComplete && this.#pieces.length === 0;
+    if (chunk === undefined || chunk.length <= LARGE_CHUNK) this.want();
+    return this.#isComplete && this.#chunks.length === 0;
   }
 
   /** Requests the next chunk, unless enough are already buffered. */
   want(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
-    const isEnough = this.#pieces.length >= MAX_PIECES || this.#unread.bytes > LARGE_PIECE;
+    const isEnough = this.#chunks.length >= MAX_CHUNKS || this.#unread.bytes > LARGE_CHUNK;
     if (isOver || this.#isWanted || isEnough) return;
     this.#isWanted = true;
     this.#scheduler.wants(this);
@@ -119,7 +119,7 @@ export class RemoteRead<Version = PinnedVersion> {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#pieces.drain();
+    this.#chunks.drain();
     this.#unread.set(0);
     this.#scheduler.drop(this);
     // If the server has ended the result, the client still waits for its error.
@@ -132,40 +132,40 @@ export class RemoteRead<Version = PinnedVersion> {
 
   // --- From the runner ------------------------------------------------------------------------------------------
 
-  received(piece: Uint8Array, isLast: boolean): void {
+  received(chunk: Uint8Array, isLast: boolean): void {
     if (this.#isClosed || this.#failure !== undefined) return;
     this.#isWanted = false;
     this.#isComplete = isLast;
-    this.bytes += piece.length;
+    this.bytes += chunk.length;
     if (isLast) this.completed();
     try {
-      this.#unread.grow(this.#unread.bytes + piece.length);
+      this.#unread.grow(this.#unread.bytes + chunk.length);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       return this.#refuse(error);
     }
-    this.#pieces.push(piece);
+    this.#chunks.push(chunk);
     this.want();
     this.#wake();
   }
 
   /** Ends the result with an error, which follows a last chunk. */
-  failedAfter(piece: Uint8Array | undefined, error: SqliteError): void {
-    if (!this.#isClosed && piece !== undefined && piece.length > 0) {
-      this.#unread.set(this.#unread.bytes + piece.length);
-      this.#pieces.push(piece);
+  failedAfter(chunk: Uint8Array | undefined, error: SqlError): void {
+    if (!this.#isClosed && chunk !== undefined && chunk.length > 0) {
+      this.#unread.set(this.#unread.bytes + chunk.length);
+      this.#chunks.push(chunk);
     }
     this.failed(error);
   }
 
   /** Discards the buffered chunks and fails the result. */
-  #refuse(error: SqliteError): void {
-    this.#pieces.drain();
+  #refuse(error: SqlError): void {
+    this.#chunks.drain();
     this.#unread.set(0);
     this.failed(error);
   }
 
-  failed(error: SqliteError): void {
+  failed(error: SqlError): void {
     this.#failure = error;
     this.#wake();
   }

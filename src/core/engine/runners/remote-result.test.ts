@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nodeHost, silentLogger } from '../../../base/host/index.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
-import { UnreadAnswers } from '../unread.ts';
+import { UnreadResponses } from '../unread.ts';
 import type { ReadJob } from './read-messages.ts';
 import { RemoteRead } from './remote-read.ts';
 
 const MIB = 1024 * 1024;
 const { clock } = nodeHost();
 
-function start(unread: UnreadAnswers): { readonly result: RemoteRead; readonly wanted: () => number } {
+function start(unread: UnreadResponses): { readonly result: RemoteRead; readonly wanted: () => number } {
   let wanted = 0;
   const scheduler = { clock, unread, wants: () => void wanted++, drop() {} };
   const version = { shared: () => assert.fail('it is not read'), release() {} };
@@ -19,7 +19,7 @@ function start(unread: UnreadAnswers): { readonly result: RemoteRead; readonly w
 }
 
 test('produces only small result chunks until the client has consumed the previous one', () => {
-  const unread = new UnreadAnswers(10 * MIB, clock, silentLogger);
+  const unread = new UnreadResponses(10 * MIB, clock, silentLogger);
   const { result, wanted } = start(unread);
   result.received(new Uint8Array(1000), false);
   assert.equal(wanted(), 2);
@@ -39,7 +39,7 @@ test('produces only small result chunks until the client has consumed the previo
 });
 
 test('a result fails with an error if there is no memory for its next chunk', () => {
-  const unread = new UnreadAnswers(10 * MIB, clock, silentLogger);
+  const unread = new UnreadResponses(10 * MIB, clock, silentLogger);
   const first = start(unread).result;
   first.received(new Uint8Array(8 * MIB), false);
   const { result } = start(unread);

@@ -15,28 +15,28 @@ import {
 } from '../../../base/lib/sqlite-codes.ts';
 import { ParameterTuple } from '../../../protocol/wire/index.ts';
 import {
-  FACT_INTROSPECTS,
-  SqliteError,
+  STMT_INTROSPECTS,
+  SqlError,
   type ClientCounters,
-  type Connection,
-  type Statement,
+  type SqlConnection,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
+import { RowCursor } from '../rows/cursor.ts';
 import { RowDigest } from '../rows/row-digest.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import { countersOf, runRequest, runStatement, type Outcome } from '../rows/run-statement.ts';
+import { countersOf, runRequest, runStatement, type StepOutcome } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { statementKind } from '../text/sql-text.ts';
 import type { ReadJob } from './read-messages.ts';
-import type { ReadAnswer, RecordedStatement, TransactionStatement } from './write-messages.ts';
+import type { ReadDigest, RecordedStatement, TransactionStatement } from './write-messages.ts';
 
 export type Limits = Pick<EngineOptions, 'maxStepMs' | 'maxSpoolBytes' | 'maxRowBytes'>;
-export type RowsOutcome = Outcome<Writer | undefined>;
+export type RowsOutcome = StepOutcome<Writer | undefined>;
 
-/** The recorded answer of a write that a replay skips (`settleFailedWrite`). */
+/** The recorded result of a write that a replay skips (`settleFailedWrite`). */
 export const NO_EFFECT = 'no effect';
 
 const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
@@ -44,39 +44,42 @@ const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT
 /** Whether an error depends only on the statement and on the database contents. */
 export const isRepeatable = ({ code }: { readonly code: number }): boolean => REPEATABLE.has(code & 0xff);
 
-/** Returns a digest of what a client learns from an answer, except the rowid. */
-export function answerOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
+/** Returns a digest of what a client learns from a result, except the rowid. */
+export function digestOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
   if (error !== undefined) return `${error.code} ${error.message}`;
   return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
 }
 
 /** Whether a query returns the same rows on every connection. */
-export const isComparable = ({ isExplain, facts }: Statement): boolean =>
-  !isExplain && (facts & FACT_INTROSPECTS) === 0;
+export const isComparable = ({ isExplain, sqlFlags }: SqlStatement): boolean =>
+  !isExplain && (sqlFlags & STMT_INTROSPECTS) === 0;
 
 /** A query whose rows a replay can verify. */
 export class VerifiableQuery {
-  readonly cursor: Cursor;
+  readonly cursor: RowCursor;
   readonly #digest: RowDigest;
   readonly #storedValues: boolean;
 
   constructor(
-    statement: Statement,
+    statement: SqlStatement,
     { form, storedValues }: Pick<ReadJob, 'form' | 'storedValues'>,
     { maxStepMs, maxRowBytes }: Omit<Limits, 'maxSpoolBytes'>,
   ) {
     this.#digest = new RowDigest(rowWriter(statement, maxRowBytes, form));
     this.#storedValues = storedValues;
-    this.cursor = new Cursor(statement, this.#digest, maxStepMs, storedValues);
+    this.cursor = new RowCursor(statement, this.#digest, maxStepMs, storedValues);
   }
 
-  /** Returns the digest of the rows so far. If they are all, a replay must look for one more, and not find it. */
-  answer(isComplete: boolean): ReadAnswer {
+  /**
+   * Returns the digest of the rows so far. If the result is complete, a replay must also verify that no further row
+   * exists.
+   */
+  resultDigest(isComplete: boolean): ReadDigest {
     const { fingerprint: digest, rows } = this.#digest;
-    return { answer: digest.text, maxRows: isComplete ? rows + 1 : rows };
+    return { resultDigest: digest.text, maxRows: isComplete ? rows + 1 : rows };
   }
 
-  /** Reads up to `maxRows` rows without keeping them, and returns their digest. Throws SqliteError. */
+  /** Reads up to `maxRows` rows without keeping them, and returns their digest. Throws SqlError. */
   repeat(maxRows: number): string {
     const { statement } = this.cursor;
     const { connection } = statement;
@@ -98,8 +101,8 @@ export class VerifiableQuery {
 
 /** Whether a write has failed for a reason that a replay need not meet, such as a full disk. It has changed no rows. */
 export function isUnrepeatable(
-  { isReadOnly }: Pick<Statement, 'isReadOnly'>,
-  error: Pick<SqliteError, 'code'> | undefined,
+  { isReadOnly }: Pick<SqlStatement, 'isReadOnly'>,
+  error: Pick<SqlError, 'code'> | undefined,
 ): boolean {
   return !isReadOnly && error !== undefined && !isRepeatable(error);
 }
@@ -108,7 +111,7 @@ export function isUnrepeatable(
  * After an unrepeatable write, brings the transaction into a state that a replay can reach without that write. Returns
  * whether it has done so. The caller must then record the write with `NO_EFFECT`.
  */
-export function settleFailedWrite(statement: Statement, error: SqliteError | undefined): boolean {
+export function settleFailedWrite(statement: SqlStatement, error: SqlError | undefined): boolean {
   const { connection } = statement;
   if (!isUnrepeatable(statement, error) || connection.autocommit || !connection.isWriting) return false;
   statement.reset();
@@ -116,16 +119,16 @@ export function settleFailedWrite(statement: Statement, error: SqliteError | und
     openJournal(connection);
     return true;
   } catch (failure) {
-    if (!(failure instanceof SqliteError)) throw failure;
+    if (!(failure instanceof SqlError)) throw failure;
     return false;
   }
 }
 
 /**
  * The first write of a transaction opens the journal, which consumes random numbers. A failed write may or may not have
- * done so, and the values of `random()` in the next write must not depend on that. Throws SqliteError.
+ * done so, and the values of `random()` in the next write must not depend on that. Throws SqlError.
  */
-function openJournal(connection: Connection): void {
+function openJournal(connection: SqlConnection): void {
   const counters = countersOf(connection);
   connection.execute('SAVEPOINT dqlite_journal');
   try {
@@ -148,53 +151,53 @@ export function requestOf(
 }
 
 /** Runs a compiled statement of an open transaction to completion. */
-export function runInTransaction(statement: Statement, from: TransactionStatement, limits: Limits): RowsOutcome {
-  const { job, mode, offset, usedParameters, moment, keepsChildren } = from;
+export function runInTransaction(statement: SqlStatement, from: TransactionStatement, limits: Limits): RowsOutcome {
+  const { job, mode, offset, usedParameters, timeAndSeed, guardsForeignKeys } = from;
   const { connection } = statement;
   const request = requestOf(job, mode);
   const parameters = parametersAfter(request.parameters, usedParameters);
   const client = { ...countersOf(from.counters ?? connection), storedValues: job.storedValues };
-  const rules = { ...limits, kind: statementKind(job.sql, offset), inTransaction: true, keepsChildren };
-  return connection.sqlite.at(moment, () => runRequest(statement, request, parameters, client, rules));
+  const rules = { ...limits, kind: statementKind(job.sql, offset), inTransaction: true, guardsForeignKeys };
+  return connection.sqlite.at(timeAndSeed, () => runRequest(statement, request, parameters, client, rules));
 }
 
-/** Throws SqliteError if the statement is too slow, or if its answer differs from the recorded one. */
-export function replay(connection: Connection, recorded: RecordedStatement, limits: Limits): void {
+/** Throws SqlError if the statement is too slow, or if its result differs from the recorded one. */
+export function replay(connection: SqlConnection, recorded: RecordedStatement, limits: Limits): void {
   const { sqlite } = connection;
   const { job, offset, rowid, maxRows } = recorded;
   connection.flags = recorded.flags;
-  if (recorded.answer === NO_EFFECT) return sqlite.limited(limits, () => openJournal(connection));
-  let statement: Statement | undefined;
-  let answer: string;
-  let error: SqliteError | undefined;
+  if (recorded.resultDigest === NO_EFFECT) return sqlite.limited(limits, () => openJournal(connection));
+  let statement: SqlStatement | undefined;
+  let resultDigest: string;
+  let error: SqlError | undefined;
   try {
     statement = sqlite.limited(limits, () => compile(connection, job, offset, false)).statement!;
     if (maxRows === undefined) {
       const outcome = runInTransaction(statement, recorded, limits);
       error = outcome.error;
-      answer = answerOf(outcome, connection);
-    } else answer = repeatQuery(statement, recorded, maxRows, limits);
+      resultDigest = digestOf(outcome, connection);
+    } else resultDigest = repeatQuery(statement, recorded, maxRows, limits);
   } catch (thrown) {
-    if (!(thrown instanceof SqliteError)) throw thrown;
+    if (!(thrown instanceof SqlError)) throw thrown;
     error = thrown;
-    answer = answerOf({ result: undefined, error }, connection);
+    resultDigest = digestOf({ result: undefined, error }, connection);
   }
   statement?.finalize();
-  if (sqlite.wasLate) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
-  if (answer === recorded.answer && (rowid ?? connection.lastInsertId) === connection.lastInsertId) return;
+  if (sqlite.timedOut) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
+  if (resultDigest === recorded.resultDigest && (rowid ?? connection.lastInsertId) === connection.lastInsertId) return;
   if (error !== undefined && !isRepeatable(error)) throw error;
-  throw new SqliteError(
+  throw new SqlError(
     SQLITE_BUSY_SNAPSHOT,
     'this transaction was rolled back because one of its statements returned a different result on another thread. Retry it',
   );
 }
 
-function repeatQuery(statement: Statement, from: TransactionStatement, maxRows: number, limits: Limits): string {
-  const { job, mode, moment, counters = countersOf(statement.connection) } = from;
+function repeatQuery(statement: SqlStatement, from: TransactionStatement, maxRows: number, limits: Limits): string {
+  const { job, mode, timeAndSeed, counters = countersOf(statement.connection) } = from;
   const bind = (): void => bindParameters(statement, requestOf(job, mode));
   const repeat = (): string => new VerifiableQuery(statement, job, limits).repeat(maxRows);
   const { sqlite } = statement.connection;
-  const { result, error } = sqlite.at(moment, () => runStatement(statement, counters, limits, bind, repeat));
+  const { result, error } = sqlite.at(timeAndSeed, () => runStatement(statement, counters, limits, bind, repeat));
   if (error !== undefined) throw error;
   return result;
 }

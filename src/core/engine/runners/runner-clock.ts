@@ -3,17 +3,17 @@
 import type { ThreadHost } from '../../../base/host/types.ts';
 import { TOO_SLOW } from '../../../base/lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import type { Environment, SqliteError } from '../../sqlite/index.ts';
-import { CONTROL, type Failure, type SpillOptions } from './read-messages.ts';
+import type { SqliteEnvironment, SqlError } from '../../sqlite/index.ts';
+import { CONTROL, type RunnerFailure, type SpillOptions } from './read-messages.ts';
 
-const COMPUTED_TOO_LONG = 'the statement exceeded its time limit (maxStatementMs)';
+const TIME_LIMIT_MESSAGE = 'the statement exceeded its time limit (maxStatementMs)';
 
 /**
- * Converts an SqliteError for the node. Runners have their own time limit option, and `advice` explains how to raise
+ * Converts an SqlError for the node. Runners have their own time limit option, and `advice` explains how to raise
  * it.
  */
-export function failureOf({ code, message, offset }: SqliteError, advice: string = ''): Failure {
-  if (message === TOO_SLOW) return { code: SQLITE_INTERRUPT, message: COMPUTED_TOO_LONG + advice, offset };
+export function failureOf({ code, message, offset }: SqlError, advice: string = ''): RunnerFailure {
+  if (message === TOO_SLOW) return { code: SQLITE_INTERRUPT, message: TIME_LIMIT_MESSAGE + advice, offset };
   return { code, message, offset };
 }
 
@@ -24,7 +24,7 @@ const SAMPLE_MS = 100;
 export class RunnerClock {
   /** The time that SQL sees, for example in `datetime('now')`. */
   wallMs = 0;
-  readonly #host: ThreadHost & Pick<Environment, 'sourceOf'>;
+  readonly #host: ThreadHost & Pick<SqliteEnvironment, 'sourceOf'>;
   readonly #control: Int32Array;
   #job = 0;
   #sampledAtMs = -Infinity;
@@ -36,7 +36,7 @@ export class RunnerClock {
   }
 
   /** What SQLite needs from this thread. */
-  environment(spill: SpillOptions | undefined): Environment {
+  environment(spill: SpillOptions | undefined): SqliteEnvironment {
     const { random, sameBytes, temporaryFile, sourceOf } = this.#host;
     return {
       wallMs: () => this.wallMs,
@@ -65,7 +65,7 @@ export class RunnerClock {
    * exceeded.
    */
   monotonicMs(): number {
-    Atomics.add(this.#control, CONTROL.looks, 1);
+    Atomics.add(this.#control, CONTROL.clockReads, 1);
     return Atomics.load(this.#control, CONTROL.stopped) === this.#job ? Infinity : this.#computedMs();
   }
 

@@ -6,7 +6,7 @@
 import type { Clock, Logger, Timer } from '../../../base/host/types.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 
@@ -54,11 +54,11 @@ export class RunnerPool<Runner extends { stop(): void }> {
   }
 
   /** Stops using threads, because one could not be started. A client's retry then runs on the main thread. */
-  protected giveUp(error: unknown, what: string, waiting: Iterable<{ failed(error: SqliteError): void }>): void {
+  protected giveUp(error: unknown, what: string, waiting: Iterable<{ failed(error: SqlError): void }>): void {
     this.isAvailable = false;
     const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;
     this.logger.error({}, `${reason}. Long-running ${what} will run on the node's main thread`);
-    for (const job of waiting) job.failed(new SqliteError(SQLITE_ERROR, `${reason}; try again`));
+    for (const job of waiting) job.failed(new SqlError(SQLITE_ERROR, `${reason}; try again`));
   }
 
   close(): void {

@@ -3,18 +3,18 @@
 import type { ThreadHost } from '../../../base/host/types.ts';
 import { attachPool, PageStore } from '../../pages/index.ts';
 import {
-  Connection,
-  FACT_DELETE_DATABASE,
-  FACT_SETTING,
-  FACT_STICKY,
+  SqlConnection,
+  STMT_DELETE_DATABASE,
+  STMT_SETTING,
+  STMT_STICKY,
   type Sqlite,
-  type Statement,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import type { PagesStart, WriteResult } from './write-messages.ts';
 
 export class RunnerStore {
   readonly #store: PageStore;
-  #connection: Connection | undefined = undefined;
+  #connection: SqlConnection | undefined = undefined;
 
   /** `spare` is the memory for changed pages, which `close` returns for the next write. */
   constructor(start: PagesStart, host: ThreadHost, spare: Uint8Array[]) {
@@ -25,12 +25,12 @@ export class RunnerStore {
     this.#store.mayShrink = start.mayShrink;
   }
 
-  /** Throws SqliteError. */
-  connect(sqlite: Sqlite): Connection {
-    const connection = (this.#connection = new Connection(sqlite, this.#store, 'session'));
-    connection.lookAt('newest');
+  /** Throws SqlError. */
+  connect(sqlite: Sqlite): SqlConnection {
+    const connection = (this.#connection = new SqlConnection(sqlite, this.#store, 'session'));
+    connection.selectView('newest');
     connection.useJournalFiles();
-    connection.file.ticket = true;
+    connection.file.hasWritePermit = true;
     return connection;
   }
 
@@ -45,7 +45,7 @@ export class RunnerStore {
   }
 }
 
-/** Whether a statement leaves state on its connection that is not in `Connection.flags`, or deletes the database. */
-export function needsDedicatedConnection({ facts }: Statement): boolean {
-  return (facts & FACT_DELETE_DATABASE) !== 0 || (facts & (FACT_STICKY | FACT_SETTING)) === FACT_STICKY;
+/** Whether a statement leaves state on its connection that is not in `SqlConnection.flags`, or deletes the database. */
+export function needsDedicatedConnection({ sqlFlags }: SqlStatement): boolean {
+  return (sqlFlags & STMT_DELETE_DATABASE) !== 0 || (sqlFlags & (STMT_STICKY | STMT_SETTING)) === STMT_STICKY;
 }

@@ -6,8 +6,8 @@
 import type { Clock, Thread, ThreadProgram, Threads, Timer } from '../../../base/host/types.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
-import { CONTROL, type Broken } from './read-messages.ts';
+import { SqlError } from '../../sqlite/index.ts';
+import { CONTROL, type BrokenMessage } from './read-messages.ts';
 
 /** The watchdog's interval. A runner counts as unresponsive if it has not read its clock since the last check. */
 const WATCH_MS = 500;
@@ -26,16 +26,16 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   protected readonly control: Int32Array = new Int32Array(new SharedArrayBuffer(4 * CONTROL.size));
   #watchdog: Timer | undefined = undefined;
   /** Why the node terminated the thread. */
-  #cause: SqliteError | undefined = undefined;
-  hasAnswered = false;
+  #cause: SqlError | undefined = undefined;
+  hasReplied = false;
 
   constructor(threads: Threads, program: ThreadProgram, clock: Clock) {
     this.#clock = clock;
     this.#thread = threads.start(program, {
       received: message => {
-        this.hasAnswered = true;
-        const reply = message as Broken;
-        if (reply.kind === 'broken') this.#terminate(new SqliteError(SQLITE_ERROR, reply.message));
+        this.hasReplied = true;
+        const reply = message as BrokenMessage;
+        if (reply.kind === 'broken') this.#terminate(new SqlError(SQLITE_ERROR, reply.message));
         else this.received(message as Reply);
       },
       ended: error => {
@@ -58,15 +58,15 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
     this.#thread.stop();
   }
 
-  #terminate(cause: SqliteError): void {
+  #terminate(cause: SqlError): void {
     this.#cause = cause;
     this.stop();
   }
 
   /** Returns the error for the statement that was running when the thread ended. */
-  failure(error: Error | undefined): SqliteError {
+  failure(error: Error | undefined): SqlError {
     const reason = error === undefined ? 'it was stopped' : messageOf(error);
-    return this.#cause ?? new SqliteError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`);
+    return this.#cause ?? new SqlError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`);
   }
 
   /** Asks the runner to stop a job, and terminates it if it does not. */
@@ -79,7 +79,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   protected watch(job: number, limitMs: number): void {
     const askedMs = this.#clock.monotonicMs();
     let beganMs: number | undefined;
-    let looks = -1;
+    let clockReads = -1;
     const look = (): void => {
       const hasBegun = Atomics.load(this.control, CONTROL.present) === job;
       const computedMs = this.#thread.computedMs();
@@ -90,8 +90,8 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
         beganMs === undefined
           ? this.#clock.monotonicMs() - askedMs >= BEGIN_MS
           : computedMs - beganMs >= limitMs + REACTION_MS;
-      const reacts = looks !== (looks = Atomics.load(this.control, CONTROL.looks));
-      if (isLate && !isExempt && !reacts) this.#terminate(new SqliteError(SQLITE_INTERRUPT, DID_NOT_STOP));
+      const reacts = clockReads !== (clockReads = Atomics.load(this.control, CONTROL.clockReads));
+      if (isLate && !isExempt && !reacts) this.#terminate(new SqlError(SQLITE_INTERRUPT, DID_NOT_STOP));
       else this.#watchdog = this.#clock.setTimer(WATCH_MS, look);
     };
     this.unwatch();

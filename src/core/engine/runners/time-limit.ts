@@ -8,12 +8,12 @@ import { defaultEngineOptions } from '../options.ts';
 import { statementName } from '../text/sql-text.ts';
 
 /** The advice appended to the error when a read exceeds its time limit. */
-export const MORE_TIME =
+export const TIME_LIMIT_ADVICE =
   '. To raise the limit (up to one hour), add a hint: SELECT /*+ MAX_EXECUTION_TIME(600000) */ ...';
 /** The highest limit that a read can request: one hour. */
-const MAX_ASKED_MS = 3_600_000;
+const MAX_HINT_MS = 3_600_000;
 /** Matches the hint before or after the first keyword. */
-const ASKED = /^\s*(?:\w+\s*)?\/\*\+\s*MAX_EXECUTION_TIME\s*\(\s*(\d+)\s*\)\s*\*\//i;
+const TIME_HINT = /^\s*(?:\w+\s*)?\/\*\+\s*MAX_EXECUTION_TIME\s*\(\s*(\d+)\s*\)\s*\*\//i;
 /** The hint must end within this many bytes. */
 const HEAD_BYTES = 200;
 
@@ -22,14 +22,14 @@ const HEAD_BYTES = 200;
  * exceed it.
  */
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
-  const asked = ASKED.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
+  const asked = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
   if (asked === undefined) return maxStatementMs;
-  const most = isGenerous(maxStatementMs) ? Math.max(MAX_ASKED_MS, maxStatementMs) : maxStatementMs;
+  const most = isAtLeastDefault(maxStatementMs) ? Math.max(MAX_HINT_MS, maxStatementMs) : maxStatementMs;
   return Math.min(Math.max(1, Number(asked)), most);
 }
 
 /** Whether the limit is at least the default. A lower one is a deliberate choice, and has no exceptions. */
-export function isGenerous(maxStatementMs: number): boolean {
+export function isAtLeastDefault(maxStatementMs: number): boolean {
   return maxStatementMs === 0 || maxStatementMs >= defaultEngineOptions.maxStatementMs;
 }
 

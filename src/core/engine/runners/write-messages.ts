@@ -1,10 +1,10 @@
 /** What a node and the threads for long writes send each other. */
 
-import type { Claim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
-import type { ClientCounters, Moment, SqliteError, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
+import type { SlotClaim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
+import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
 import type { StatementDescription } from '../rows/form.ts';
 import type { ScriptWork } from '../statistics/meter.ts';
-import type { Failure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
+import type { RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-messages.ts';
 
 /** One autocommit write of a client, or a whole transaction in one SQL string. */
 export interface WriteJob extends ReadJob {
@@ -20,14 +20,14 @@ export interface WriteJob extends ReadJob {
   /** What the client may do, for the statements that were not compiled yet (`refusal.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
-  /** The settings of the client's connection (`Connection.flags`). */
+  /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
 }
 
 /** The version that a write starts from, and its limits. */
 export interface PagesStart extends Pick<ReadStart, 'version'> {
   /** Lets the runner write to the page file. */
-  readonly claim: Claim | undefined;
+  readonly claim: SlotClaim | undefined;
   /** Where the runner reports its progress (`write-meter.ts`). */
   readonly meter: Uint32Array;
   readonly mayShrink: boolean;
@@ -43,7 +43,7 @@ export interface WriteResult {
   readonly counters: ClientCounters;
   /** The settings of the client's connection afterwards. */
   readonly flags: number;
-  readonly failure: Failure | undefined;
+  readonly failure: RunnerFailure | undefined;
   /** The failure has left the transaction open. */
   readonly isOpen: boolean;
   /** The transaction needs the client's dedicated connection, and made no changes on the runner. */
@@ -71,27 +71,27 @@ export interface TransactionStatement {
   readonly offset: number;
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
-  readonly moment: Moment;
+  readonly timeAndSeed: TimeAndSeed;
   /** The client's counters before the statement. If undefined, those of the previous statement apply. */
   readonly counters: ClientCounters | undefined;
-  /** The settings of the client's connection (`Connection.flags`). */
+  /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
   /** See `StatementRules`. */
-  readonly keepsChildren: boolean;
+  readonly guardsForeignKeys: boolean;
 }
 
 export interface RecordedStatement extends TransactionStatement {
   /** A digest of what the client has received (`answerOf`). */
-  readonly answer: string;
+  readonly resultDigest: string;
   /** `last_insert_rowid()` after the statement. Undefined if it failed. */
   readonly rowid: bigint | undefined;
-  /** Set for a query. `answer` covers its rows up to this number. */
+  /** Set for a query. `resultDigest` covers its rows up to this number. */
   readonly maxRows?: number | undefined;
 }
 
 /** What a replay must find in the rows of a query. */
-export interface ReadAnswer {
-  readonly answer: string;
+export interface ReadDigest {
+  readonly resultDigest: string;
   readonly maxRows: number;
 }
 
@@ -105,7 +105,7 @@ export interface RunAction extends Omit<TransactionStatement, 'job'> {
   readonly level: number;
   readonly database: { readonly key: string };
   /** Why the node rejects writes now. */
-  readonly refusal: Failure | undefined;
+  readonly refusal: RunnerFailure | undefined;
   /** The transaction can return to the client's dedicated connection, if the statement needs that connection. */
   readonly mayReturn: boolean;
 }
@@ -129,7 +129,7 @@ export interface TransactionStep {
 
 /** What the node needs to know about a statement that only the runner has compiled. */
 export interface StatementTraits {
-  readonly facts: number;
+  readonly sqlFlags: number;
   readonly isReadOnly: boolean;
   /** The statement only returns rows, so it can be stopped without any effect on its transaction. */
   readonly isQuery: boolean;
@@ -145,7 +145,7 @@ export interface StepResult extends WriteResult {
   /** The statement was executed, and is not a query. */
   readonly hasRun?: boolean;
   /** Covers the rows of a query so far. Undefined if a replay cannot verify them. */
-  readonly read?: ReadAnswer | undefined;
+  readonly read?: ReadDigest | undefined;
   /** The statement is a failed write that a replay can skip (`settleFailedWrite`). */
   readonly hasNoEffect?: boolean;
   /** Set for `prepare` over HTTP. */
@@ -167,7 +167,7 @@ export interface WriteSettings {
   readonly control: Int32Array;
   /** The temporary files of all these threads together, and the place of this thread (`SharedBudget`). */
   readonly tempUsed: Int32Array;
-  readonly place: number;
+  readonly slot: number;
 }
 
 export type ToWriteRunner =
@@ -185,7 +185,7 @@ export type FromWriteRunner = { readonly kind: 'done' } & StepResult;
 /** A transaction that stays open on one thread. It occupies that thread only during its steps. */
 export interface Guest {
   /** The thread has ended, and the transaction with it. */
-  lost(error: SqliteError): void;
+  lost(error: SqlError): void;
 }
 
 /** A write, or a step of a transaction, on a thread. Exactly one of `done` and `failed` is called, once. */
@@ -199,7 +199,7 @@ export interface RemoteWrite {
   start(): WriteStart | TransactionStep;
   done(result: StepResult): void;
   /** The thread has ended. The write has changed nothing. */
-  failed(error: SqliteError): void;
+  failed(error: SqlError): void;
 }
 
 /** Runs writes off the main thread. */

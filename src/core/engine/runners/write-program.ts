@@ -11,28 +11,28 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import type { ParameterCursor } from '../../../protocol/wire/index.ts';
 import {
-  FACT_DEFINES,
-  FACT_JOURNAL_MODE,
+  STMT_DEFINES,
+  STMT_JOURNAL_MODE,
   FLAG_DEFER_FOREIGN_KEYS,
   InstanceBroken,
   SharedBudget,
   Sqlite,
-  SqliteError,
-  type Connection,
-  type Statement,
+  SqlError,
+  type SqlConnection,
+  type SqlStatement,
   type StatementWork,
 } from '../../sqlite/index.ts';
 import { parametersAfter } from '../rows/bind.ts';
 import { ScriptRecorder } from '../statistics/meter.ts';
 import { compile } from '../text/compile.ts';
-import { rightRefusal } from '../text/refusal.ts';
-import { refuseTail, type ExecutionRequest } from '../request.ts';
+import { permissionError } from '../text/refusal.ts';
+import { rejectTail, type ExecutionRequest } from '../request.ts';
 import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSize } from '../database/schema-size.ts';
 import { isMaintenance } from './time-limit.ts';
 import { statementKind } from '../text/sql-text.ts';
-import { wantsKeysOff } from '../text/useless-pragma.ts';
-import type { Broken, Failure } from './read-messages.ts';
+import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
+import type { BrokenMessage, RunnerFailure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { HostedTransaction } from './hosted-transaction.ts';
 import { requestOf } from './replay.ts';
@@ -72,13 +72,13 @@ class WriteProgram {
   readonly #sqlite: Sqlite;
 
   constructor(port: ThreadPort, host: ThreadHost, settings: ToWriteRunner & { kind: 'begin' }) {
-    const { control, limits, spill, tempUsed, place } = settings;
+    const { control, limits, spill, tempUsed, slot } = settings;
     this.#port = port;
     this.#host = host;
     this.#settings = settings;
     this.#clock = new RunnerClock(host, control);
     this.#sqlite = new Sqlite(this.#clock.environment(spill), limits);
-    this.#sqlite.tempBudget = new SharedBudget(limits.tempBytes, tempUsed, place);
+    this.#sqlite.tempBudget = new SharedBudget(limits.tempBytes, tempUsed, slot);
   }
 
   receive({ job, maxMs, start }: ToWriteRunner & { kind: 'run' }): void {
@@ -115,8 +115,8 @@ class WriteProgram {
     this.#sqlite.vfs.traffic = start.meter;
     const store = new RunnerStore(start, this.#host, this.#spare);
     const progress = new WriteProgress(start);
-    let connection: Connection | undefined;
-    let failure: Failure | undefined;
+    let connection: SqlConnection | undefined;
+    let failure: RunnerFailure | undefined;
     let isRefused = false;
     this.#endMs = maxMs === 0 ? Infinity : this.#clock.monotonicMs() + maxMs;
     try {
@@ -129,7 +129,7 @@ class WriteProgram {
       const changed = (connection.flags ^ start.flags) & ~FLAG_DEFER_FOREIGN_KEYS;
       if (start.isTransaction && changed !== 0) isRefused = true;
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       failure = failureOf(error);
     }
     const { counters, tail, parameterCount, rows, work, script } = progress;
@@ -152,8 +152,8 @@ class WriteProgram {
     };
   }
 
-  /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqliteError. */
-  #runOne(connection: Connection, start: WriteStart, progress: WriteProgress): boolean {
+  /** Runs the next statement. Returns false if it needs the client's dedicated connection. Throws SqlError. */
+  #runOne(connection: SqlConnection, start: WriteStart, progress: WriteProgress): boolean {
     const { sql, mode, isTransaction } = start;
     // All statements share one time limit.
     const restMs = (): number => (this.#endMs === Infinity ? 0 : Math.max(1, this.#endMs - this.#clock.monotonicMs()));
@@ -163,7 +163,7 @@ class WriteProgram {
     const compiled = this.#sqlite.limited({ maxStepMs: restMs() }, () => compile(connection, start, offset, false));
     const { statement, tail } = compiled;
     if (statement === undefined || (isTransaction && needsClient(statement))) return false;
-    if (mode !== 'script') refuseTail(start, tail);
+    if (mode !== 'script') rejectTail(start, tail);
     const refusal = this.#refusal(start, statement, kind, tail - offset);
     if (refusal !== undefined) throw refusal;
     if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
@@ -180,7 +180,7 @@ class WriteProgram {
       {
         kind,
         inTransaction: !connection.autocommit,
-        keepsChildren: progress.wantsKeysOff,
+        guardsForeignKeys: progress.wantsForeignKeysOff,
         maxSpoolBytes: this.#settings.maxSpoolBytes,
         maxStepMs: restMs(),
       },
@@ -191,9 +191,9 @@ class WriteProgram {
     progress.work = statement.takeWork();
     if (error !== undefined) throw error;
     // In autocommit, SQLite has already rejected the commit. In a transaction, stop before the next statement.
-    if (this.#sqlite.wasLate && !connection.autocommit) throw new SqliteError(SQLITE_INTERRUPT, TOO_SLOW);
+    if (this.#sqlite.timedOut && !connection.autocommit) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
     if (isTransaction && kind === 'pragma' && start.storedValues) {
-      progress.wantsKeysOff = wantsKeysOff(sql, offset, tail, progress.wantsKeysOff);
+      progress.wantsForeignKeysOff = wantsForeignKeysOff(sql, offset, tail, progress.wantsForeignKeysOff);
     }
     statement.finalize();
     progress.tail = tail;
@@ -203,14 +203,14 @@ class WriteProgram {
     return true;
   }
 
-  #refusal(start: WriteStart, statement: Statement, kind: StatementKind, length: number): SqliteError | undefined {
-    const { connection, facts, needsLock } = statement;
-    const refusal = needsLock ? rightRefusal(start, statement, kind) : undefined;
-    if (refusal !== undefined || (facts & FACT_DEFINES) === 0) return refusal;
+  #refusal(start: WriteStart, statement: SqlStatement, kind: StatementKind, length: number): SqlError | undefined {
+    const { connection, sqlFlags, needsLock } = statement;
+    const refusal = needsLock ? permissionError(start, statement, kind) : undefined;
+    if (refusal !== undefined || (sqlFlags & STMT_DEFINES) === 0) return refusal;
     return new SchemaSize().refusal(connection, length, this.#settings.maxSchemaBytes);
   }
 
-  #send(message: FromWriteRunner | Broken, transferred?: readonly ArrayBuffer[]): void {
+  #send(message: FromWriteRunner | BrokenMessage, transferred?: readonly ArrayBuffer[]): void {
     this.#port.post(message, transferred);
   }
 }
@@ -220,7 +220,7 @@ class WriteProgress {
   counters: WriteResult['counters'];
   tail: number;
   parameterCount = 0;
-  wantsKeysOff = false;
+  wantsForeignKeysOff = false;
   /** The rows of the last statement. */
   rows: Writer | undefined = undefined;
   work: StatementWork | undefined = undefined;
@@ -238,6 +238,6 @@ class WriteProgress {
 }
 
 /** Whether a statement in a transaction leaves state on its connection, or is answered by the node itself. */
-function needsClient(statement: Statement): boolean {
-  return (statement.facts & FACT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
+function needsClient(statement: SqlStatement): boolean {
+  return (statement.sqlFlags & STMT_JOURNAL_MODE) !== 0 || needsDedicatedConnection(statement);
 }

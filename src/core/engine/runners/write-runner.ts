@@ -6,7 +6,7 @@ import type { SqliteLimits } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
-import { isGenerous } from './time-limit.ts';
+import { isAtLeastDefault } from './time-limit.ts';
 import type { FromWriteRunner, Guest, RemoteWrite, ToWriteRunner } from './write-messages.ts';
 import { main } from './write-program.ts';
 
@@ -35,20 +35,20 @@ export interface WriteRunnerOwner {
 export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   readonly #owner: WriteRunnerOwner;
   /** This thread's slot in `tempUsed`. */
-  readonly #place: number;
+  readonly #slot: number;
   running: RemoteWrite | undefined = undefined;
   /** The transactions that are open on this thread. */
   readonly guests: Set<Guest> = new Set();
 
-  constructor(threads: Threads, owner: WriteRunnerOwner, place: number) {
+  constructor(threads: Threads, owner: WriteRunnerOwner, slot: number) {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
-    this.#place = place;
+    this.#slot = slot;
     const { maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStatementMs, maxStepMs } = owner.options;
     const { limits, spill, tempUsed } = owner;
     const options = { limits, spill, maxSpoolBytes, maxRowBytes, maxSchemaBytes, maxStepMs };
-    const exemptsMaintenance = isGenerous(maxStatementMs);
-    this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, place });
+    const exemptsMaintenance = isAtLeastDefault(maxStatementMs);
+    this.post({ kind: 'begin', ...options, exemptsMaintenance, control: this.control, tempUsed, slot });
   }
 
   run(write: RemoteWrite): void {
@@ -70,7 +70,7 @@ export class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   }
 
   protected ended(error: Error | undefined): void {
-    Atomics.store(this.#owner.tempUsed, this.#place, 0);
+    Atomics.store(this.#owner.tempUsed, this.#slot, 0);
     const write = this.running;
     this.running = undefined;
     this.#owner.threadEnded(this, error);

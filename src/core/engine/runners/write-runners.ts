@@ -16,16 +16,16 @@ const MAX_THREADS = 4;
 /** Threads with idle transactions count only toward this limit. Beyond it, they run other writes too. */
 const MAX_THREADS_WITH_GUESTS = 8;
 /** The size of `tempUsed`. */
-const THREAD_PLACES = 16;
+const THREAD_SLOTS = 16;
 
 const isIdle = ({ running, guests }: WriteRunner): boolean => running === undefined && guests.size === 0;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
   readonly limits: SqliteLimits;
-  readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_PLACES));
+  readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
   readonly #host: Threads;
   readonly #waiting = new Queue<RemoteWrite>();
-  #lastPlace = 0;
+  #lastSlot = 0;
   readonly #closeWaiters: (() => void)[] = [];
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger) {
@@ -86,7 +86,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     // The thread reports the loss to its transactions.
     this.#takeWaiting(({ guest }) => guest !== undefined && thread.guests.has(guest));
     if (this.isClosed) return this.#settleClose();
-    if (!thread.hasAnswered && error !== undefined) this.#giveUp(error);
+    if (!thread.hasReplied && error !== undefined) this.#giveUp(error);
     this.clock.defer(() => this.#dispatch());
   }
 
@@ -138,8 +138,8 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites,
     try {
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.
-      this.#lastPlace = (this.#lastPlace % (THREAD_PLACES - 1)) + 1;
-      const started = new WriteRunner(this.#host, this, this.#lastPlace);
+      this.#lastSlot = (this.#lastSlot % (THREAD_SLOTS - 1)) + 1;
+      const started = new WriteRunner(this.#host, this, this.#lastSlot);
       this.runners.add(started);
       return started;
     } catch (error) {

@@ -11,35 +11,35 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import {
-  FACT_CHECK,
-  FACT_DEFINES,
-  FACT_INTROSPECTS,
-  FACT_SESSION,
-  FACT_SETTING,
-  FACT_STICKY,
-  HARMLESS_FACTS,
+  STMT_CHECK,
+  STMT_DEFINES,
+  STMT_INTROSPECTS,
+  STMT_SESSION,
+  STMT_SETTING,
+  STMT_STICKY,
+  HARMLESS_FLAGS,
   type ClientCounters,
-  type Connection,
-  type SqliteError,
+  type SqlConnection,
+  type SqlError,
 } from '../../sqlite/index.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
-import { ConcurrentTransaction } from './concurrent-transaction.ts';
-import { EarlyAnswers } from './early-answers.ts';
+import { OptimisticTransaction } from './optimistic-transaction.ts';
+import { EarlyResponses } from './early-responses.ts';
 import { LockConfirmation } from './lock-confirmation.ts';
 import type { LongTransaction } from './long-transaction.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
-import type { Tag } from '../database/receipts.ts';
+import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import type { Callback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
+import type { DoneCallback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
-import type { SqlText } from '../text/sql-text.ts';
+import type { SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
 /** The size of each client's statement cache. */
 const CACHED_STATEMENTS = 64;
-/** Integrity checks cannot be cached, because they start during compilation (`Connection.prepare`). */
-const CACHEABLE_FACTS = (FACT_SESSION | FACT_INTROSPECTS | FACT_DEFINES | HARMLESS_FACTS) & ~FACT_CHECK;
+/** Integrity checks cannot be cached, because they start during compilation (`SqlConnection.prepare`). */
+const CACHEABLE_FLAGS = (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES | HARMLESS_FLAGS) & ~STMT_CHECK;
 
 export class ClientState implements ClientCounters {
   readonly engine: SessionEngine;
@@ -50,13 +50,13 @@ export class ClientState implements ClientCounters {
   readonly storedValues: boolean;
   /** The client only reads this node's local replica, which may be stale. */
   readonly isLocal: boolean;
-  #connection: Connection | undefined = undefined;
+  #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
   /** The open transaction may have changed the schema. */
   #schemaChanged = false;
   /** The connection has state that a new one would lack. */
   #isSticky = false;
-  /** Some connection state cannot move to another thread: temporary objects, or settings outside `Connection.flags`. */
+  /** Some connection state cannot move to another thread: temporary objects, or settings outside `SqlConnection.flags`. */
   #isBound = false;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
@@ -75,19 +75,19 @@ export class ClientState implements ClientCounters {
   #lockConfirmation: LockConfirmation | undefined = undefined;
   /** Started while the latest request waited for the lock. */
   #queuedConfirmation: LockConfirmation | undefined = undefined;
-  #earlyAnswers: EarlyAnswers | undefined = undefined;
+  #earlyResponses: EarlyResponses | undefined = undefined;
   /** `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
   /** The open optimistic transaction, until it takes the lock. */
-  concurrent: ConcurrentTransaction | undefined = undefined;
+  optimistic: OptimisticTransaction | undefined = undefined;
   /** The statements of the open transaction, once it has some that a replay would need. */
   record: TransactionRecord | undefined = undefined;
   /** Set while the open transaction is on a runner. */
   long: LongTransaction | undefined = undefined;
   /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
-  wantsKeysOff = false;
+  wantsForeignKeysOff = false;
   /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
-  hasPages = false;
+  hasShippedPages = false;
   /** The default base of shipped pages: the index that READINDEX returned in the open transaction. */
   assumedBase: number | undefined = undefined;
   /**
@@ -96,7 +96,7 @@ export class ClientState implements ClientCounters {
    */
   hasNewSchema = false;
   /** Why shipped pages were rejected. The client may already have sent COMMIT. */
-  pagesRefusal: SqliteError | undefined = undefined;
+  shippingError: SqlError | undefined = undefined;
   /** The number of successful writes in the open transaction. */
   transactionWrites = 0;
   /** What the client may do with the database (LEVEL). */
@@ -108,7 +108,7 @@ export class ClientState implements ClientCounters {
   /** An idle transaction is rolled back only when another writer wants the lock. */
   keepsIdleLock = false;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
-  tag: Tag | undefined = undefined;
+  tag: RequestTag | undefined = undefined;
   /** The client has half-closed the connection, so its writes do not wait for the lock. */
   isLeaving = false;
   /** The client can no longer receive responses. */
@@ -138,14 +138,14 @@ export class ClientState implements ClientCounters {
    * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
    * optimistic transaction is confirmed by its COMMIT.
    */
-  whenSendable(version: number, isOwn: boolean, sendable: Callback): void {
+  whenSendable(version: number, isCreator: boolean, sendable: DoneCallback): void {
     const { meter } = this;
     const callback = meter?.untilSendable(sendable) ?? sendable;
-    const isPrivate = this.concurrent !== undefined && version === 0;
+    const isPrivate = this.optimistic !== undefined && version === 0;
     if (this.isLocal || isPrivate) callback(undefined);
-    else if (!this.#isLocked) this.database.whenSendable(version, isOwn, callback);
+    else if (!this.#isLocked) this.database.whenSendable(version, isCreator, callback);
     else {
-      if (version > this.database.store.committed) this.database.answersEarly = false;
+      if (version > this.database.store.committed) this.database.respondsEarly = false;
       this.#confirmation().whenSendable(version, callback);
     }
     meter?.waitUnlessSendable();
@@ -158,15 +158,15 @@ export class ClientState implements ClientCounters {
 
   /** Must be called when a transaction joins the queue for the lock. */
   queuedForLock(): void {
-    if (!this.database.answersEarly) return;
+    if (!this.database.respondsEarly) return;
     this.#queuedConfirmation = this.#newConfirmation();
     this.#queuedConfirmation.startInQueue();
   }
 
   /** Defined while the transaction holds the lock on a version that is not committed. */
-  get earlyAnswers(): EarlyAnswers | undefined {
+  get earlyResponses(): EarlyResponses | undefined {
     const { newest, committed } = this.database.store;
-    return newest !== committed && this.#isLocked ? (this.#earlyAnswers ??= new EarlyAnswers(this)) : undefined;
+    return newest !== committed && this.#isLocked ? (this.#earlyResponses ??= new EarlyResponses(this)) : undefined;
   }
 
   /** After BEGIN IMMEDIATE, confirms leadership while the response and the next request are in transit. */
@@ -189,17 +189,17 @@ export class ClientState implements ClientCounters {
   }
 
   /** Starts recording the transaction that was just opened. */
-  beginConcurrent(): void {
+  beginOptimistic(): void {
     const connection = this.#connection!;
     connection.file.isPrivate = true;
-    this.concurrent = new ConcurrentTransaction(this, connection);
+    this.optimistic = new OptimisticTransaction(this, connection);
   }
 
   /** Stops recording, because the transaction has taken the lock or ended. */
-  endConcurrent(): void {
-    if (this.concurrent === undefined) return;
-    this.concurrent.end();
-    this.concurrent = undefined;
+  endOptimistic(): void {
+    if (this.optimistic === undefined) return;
+    this.optimistic.end();
+    this.optimistic = undefined;
     if (this.#connection !== undefined) this.#connection.file.isPrivate = false;
   }
 
@@ -217,7 +217,7 @@ export class ClientState implements ClientCounters {
   }
 
   /** Whether even reads must run on the client's dedicated connection. */
-  get needsOwnConnection(): boolean {
+  get needsDedicated(): boolean {
     return this.#isSticky || this.inTransaction || this.#abortCause !== undefined;
   }
 
@@ -235,21 +235,21 @@ export class ClientState implements ClientCounters {
   }
 
   /** The client's dedicated connection, if it is open. */
-  get openConnection(): Connection | undefined {
+  get openConnection(): SqlConnection | undefined {
     return this.#connection;
   }
 
-  /** Returns the client's dedicated connection, and opens it if necessary. Throws SqliteError. */
-  connection(): Connection {
+  /** Returns the client's dedicated connection, and opens it if necessary. Throws SqlError. */
+  connection(): SqlConnection {
     this.#connection ??= this.engine.connections.open(this.holder, this.database.store);
     return this.#connection;
   }
 
   /**
    * Compiles the statement at `offset`, or takes it from the cache. Returns undefined if no statement follows. Throws
-   * SqliteError.
+   * SqlError.
    */
-  compile(text: SqlText, offset: number): CompiledSql | undefined {
+  compile(text: SqlSource, offset: number): CompiledSql | undefined {
     const { key } = text;
     const connection = this.connection();
     const cacheable = offset === 0 && this.#cache.accepts(key);
@@ -258,21 +258,21 @@ export class ClientState implements ClientCounters {
     if (cached !== undefined) return cached;
     const { statement, tail } = compile(connection, text, offset, cacheable);
     if (statement === undefined) return undefined;
-    if ((statement.facts & FACT_STICKY) !== 0) {
+    if ((statement.sqlFlags & STMT_STICKY) !== 0) {
       this.#isSticky = true;
-      if ((statement.facts & FACT_SETTING) === 0) this.#isBound = true;
+      if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isBound = true;
     }
-    const own = { statement, tail, cookie };
-    // Do not cache a statement with any other fact (FACT_*): it acts while SQLite compiles it, or means something else
+    const compiled = { statement, tail, cookie };
+    // Do not cache a statement with any other flag (STMT_*): it acts while SQLite compiles it, or means something else
     // the next time.
-    if (cacheable && (statement.facts & ~CACHEABLE_FACTS) === 0) this.#cache.set(key, own);
-    return own;
+    if (cacheable && (statement.sqlFlags & ~CACHEABLE_FLAGS) === 0) this.#cache.set(key, compiled);
+    return compiled;
   }
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
-  finish(key: string, own: CompiledSql): void {
-    this.meter?.ran(own.statement, key);
-    own.statement.finish(this.#cache.holds(key, own));
+  finish(key: string, compiled: CompiledSql): void {
+    this.meter?.ran(compiled.statement, key);
+    compiled.statement.finish(this.#cache.holds(key, compiled));
   }
 
   /** Copies the counters of a connection that has run a statement of the client. */
@@ -286,7 +286,7 @@ export class ClientState implements ClientCounters {
    * Updates the transaction state, and releases the write lock if it is no longer needed. Must be called after each
    * statement on the dedicated connection. `changesSchema` is true if the statement may have changed the schema.
    */
-  statementEnded(kind: StatementKind, error: SqliteError | undefined, changesSchema = false): void {
+  statementEnded(kind: StatementKind, error: SqlError | undefined, changesSchema = false): void {
     const connection = this.#connection;
     assert(connection !== undefined, 'a statement ended without a connection');
     if (changesSchema) this.#schemaChanged = true;
@@ -306,19 +306,19 @@ export class ClientState implements ClientCounters {
   }
 
   #transactionEnded(abortCause: string | undefined): void {
-    this.endConcurrent();
+    this.endOptimistic();
     this.long?.close(abortCause);
     this.record?.drop();
     this.long = this.record = undefined;
     this.#transactionSinceMs = undefined;
     this.#abortCause = abortCause;
     this.deleteOnCommit = false;
-    this.wantsKeysOff = false;
-    this.hasPages = false;
+    this.wantsForeignKeysOff = false;
+    this.hasShippedPages = false;
     this.assumedBase = undefined;
     if (this.hasNewSchema) this.#connection?.forgetSchema();
     this.hasNewSchema = false;
-    this.pagesRefusal = undefined;
+    this.shippingError = undefined;
     this.transactionWrites = 0;
     this.mayHaveWritten = false;
   }
@@ -347,10 +347,10 @@ export class ClientState implements ClientCounters {
   }
 
   #leaveLock(): void {
-    if (this.#connection !== undefined) this.#connection.file.ticket = false;
+    if (this.#connection !== undefined) this.#connection.file.hasWritePermit = false;
     this.#lockConfirmation = undefined;
-    this.#earlyAnswers?.end();
-    this.#earlyAnswers = undefined;
+    this.#earlyResponses?.end();
+    this.#earlyResponses = undefined;
   }
 
   /**

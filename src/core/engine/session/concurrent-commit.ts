@@ -1,19 +1,24 @@
 /**
- * The COMMIT of a concurrent transaction, as a member of a write group: its record runs again in one piece, between the
- * writes of other clients, and is committed together with them.
+ * The COMMIT of an optimistic transaction in a write group. Its record is replayed without interruption, between the
+ * writes of other clients, and commits together with them.
  */
 
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import { commitRefusal } from '../text/refusal.ts';
 import type { ClientState } from './client-state.ts';
-import type { ConcurrentTransaction } from './concurrent-transaction.ts';
+import type { OptimisticTransaction } from './optimistic-transaction.ts';
 import { GroupRequest } from './group-request.ts';
-import type { Response } from './response.ts';
+import type { PendingResponse } from './response.ts';
 
-export class ConcurrentCommit extends GroupRequest {
-  readonly #transaction: ConcurrentTransaction;
+export class OptimisticCommit extends GroupRequest {
+  readonly #transaction: OptimisticTransaction;
 
-  constructor(client: ClientState, transaction: ConcurrentTransaction, response: Response, runAlone: () => void) {
+  constructor(
+    client: ClientState,
+    transaction: OptimisticTransaction,
+    response: PendingResponse,
+    runAlone: () => void,
+  ) {
     super(client, response, runAlone);
     this.#transaction = transaction;
   }
@@ -27,15 +32,15 @@ export class ConcurrentCommit extends GroupRequest {
     return this.response.meter.timed(this.client.engine.sqlite, () => this.#transaction.runInGroup(statements));
   }
 
-  groupCommitted({ error, ...counters }: GroupOutcome, version: number, isOwn: boolean): void {
+  groupCommitted({ error, ...counters }: GroupOutcome, version: number, isCreator: boolean): void {
     const client = this.client;
     if (error === undefined) client.takeCounters(counters);
-    if (client.concurrent === this.#transaction) {
+    if (client.optimistic === this.#transaction) {
       // Drop the private pages.
       client.connection().rollBack();
       client.statementEnded('commit', error);
     }
-    this.response.groupPublished(version, isOwn && error === undefined);
+    this.response.groupPublished(version, isCreator && error === undefined);
     if (error !== undefined) return this.response.fail(error);
     this.response.newRowids = this.#transaction.newRowids;
     this.response.succeed(false);

@@ -2,27 +2,27 @@
 
 import type { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Connection } from '../../sqlite/index.ts';
+import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import type { StreamEngine } from '../interfaces.ts';
-import type { Cursor } from '../rows/cursor.ts';
+import type { RowCursor } from '../rows/cursor.ts';
 
 export class DedicatedRows {
   readonly #engine: StreamEngine;
-  readonly #cursor: Cursor;
+  readonly #cursor: RowCursor;
   readonly isFilled = true;
   readonly isInterrupted = false;
   /** The bytes of SQLite's heap that the running statement holds. */
   heapBytes = 0;
 
-  constructor(engine: StreamEngine, cursor: Cursor) {
+  constructor(engine: StreamEngine, cursor: RowCursor) {
     this.#engine = engine;
     this.#cursor = cursor;
   }
 
-  /** Writes the next chunk and returns whether it is the last. Throws SqliteError or InstanceBroken. */
+  /** Writes the next chunk and returns whether it is the last. Throws SqlError or InstanceBroken. */
   fill(writer: Writer, size: number): boolean {
     const { connection } = this.#cursor.statement;
-    refuseClosed(connection);
+    rejectIfClosed(connection);
     const { clock, pause } = this.#engine;
     const { sqlite } = connection;
     const usedBytes = sqlite.usedBytes;
@@ -50,7 +50,7 @@ export class DedicatedRows {
   }
 }
 
-/** Throws SqliteError. */
-export function refuseClosed({ closed }: Connection): void {
-  if (closed) throw new SqliteError(SQLITE_ERROR, 'the result is no longer available: its connection was closed');
+/** Throws SqlError. */
+export function rejectIfClosed({ closed }: SqlConnection): void {
+  if (closed) throw new SqlError(SQLITE_ERROR, 'the result is no longer available: its connection was closed');
 }

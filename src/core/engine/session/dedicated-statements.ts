@@ -11,51 +11,51 @@ import { assert } from '../../../base/lib/assert.ts';
 import { isTransactionControl, type StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import {
-  FACT_DELETE_DATABASE,
-  FACT_JOURNAL_MODE,
+  STMT_DELETE_DATABASE,
+  STMT_JOURNAL_MODE,
   LOCK_SHARED,
-  SqliteError,
-  type Connection,
+  SqlError,
+  type SqlConnection,
 } from '../../sqlite/index.ts';
 import { emptyStatement, statementTail, transactionAborted } from '../failure.ts';
 import { SLICE_MS } from '../options.ts';
-import { needsRows, refuseTail, type ExecutionRequest } from '../request.ts';
-import { LEVEL } from '../rights.ts';
+import { needsRows, rejectTail, type ExecutionRequest } from '../request.ts';
+import { LEVEL } from '../permissions.ts';
 import { noRows } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRefusal, deletionRefusal, rightRefusal, writeRefusal } from '../text/refusal.ts';
+import { commitRefusal, deletionRefusal, permissionError, writeRefusal } from '../text/refusal.ts';
 import { concurrentBegin, hasStatement, isCachePragma, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LockWait, type LockedWork, type LockedWrite } from './lock-wait.ts';
 import { MovedWrite } from './moved-write.ts';
 import { OptimisticStatements } from './optimistic-statements.ts';
-import type { Response } from './response.ts';
-import { stepStatement, type Progress, type RunningRequest } from './statement-step.ts';
-import { TextPosition } from './text-position.ts';
+import type { PendingResponse } from './response.ts';
+import { stepStatement, type NextAction, type RunningRequest } from './statement-step.ts';
+import { SqlPosition } from './sql-position.ts';
 
 export class DedicatedStatements implements LockedWork {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
-  readonly #response: Response;
+  readonly #response: PendingResponse;
   /**
    * Restarts the request from the current statement. Used when the connection was closed, or when the statement may
    * need a table that is not committed yet.
    */
   readonly #restart: () => void;
-  readonly #position: TextPosition;
+  readonly #position: SqlPosition;
   readonly #lock: LockWait;
   readonly #moved: MovedWrite;
   readonly #running: RunningRequest;
   /** Created only if the client is in an optimistic transaction. */
   #optimisticStatements: OptimisticStatements | undefined = undefined;
 
-  constructor(client: ClientState, request: ExecutionRequest, response: Response, restart: () => void) {
+  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, restart: () => void) {
     this.#client = client;
     this.#request = request;
     this.#response = response;
     this.#restart = restart;
-    this.#position = new TextPosition(request, response.meter);
+    this.#position = new SqlPosition(request, response.meter);
     const resume = (): void => this.run();
     this.#moved = new MovedWrite(client, request, response, this.#position, resume);
     this.#running = {
@@ -70,7 +70,7 @@ export class DedicatedStatements implements LockedWork {
     this.#lock = new LockWait(client, request, response, this);
   }
 
-  get #optimistic(): OptimisticStatements {
+  get #unlocked(): OptimisticStatements {
     return (this.#optimisticStatements ??= new OptimisticStatements(this.#running, () => this.run()));
   }
 
@@ -79,11 +79,11 @@ export class DedicatedStatements implements LockedWork {
     return this.#position.offset > 0;
   }
 
-  /** Runs the request, starting at the current statement. Throws SqliteError. */
+  /** Runs the request, starting at the current statement. Throws SqlError. */
   run(): void {
     const { database, engine } = this.#client;
     const { clock } = engine;
-    if (this.#client.concurrent === undefined) {
+    if (this.#client.optimistic === undefined) {
       database.closeGroup();
       this.#response.seesNewest();
     } else if (!this.hasBegun) {
@@ -112,7 +112,7 @@ export class DedicatedStatements implements LockedWork {
     return this.#moved.interrupt();
   }
 
-  #runOne(): Progress {
+  #runOne(): NextAction {
     const client = this.#client;
     const response = this.#response;
     const { mode, sql } = this.#request;
@@ -127,7 +127,7 @@ export class DedicatedStatements implements LockedWork {
       this.#moved.interactive.run(kind);
       return 'stop';
     }
-    if (this.#moved.mayCompileElsewhere) return this.#runUnseen(kind);
+    if (this.#moved.mayCompileOnRunner) return this.#runUncompiled(kind);
     if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
       // After the pause that lets other work run, resume on this connection. Restarting on a shared connection would
       // compile the long SQL string and block the thread again.
@@ -136,21 +136,21 @@ export class DedicatedStatements implements LockedWork {
     }
     // This statement may change a setting. Take the lock and replay the optimistic transaction first, so that its
     // earlier statements run with the old setting.
-    if (client.concurrent !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
+    if (client.optimistic !== undefined && mayActWhenCompiled(sql, offset)) return this.#takeLockEarly(kind);
     const connection = client.connection();
     const { inTransaction } = client;
     // A read-only client gets a deferred transaction instead of an optimistic one.
     const isConcurrent = kind === 'begin' && client.level >= LEVEL.write && concurrentBegin(sql, offset) !== undefined;
     const isBeforeBarrier = response.isBeforeBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
     // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
-    if (isBeforeBarrier && client.concurrent !== undefined && connection.file.pin === undefined) {
+    if (isBeforeBarrier && client.optimistic !== undefined && connection.file.pin === undefined) {
       response.retryAfterBarrier(() => response.guard(() => this.run()));
       return 'stop';
     }
     // The whole script runs on the newest version, because its first write needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
     const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || isBeforeBarrier;
-    if (!inTransaction) connection.lookAt(onNewest ? 'newest' : 'committed');
+    if (!inTransaction) connection.selectView(onNewest ? 'newest' : 'committed');
     const compiled = this.#compile(kind, onNewest);
     if (compiled === 'retry') return 'stop';
     if (compiled === undefined) {
@@ -161,7 +161,7 @@ export class DedicatedStatements implements LockedWork {
     return mode === 'prepare' ? this.#prepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
   }
 
-  /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqliteError. */
+  /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqlError. */
   #compile(kind: StatementKind, onNewest: boolean): CompiledSql | 'retry' | undefined {
     const { clock, pause } = this.#client.engine;
     const startMs = clock.monotonicMs();
@@ -169,17 +169,17 @@ export class DedicatedStatements implements LockedWork {
     try {
       compiled = this.#client.compile(this.#request, this.#position.offset);
     } catch (error) {
-      if (error instanceof SqliteError) this.#optimistic.rejected(kind, error);
-      if (!(error instanceof SqliteError) || onNewest || !this.#response.mayRetry) throw error;
+      if (error instanceof SqlError) this.#unlocked.rejected(kind, error);
+      if (!(error instanceof SqlError) || onNewest || !this.#response.mayRetry) throw error;
       this.#response.retryWhenCommitted(this.#restart);
       return 'retry';
     } finally {
       pause.stepped(startMs);
     }
     if (compiled === undefined) return compiled;
-    if (this.#moved.staysHere && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
+    if (this.#moved.staysLocal && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
     // Return "wal" to match C dqlite, which runs in WAL mode.
-    return (compiled.statement.facts & FACT_JOURNAL_MODE) === 0
+    return (compiled.statement.sqlFlags & STMT_JOURNAL_MODE) === 0
       ? compiled
       : this.#replace(compiled, "SELECT 'wal' AS journal_mode");
   }
@@ -187,41 +187,41 @@ export class DedicatedStatements implements LockedWork {
   /** Discards the client's statement, and returns the internal statement `sql` in its place. */
   #replace(compiled: CompiledSql, sql: string): CompiledSql {
     this.#finish(compiled);
-    return { ...compiled, statement: compiled.statement.connection.prepareOwn(sql) };
+    return { ...compiled, statement: compiled.statement.connection.prepareInternal(sql) };
   }
 
   #finish(compiled: CompiledSql): void {
     this.#client.finish(this.#request.key, compiled);
   }
 
-  #reject(compiled: CompiledSql, error: SqliteError): never {
+  #reject(compiled: CompiledSql, error: SqlError): never {
     this.#finish(compiled);
     throw error;
   }
 
-  #prepared(compiled: CompiledSql, kind: StatementKind): Progress {
+  #prepared(compiled: CompiledSql, kind: StatementKind): NextAction {
     const { parameterCount } = compiled.statement;
     // The response depends only on the schema.
-    if (this.#client.earlyAnswers?.admits(compiled.statement, kind) === true) this.#response.seesOnlyCommitted();
+    if (this.#client.earlyResponses?.admits(compiled.statement, kind) === true) this.#response.seesOnlyCommitted();
     this.#request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);
-    refuseTail(this.#request, compiled.tail);
+    rejectTail(this.#request, compiled.tail);
     this.#response.prepared(parameterCount, compiled.tail);
     return 'stop';
   }
 
-  #runCompiled(compiled: CompiledSql, kind: StatementKind, onNewest: boolean): Progress {
+  #runCompiled(compiled: CompiledSql, kind: StatementKind, onNewest: boolean): NextAction {
     const client = this.#client;
     const { mode, sql } = this.#request;
     const { statement, tail } = compiled;
     const { connection } = statement;
     if (mode === 'query' && hasStatement(sql, tail)) this.#reject(compiled, statementTail());
-    if ((statement.facts & FACT_DELETE_DATABASE) !== 0) {
+    if ((statement.sqlFlags & STMT_DELETE_DATABASE) !== 0) {
       this.#finish(compiled);
       return this.#deleteDatabase(connection, tail);
     }
-    const { concurrent } = client;
-    const progress = concurrent === undefined ? 'as usual' : this.#optimistic.run(concurrent, compiled, kind);
+    const { optimistic } = client;
+    const progress = optimistic === undefined ? 'as usual' : this.#unlocked.run(optimistic, compiled, kind);
     if (progress === 'needs lock') return this.#takeLockEarly(kind);
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
@@ -238,34 +238,34 @@ export class DedicatedStatements implements LockedWork {
 
   // --- Writes ---------------------------------------------------------------------------------------------------
 
-  #runWithLock(compiled: CompiledSql, kind: StatementKind): Progress {
+  #runWithLock(compiled: CompiledSql, kind: StatementKind): NextAction {
     const client = this.#client;
     const { store } = client.database;
     const { file } = compiled.statement.connection;
     if (file.lock === LOCK_SHARED && file.version !== store.newest && !client.ownsWriteLock) {
       // A transaction that has read an old version can never write, so the client must roll back.
-      this.#reject(compiled, new SqliteError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
+      this.#reject(compiled, new SqlError(SQLITE_BUSY_SNAPSHOT, 'database is locked'));
     }
-    const refusal = client.engine.writeRefusal() ?? rightRefusal(client, compiled.statement, kind);
+    const refusal = client.engine.writeRefusal() ?? permissionError(client, compiled.statement, kind);
     if (refusal !== undefined) this.#reject(compiled, refusal);
     return this.#takeLock({ compiled, kind });
   }
 
-  /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqliteError. */
-  #runUnseen(kind: StatementKind): Progress {
+  /** Hands a long SQL string to another thread, which compiles and runs it. Throws SqlError. */
+  #runUncompiled(kind: StatementKind): NextAction {
     const { database, engine, level } = this.#client;
     const refusal =
-      engine.writeRefusal() ?? (level < LEVEL.write ? engine.rights.denial(database.key, 'write') : undefined);
+      engine.writeRefusal() ?? (level < LEVEL.write ? engine.permissions.denial(database.key, 'write') : undefined);
     if (refusal !== undefined) throw refusal;
     return this.#takeLock({ compiled: undefined, kind });
   }
 
-  #takeLock(write: LockedWrite): Progress {
+  #takeLock(write: LockedWrite): NextAction {
     return this.#lock.take(write) ? this.#runGranted(write) : 'stop';
   }
 
   /** Takes the lock for an optimistic transaction, which then replays its recorded statements. */
-  #takeLockEarly(kind: StatementKind): Progress {
+  #takeLockEarly(kind: StatementKind): NextAction {
     return this.#takeLock({ compiled: undefined, kind, isTakeover: true });
   }
 
@@ -279,8 +279,8 @@ export class DedicatedStatements implements LockedWork {
   }
 
   /** Runs a write once the client holds the lock. */
-  #runGranted({ compiled, kind, isTakeover = false }: LockedWrite): Progress {
-    if (isTakeover) return this.#optimistic.takeOver(kind);
+  #runGranted({ compiled, kind, isTakeover = false }: LockedWrite): NextAction {
+    if (isTakeover) return this.#unlocked.takeOver(kind);
     if (compiled === undefined) {
       this.#moved.begin(kind);
       return 'stop';
@@ -298,8 +298,8 @@ export class DedicatedStatements implements LockedWork {
       client.statementEnded(kind, undefined);
       throw refusal;
     }
-    if (connection.autocommit) connection.lookAt('newest');
-    connection.file.ticket = true;
+    if (connection.autocommit) connection.selectView('newest');
+    connection.file.hasWritePermit = true;
     // The previous lock owner may have created newer versions while this write waited.
     this.#response.seesNewest();
     const isCurrent = compiled.cookie === connection.file.schemaCookie;
@@ -308,7 +308,7 @@ export class DedicatedStatements implements LockedWork {
 
   /**
    * Recompiles a write after a schema change. SQLite would do so itself, but it would treat a dropped column in double
-   * quotes as a string, even for clients that have disabled double-quoted strings. Throws SqliteError.
+   * quotes as a string, even for clients that have disabled double-quoted strings. Throws SqlError.
    */
   #compileAgain(compiled: CompiledSql, kind: StatementKind): CompiledSql {
     const client = this.#client;
@@ -326,7 +326,7 @@ export class DedicatedStatements implements LockedWork {
   // --- Statements that SQLite does not run ----------------------------------------------------------------------
 
   /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect with the COMMIT. */
-  #deleteDatabase(connection: Connection, tail: number): Progress {
+  #deleteDatabase(connection: SqlConnection, tail: number): NextAction {
     const refusal = deletionRefusal(this.#client, connection.isWriting);
     if (refusal !== undefined) throw refusal;
     this.#client.deleteOnCommit = true;
@@ -336,13 +336,13 @@ export class DedicatedStatements implements LockedWork {
   }
 
   /** Answers the ROLLBACK of a transaction that the server has already rolled back. */
-  #acknowledgeAbort(): Progress {
+  #acknowledgeAbort(): NextAction {
     const client = this.#client;
-    client.connection().lookAt('committed');
+    client.connection().selectView('committed');
     const compiled = client.compile(this.#request, this.#position.offset);
     if (compiled === undefined) throw emptyStatement();
     this.#finish(compiled);
-    if (this.#request.mode === 'query') refuseTail(this.#request, compiled.tail);
+    if (this.#request.mode === 'query') rejectTail(this.#request, compiled.tail);
     client.acknowledgeAbort();
     if (this.#position.advance(compiled.tail)) return 'next';
     this.#succeedWithoutRows(true);
@@ -357,6 +357,6 @@ export class DedicatedStatements implements LockedWork {
 }
 
 /** A retry cannot succeed on a frozen database, so the error names the freeze. */
-function abortedError({ database: { key }, engine: { rights } }: ClientState, cause: string): SqliteError {
-  return rights.isFrozen(key) ? rights.denial(key, 'write') : transactionAborted(cause);
+function abortedError({ database: { key }, engine: { permissions } }: ClientState, cause: string): SqlError {
+  return permissions.isFrozen(key) ? permissions.denial(key, 'write') : transactionAborted(cause);
 }

@@ -1,18 +1,18 @@
 /** A client's request while it runs in a group with the writes of other clients (`write-group.ts`). */
 
-import type { SqliteError } from '../../sqlite/index.ts';
+import type { SqlError } from '../../sqlite/index.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { GroupMember } from '../database/write-group.ts';
 import { noDatabase } from '../failure.ts';
 import type { ClientState } from './client-state.ts';
-import type { Response } from './response.ts';
+import type { PendingResponse } from './response.ts';
 
 export abstract class GroupRequest implements GroupMember {
   protected readonly client: ClientState;
-  protected readonly response: Response;
+  protected readonly response: PendingResponse;
   readonly #runAlone: () => void;
 
-  constructor(client: ClientState, response: Response, runAlone: () => void) {
+  constructor(client: ClientState, response: PendingResponse, runAlone: () => void) {
     this.client = client;
     this.response = response;
     this.#runAlone = runAlone;
@@ -20,9 +20,9 @@ export abstract class GroupRequest implements GroupMember {
 
   abstract run(statements: GroupStatements): GroupOutcome | undefined;
 
-  abstract groupCommitted(outcome: GroupOutcome, version: number, isOwn: boolean): void;
+  abstract groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void;
 
-  /** Runs the request in the open group, or begins one. Returns false if it must run alone. Throws SqliteError. */
+  /** Runs the request in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
   protected joinGroup(): boolean {
     const { database, engine } = this.client;
     // Enter this state first: if the request ends the group, `run` calls this member back before it returns.
@@ -39,7 +39,7 @@ export abstract class GroupRequest implements GroupMember {
     else this.response.guard(this.#runAlone);
   }
 
-  groupLost(error: SqliteError): void {
+  groupLost(error: SqlError): void {
     this.response.failNow(error);
   }
 }

@@ -3,22 +3,22 @@
 import type { ClientState } from './client-state.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { GroupRequest } from './group-request.ts';
-import type { Response } from './response.ts';
-import { LEVEL } from '../rights.ts';
+import type { PendingResponse } from './response.ts';
+import { LEVEL } from '../permissions.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 
 export class GroupWrite extends GroupRequest {
   readonly #request: ExecutionRequest;
 
-  constructor(client: ClientState, request: ExecutionRequest, response: Response, runAlone: () => void) {
+  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, runAlone: () => void) {
     super(client, response, runAlone);
     this.#request = request;
   }
 
-  /** Runs the statement in the open group, or begins one. Returns false if it must run alone. Throws SqliteError. */
+  /** Runs the statement in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
   join(): boolean {
     const { engine, level } = this.client;
-    // Alone, a statement without the right is refused with the reason.
+    // A statement without permission runs alone, where it is rejected with the reason.
     if (level < LEVEL.write || engine.writeRefusal() !== undefined || this.#isLong) return false;
     return this.joinGroup();
   }
@@ -27,7 +27,7 @@ export class GroupWrite extends GroupRequest {
   get #isLong(): boolean {
     const { database, engine } = this.client;
     const { writeRunners, options } = engine;
-    return writeRunners !== undefined && (options.maxFastWriteMs === 0 || database.longTexts.has(this.#request.key));
+    return writeRunners !== undefined && (options.maxFastWriteMs === 0 || database.slowWrites.has(this.#request.key));
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {
@@ -35,9 +35,9 @@ export class GroupWrite extends GroupRequest {
     return statements.run(this.#request, this.client, mayMove, this.response.meter);
   }
 
-  groupCommitted(outcome: GroupOutcome, version: number, isOwn: boolean): void {
+  groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void {
     this.client.takeCounters(outcome);
-    this.response.groupPublished(version, isOwn);
+    this.response.groupPublished(version, isCreator);
     if (outcome.error === undefined) this.response.succeed(false);
     else this.response.fail(outcome.error);
   }

@@ -1,11 +1,11 @@
 /**
  * Confirms leadership once for a transaction that holds the write lock (design rules, "One confirmation per lock"). No
- * other version can appear under the lock, so one proof covers all responses until the lock is released. The proof
- * must be later than the start of the request that took the lock.
+ * other version can appear under the lock, so one confirmation covers all responses until the lock is released. The
+ * confirmation must be later than the start of the request that took the lock.
  */
 
 import type { ReplicatedDatabase } from '../database/database.ts';
-import type { Callback, SessionEngine } from '../interfaces.ts';
+import type { DoneCallback, SessionEngine } from '../interfaces.ts';
 
 export class LockConfirmation {
   readonly #engine: SessionEngine;
@@ -14,7 +14,7 @@ export class LockConfirmation {
   readonly #proposedBefore: number;
   #hasPassedBarrier = false;
   /** The responses that wait for the running read barrier. Undefined if none is running. */
-  #waiting: Callback[] | undefined = undefined;
+  #waiting: DoneCallback[] | undefined = undefined;
 
   constructor(engine: SessionEngine, database: ReplicatedDatabase, proposedBefore: number) {
     this.#engine = engine;
@@ -32,20 +32,20 @@ export class LockConfirmation {
     if (newest === committed || newest <= this.#proposedBefore) this.#whenConfirmed(() => {});
   }
 
-  /** Starts a read barrier while the request waits for the lock, because early answers cannot wait for a commit. */
+  /** Starts a read barrier while the request waits for the lock, because early responses cannot wait for a commit. */
   startInQueue(): void {
     this.#whenConfirmed(() => {});
   }
 
   /** Calls back, possibly synchronously, when `version` is committed and leadership is confirmed. */
-  whenSendable(version: number, callback: Callback): void {
+  whenSendable(version: number, callback: DoneCallback): void {
     this.#database.whenCommitted(version, error => {
       if (error === undefined) this.#whenConfirmed(callback);
       else callback(error);
     });
   }
 
-  #whenConfirmed(callback: Callback): void {
+  #whenConfirmed(callback: DoneCallback): void {
     if (this.#isConfirmed) return callback(undefined);
     if (this.#waiting !== undefined) return void this.#waiting.push(callback);
     const waiting = [callback];

@@ -1,12 +1,12 @@
 /** Acquires the write lock for a request, and keeps the pending write until the lock is granted. */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import type { LockOwner, Waiter } from '../database/write-lock.ts';
+import type { LockOwner, LockWaiter } from '../database/write-lock.ts';
 import { databaseLocked } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import type { ClientState } from './client-state.ts';
-import type { Response } from './response.ts';
+import type { PendingResponse } from './response.ts';
 
 export interface LockedWrite {
   /** Undefined if another thread compiles the write, or it is recompiled later. */
@@ -18,29 +18,29 @@ export interface LockedWrite {
 
 /** How a request continues once it has the lock. */
 export interface LockedWork {
-  /** Runs the write. Throws SqliteError. */
+  /** Runs the write. Throws SqlError. */
   lockGranted(write: LockedWrite): void;
   /** Restarts the request from the current statement, because its connection was closed. */
   startAgain(): void;
 }
 
-export class LockWait implements Waiter {
+export class LockWait implements LockWaiter {
   /** The lock belongs to the session, for as long as its transaction writes. */
   readonly owner: LockOwner;
   deadlineMs = 0;
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
-  readonly #response: Response;
+  readonly #response: PendingResponse;
   readonly #work: LockedWork;
   #waiting: LockedWrite | undefined = undefined;
   /** The deadline, if the client has set its own lock timeout. */
-  #ownEndMs = 0;
+  #clientDeadlineMs = 0;
   /** The time and the lock's `grants` when the write joined the queue. */
   #sinceMs = 0;
   #grants = 0;
   #timer: { cancel(): void } | undefined = undefined;
 
-  constructor(client: ClientState, request: ExecutionRequest, response: Response, work: LockedWork) {
+  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, work: LockedWork) {
     this.owner = client.holder;
     this.#client = client;
     this.#request = request;
@@ -65,7 +65,7 @@ export class LockWait implements Waiter {
       this.#response.fail(databaseLocked());
     } else if (lockTimeoutMs === 0) this.#giveUp();
     else if (lockTimeoutMs !== undefined) {
-      this.#ownEndMs = this.#sinceMs + lockTimeoutMs;
+      this.#clientDeadlineMs = this.#sinceMs + lockTimeoutMs;
       this.#timer = engine.clock.setTimer(lockTimeoutMs, () => this.#giveUp());
     }
     return false;
@@ -89,7 +89,7 @@ export class LockWait implements Waiter {
     if (this.#response.state !== 'waitingForLock') return;
     const nowMs = this.#client.engine.clock.monotonicMs();
     // Keep waiting if the lock's timeout has expired but the client's has not. After a lock reset, neither has expired.
-    const waitsOn = nowMs >= this.deadlineMs && nowMs < this.#ownEndMs;
+    const waitsOn = nowMs >= this.deadlineMs && nowMs < this.#clientDeadlineMs;
     if (!waitsOn) this.#fail();
     else if (this.#client.database.lock.request(this)) this.granted();
   }
@@ -99,7 +99,7 @@ export class LockWait implements Waiter {
     const { database, engine, storedValues } = this.#client;
     const { lock } = database;
     // Applications written for C dqlite match the exact error message.
-    const isPlain = !storedValues && lock.owner?.isUsual !== false;
+    const isPlain = !storedValues && lock.owner?.isOrdinary !== false;
     this.#response.fail(
       engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeWait(this.#sinceMs, this.#grants)),
     );

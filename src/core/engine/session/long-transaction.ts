@@ -5,7 +5,7 @@
 
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_BUSY_SNAPSHOT, SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { LockOwner } from '../database/write-lock.ts';
 import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
@@ -19,7 +19,7 @@ import type {
 } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 import { statementKind } from '../text/sql-text.ts';
-import { LentPages, type Lender } from './lent-pages.ts';
+import { RunnerPages, type RunnerClient } from './runner-pages.ts';
 import { hasEffect, type TransactionRecord } from './transaction-record.ts';
 
 /** The number of recorded statements in one message. Copying it blocks the main thread for a few milliseconds. */
@@ -29,22 +29,22 @@ const REPLAY_BATCH = 500;
  * Receives the runner's reply. An error means that the transaction has been aborted. `return` means that the statement
  * has not run, and that the transaction must return to the client's connection.
  */
-export type StepCallback = (reply: StepResult | SqliteError | 'return') => void;
+export type StepCallback = (reply: StepResult | SqlError | 'return') => void;
 
-export interface Step {
+export interface RunnerStep {
   readonly action: TransactionAction;
   /** Undefined for the replay, and if the client no longer waits for the reply. */
   callback: StepCallback | undefined;
 }
 
 export class LongTransaction implements Guest {
-  readonly pages: LentPages;
-  readonly #client: Lender & { readonly holder: LockOwner };
+  readonly pages: RunnerPages;
+  readonly #client: RunnerClient & { readonly holder: LockOwner };
   readonly #runners: LongWrites;
   readonly #record: TransactionRecord;
   readonly #number: number;
-  readonly #steps = new Queue<Step>();
-  #current: { readonly step: Step; readonly write: RemoteWrite } | undefined = undefined;
+  readonly #steps = new Queue<RunnerStep>();
+  #current: { readonly step: RunnerStep; readonly write: RemoteWrite } | undefined = undefined;
   /** All earlier versions are committed, so the runner may read them. */
   #mayStart = false;
   /** A runner has the transaction open, or is about to open it. */
@@ -55,17 +55,17 @@ export class LongTransaction implements Guest {
   /** A statement has taken longer than the main thread allows. */
   #hasSlowStatement = false;
   /** Why the transaction was lost. */
-  #error: SqliteError | undefined = undefined;
+  #error: SqlError | undefined = undefined;
   #isClosed = false;
-  /** The replay on the runner has returned a different answer. */
+  /** The replay on the runner has returned a different result. */
   hasDiverged = false;
 
-  constructor(client: Lender & { readonly holder: LockOwner }, record: TransactionRecord) {
+  constructor(client: RunnerClient & { readonly holder: LockOwner }, record: TransactionRecord) {
     this.#client = client;
     this.#runners = client.engine.writeRunners!;
     this.#record = record;
     this.#number = this.#runners.nextNumber();
-    this.pages = new LentPages(client);
+    this.pages = new RunnerPages(client);
     const statements = record.statements!;
     for (let start = 0; start === 0 || start < statements.length; start += REPLAY_BATCH) {
       const action = { kind: 'replay', statements: statements.slice(start, start + REPLAY_BATCH) } as const;
@@ -93,7 +93,7 @@ export class LongTransaction implements Guest {
   }
 
   /** Calls back once and asynchronously, unless the step is canceled. */
-  send(action: RunAction | { readonly kind: 'more' }, callback: StepCallback): Step {
+  send(action: RunAction | { readonly kind: 'more' }, callback: StepCallback): RunnerStep {
     const step = { action, callback };
     if (this.#isClosed) this.#failLater(step);
     else this.#steps.push(step);
@@ -102,12 +102,12 @@ export class LongTransaction implements Guest {
   }
 
   /** Whether the runner is executing this step, and it is a query. */
-  isQuerying(step: Step): boolean {
+  isQuerying(step: RunnerStep): boolean {
     return this.#current?.step === step && this.pages.isQuerying;
   }
 
   /** Stops a step. That aborts the transaction, unless the step turns out to have had no effect. */
-  cancel(step: Step): void {
+  cancel(step: RunnerStep): void {
     step.callback = undefined;
     this.#steps.remove(step);
     if (this.#current?.step === step) this.#stopCurrent();
@@ -124,7 +124,7 @@ export class LongTransaction implements Guest {
     this.#stopCurrent();
   }
 
-  lost(error: SqliteError): void {
+  lost(error: SqlError): void {
     this.#isHosted = false;
     const step = this.#current?.step;
     this.#current = undefined;
@@ -135,22 +135,22 @@ export class LongTransaction implements Guest {
   }
 
   /** Lets the waiting statement run on the main thread, if the transaction can return there. That closes this object. */
-  #tryReturn(step: Step | undefined = this.#steps.peekLast()): void {
+  #tryReturn(step: RunnerStep | undefined = this.#steps.peekLast()): void {
     if (step?.action.kind === 'run' && this.mayReturn) this.#reply(step, 'return');
   }
 
-  #abort(error: SqliteError): void {
+  #abort(error: SqlError): void {
     if (this.#isClosed) return;
     this.#error = error;
     this.#client.holder.abort(error);
     this.close();
   }
 
-  #failLater(step: Step): void {
+  #failLater(step: RunnerStep): void {
     this.#client.engine.clock.defer(() => this.#reply(step, this.#error!));
   }
 
-  #reply(step: Step, reply: StepResult | SqliteError | 'return'): void {
+  #reply(step: RunnerStep, reply: StepResult | SqlError | 'return'): void {
     const { callback } = step;
     step.callback = undefined;
     callback?.(reply);
@@ -170,7 +170,7 @@ export class LongTransaction implements Guest {
       return this.#runners.leave(this);
     }
     if (!this.#mayStart) return;
-    const step: Step | undefined = this.#isClosed
+    const step: RunnerStep | undefined = this.#isClosed
       ? { action: { kind: 'close' }, callback: undefined }
       : this.#steps.shift();
     if (step === undefined) return;
@@ -200,7 +200,7 @@ export class LongTransaction implements Guest {
     return action;
   }
 
-  #done(step: Step, result: StepResult): void {
+  #done(step: RunnerStep, result: StepResult): void {
     const { isOpen, failure, traits, computedMs } = result;
     const { kind } = step.action;
     const { maxStepMs } = this.#client.engine.options;
@@ -223,7 +223,7 @@ export class LongTransaction implements Guest {
     // A reply that ends the transaction has closed it by now.
     if (!isOpen || (hasChanged && !isAnswered)) {
       this.#abort(
-        kind === 'run' || failure === undefined ? statementCanceled() : new SqliteError(failure.code, failure.message),
+        kind === 'run' || failure === undefined ? statementCanceled() : new SqlError(failure.code, failure.message),
       );
     }
     if (step.callback !== undefined) this.#failLater(step);

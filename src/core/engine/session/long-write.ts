@@ -5,11 +5,11 @@
  */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { FACT_DEFINES, SqliteError, type Statement } from '../../sqlite/index.ts';
+import { STMT_DEFINES, SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { notLeader } from '../failure.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import { LentPages } from './lent-pages.ts';
+import { RunnerPages } from './runner-pages.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { readJobOf } from '../runners/read-job.ts';
@@ -18,11 +18,11 @@ import type { WriteReport } from '../runners/write-meter.ts';
 import { isLongChange, statementName } from '../text/sql-text.ts';
 
 /** Statements that read whole tables, and are therefore slow in a database with more than `LARGE_PAGES` pages. */
-const READS_ALL: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
+const FULL_SCAN_STATEMENTS: ReadonlySet<string> = new Set(['ANALYZE', 'CREATE INDEX', 'REINDEX', 'VACUUM']);
 const LARGE_PAGES = 4096;
 
 export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed'> {
-  readonly error: SqliteError | undefined;
+  readonly error: SqlError | undefined;
   /** The version that the write has made; 0 if none. */
   readonly version: number;
 }
@@ -33,7 +33,7 @@ export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed
  */
 export function mayMove(
   { engine: { writeRunners }, isBound }: Pick<ClientState, 'engine' | 'isBound'>,
-  { isReadOnly }: Statement,
+  { isReadOnly }: SqlStatement,
   kind: StatementKind,
 ): boolean {
   if (writeRunners?.isAvailable !== true || isBound || isReadOnly) return false;
@@ -41,7 +41,7 @@ export function mayMove(
 }
 
 /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
-export function mayCompileElsewhere(
+export function mayCompileOnRunner(
   { engine: { writeRunners }, isBound, isLocal, inTransaction }: ClientState,
   { mode, sql }: Pick<WriteJob, 'mode' | 'sql'>,
   offset: number,
@@ -51,17 +51,17 @@ export function mayCompileElsewhere(
 }
 
 /** Whether the write at `offset` is known to be slow, so that it need not be tried on this thread. */
-export function isKnownAsLong(
+export function isKnownToBeSlow(
   { database, engine }: ClientState,
-  { facts }: Statement,
+  { sqlFlags }: SqlStatement,
   { sql, key }: ExecutionRequest,
   offset: number,
 ): boolean {
-  if (engine.options.maxFastWriteMs === 0 || (offset === 0 && database.longTexts.has(key))) return true;
+  if (engine.options.maxFastWriteMs === 0 || (offset === 0 && database.slowWrites.has(key))) return true;
   if (database.store.size <= LARGE_PAGES) return false;
   const name = statementName(sql, offset);
   // With IF NOT EXISTS there may be nothing to create.
-  return READS_ALL.has(name) && (name !== 'CREATE INDEX' || (facts & FACT_DEFINES) !== 0);
+  return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES) !== 0);
 }
 
 /** Returns what a thread needs to run the write, or transaction, at `offset`. */
@@ -88,12 +88,12 @@ export function writeJobOf(
 
 export class LongWrite implements RemoteWrite, LockOwner {
   readonly idleSince = undefined;
-  readonly isUsual = false;
+  readonly isOrdinary = false;
   readonly number: number;
   readonly #client: ClientState;
   readonly #job: WriteJob;
   readonly #ended: (outcome: LongWriteOutcome) => void;
-  readonly #pages: LentPages;
+  readonly #pages: RunnerPages;
   #isOver = false;
 
   /** `ended` is called once, unless `cancel` is called before. */
@@ -102,7 +102,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#client = client;
     this.#job = job;
     this.#ended = ended;
-    this.#pages = new LentPages(client);
+    this.#pages = new RunnerPages(client);
   }
 
   /** Runs the write when everything before it is committed. The client must have passed its write lock to it. */
@@ -136,7 +136,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   }
 
   /** Ends the write with an error. It has changed nothing. */
-  abort(error: SqliteError): void {
+  abort(error: SqlError): void {
     if (this.#isOver) return;
     this.cancel();
     const { counters, flags, isTransaction, offset } = this.#job;
@@ -161,11 +161,11 @@ export class LongWrite implements RemoteWrite, LockOwner {
   }
 
   /** Responds before releasing the lock, so that responses follow the order of their versions. */
-  #finish({ failure, ...result }: WriteResult, refusal: SqliteError | undefined, version: number): void {
+  #finish({ failure, ...result }: WriteResult, refusal: SqlError | undefined, version: number): void {
     this.#isOver = true;
     let error = refusal;
     if (error === undefined && failure !== undefined) {
-      error = new SqliteError(failure.code, failure.message, failure.offset);
+      error = new SqlError(failure.code, failure.message, failure.offset);
       error.keptRows = version > 0;
     }
     // SQLite counts in the same way when a commit fails.
@@ -176,7 +176,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#client.database.lock.release(this);
   }
 
-  failed(error: SqliteError): void {
+  failed(error: SqlError): void {
     this.#pages.release();
     this.abort(error);
   }

@@ -8,37 +8,37 @@ import { assert } from '../../../base/lib/assert.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_INTERRUPT, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import { FACT_SETTING, SqliteError, type Connection } from '../../sqlite/index.ts';
+import { STMT_SETTING, SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { emptyStatement, statementCanceled, transactionAborted } from '../failure.ts';
 import { defaultEngineOptions, SLICE_MS } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
-import type { Failure } from '../runners/read-messages.ts';
+import type { RunnerFailure } from '../runners/read-messages.ts';
 import { RemoteRead } from '../runners/remote-read.ts';
-import { answerOf, isUnrepeatable, NO_EFFECT, replay } from '../runners/replay.ts';
+import { digestOf, isUnrepeatable, NO_EFFECT, replay } from '../runners/replay.ts';
 import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
-import { wantsKeysOff } from '../text/useless-pragma.ts';
+import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
 import type { ClientState } from './client-state.ts';
-import { admissionRefusal } from './lent-pages.ts';
-import { LongTransaction, type Step } from './long-transaction.ts';
+import { admissionRefusal } from './runner-pages.ts';
+import { LongTransaction, type RunnerStep } from './long-transaction.ts';
 import { RemoteRows } from './moving-rows.ts';
-import type { Response } from './response.ts';
-import type { TextPosition } from './text-position.ts';
+import type { PendingResponse } from './response.ts';
+import type { SqlPosition } from './sql-position.ts';
 import { hasEffect, TransactionRecord } from './transaction-record.ts';
 
-const errorOf = ({ code, message, offset }: Failure): SqliteError => new SqliteError(code, message, offset);
+const errorOf = ({ code, message, offset }: RunnerFailure): SqlError => new SqlError(code, message, offset);
 
 export class MovedTransaction {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
-  readonly #response: Response;
-  readonly #position: TextPosition;
+  readonly #response: PendingResponse;
+  readonly #position: SqlPosition;
   /** Resumes the request at the current statement. */
   readonly #resume: () => void;
   /** Stops what the request is waiting for. */
   #cancel: (() => void) | undefined = undefined;
   /** The step that the request is waiting for. */
-  #step: Step | undefined = undefined;
+  #step: RunnerStep | undefined = undefined;
   /** The client has sent an INTERRUPT, which could not stop the request at once. */
   #isInterrupted = false;
   #interruptTimer: { cancel(): void } | undefined = undefined;
@@ -46,8 +46,8 @@ export class MovedTransaction {
   constructor(
     client: ClientState,
     request: ExecutionRequest,
-    response: Response,
-    position: TextPosition,
+    response: PendingResponse,
+    position: SqlPosition,
     resume: () => void,
   ) {
     this.#client = client;
@@ -57,7 +57,7 @@ export class MovedTransaction {
     this.#resume = resume;
   }
 
-  /** Moves the transaction to a runner, and runs the current statement there. Throws SqliteError. */
+  /** Moves the transaction to a runner, and runs the current statement there. Throws SqlError. */
   begin(kind: StatementKind): void {
     const client = this.#client;
     const connection = client.connection();
@@ -73,22 +73,22 @@ export class MovedTransaction {
     long.begin();
   }
 
-  /** Replaces the transaction on the client's connection by an empty one. Throws SqliteError. */
-  #restart(connection: Connection, kind: StatementKind, needsBegin: boolean, reloadsStatistics = false): void {
+  /** Replaces the transaction on the client's connection by an empty one. Throws SqlError. */
+  #restart(connection: SqlConnection, kind: StatementKind, needsBegin: boolean, reloadsStatistics = false): void {
     try {
       connection.sqlite.limited({ maxStepMs: 0 }, () => {
         connection.rollBack();
         if (reloadsStatistics) connection.forgetSchema();
-        connection.lookAt('newest');
+        connection.selectView('newest');
         if (needsBegin) connection.execute('BEGIN IMMEDIATE');
       });
     } catch (error) {
-      if (error instanceof SqliteError) this.#client.statementEnded(kind, error, true);
+      if (error instanceof SqlError) this.#client.statementEnded(kind, error, true);
       throw error;
     }
   }
 
-  /** Runs the current statement of a transaction that has moved. Throws SqliteError. */
+  /** Runs the current statement of a transaction that has moved. Throws SqlError. */
   run(kind: StatementKind): void {
     const { long, record } = this.#client;
     if (!long!.mayReturn) record!.drop();
@@ -103,32 +103,35 @@ export class MovedTransaction {
     const { engine, database, level } = client;
     const { mode, mayHaveTail } = this.#request;
     const { offset, usedParameters } = this.#position;
-    const { wallMs, seed } = engine.sqlite.moment();
+    const { wallMs, seed } = engine.sqlite.timeAndSeed();
     const statement = {
       job: client.record!.jobOf(this.#request),
       mode,
       offset,
       usedParameters,
-      moment: { wallMs, seed: seed.slice() },
+      timeAndSeed: { wallMs, seed: seed.slice() },
       counters: countersOf(client),
       flags: client.connection().flags,
-      keepsChildren: client.wantsKeysOff,
+      guardsForeignKeys: client.wantsForeignKeysOff,
     };
     const error = engine.writeRefusal();
     const refusal = error && { code: error.code, message: error.message, offset: -1 };
-    const rights = { level, database: { key: database.key }, refusal };
+    const permissions = { level, database: { key: database.key }, refusal };
     this.#response.enter('inLongWrite');
     this.#response.meter.runnerStarted();
-    const step = long.send({ kind: 'run', ...statement, ...rights, mayHaveTail, mayReturn: long.mayReturn }, reply => {
-      if (reply !== 'return' && !(reply instanceof SqliteError)) this.#response.meter.runnerReplied(reply.work);
-      this.#proceed(() => {
-        if (reply === 'return') this.#return(long, kind);
-        else if (!(reply instanceof SqliteError)) this.#ran(long, statement, kind, reply);
-        // The transaction was aborted while the ROLLBACK waited, which must still succeed.
-        else if (kind === 'rollback') this.#resume();
-        else this.#fail(reply);
-      });
-    });
+    const step = long.send(
+      { kind: 'run', ...statement, ...permissions, mayHaveTail, mayReturn: long.mayReturn },
+      reply => {
+        if (reply !== 'return' && !(reply instanceof SqlError)) this.#response.meter.runnerReplied(reply.work);
+        this.#proceed(() => {
+          if (reply === 'return') this.#return(long, kind);
+          else if (!(reply instanceof SqlError)) this.#ran(long, statement, kind, reply);
+          // The transaction was aborted while the ROLLBACK waited, which must still succeed.
+          else if (kind === 'rollback') this.#resume();
+          else this.#fail(reply);
+        });
+      },
+    );
     this.#step = step;
     this.#cancel = () => long.cancel(step);
     if (this.#isInterrupted) this.#cancelLater();
@@ -150,7 +153,7 @@ export class MovedTransaction {
     const { clock, options } = this.#client.engine;
     this.#interruptTimer ??= clock.setTimer(options.maxStepMs || defaultEngineOptions.maxStepMs, () => {
       this.cancel();
-      if (this.#response.state !== 'ended') this.#response.failNow(new SqliteError(SQLITE_INTERRUPT, 'interrupted'));
+      if (this.#response.state !== 'ended') this.#response.failNow(new SqlError(SQLITE_INTERRUPT, 'interrupted'));
     });
   }
 
@@ -173,7 +176,7 @@ export class MovedTransaction {
     this.#response.guard(work);
   }
 
-  #fail(error: SqliteError): void {
+  #fail(error: SqlError): void {
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) this.#response.failNow(error);
     else this.#response.fail(error);
@@ -207,20 +210,20 @@ export class MovedTransaction {
     else response.deliverRows(rows, false, traits.isQuery);
   }
 
-  /** Updates the client's state and the database, like `noteEffects`. Returns the statement's error. */
+  /** Updates the client's state and the database, like `applyEffects`. Returns the statement's error. */
   #takeEffects(
     long: LongTransaction,
     statement: TransactionStatement,
     kind: StatementKind,
     result: StepResult,
     rows: Writer | undefined,
-  ): SqliteError | undefined {
+  ): SqlError | undefined {
     const client = this.#client;
     const connection = client.connection();
     const { sql, key } = this.#request;
     const { traits, tail, counters, changed, isOpen, hasRun } = result;
     let error = result.failure && errorOf(result.failure);
-    if (traits !== undefined && (traits.facts & FACT_SETTING) !== 0) {
+    if (traits !== undefined && (traits.sqlFlags & STMT_SETTING) !== 0) {
       // Compiling a setting applies it, and marks the connection as one that must be kept.
       client.finish(key, client.compile(this.#request, statement.offset)!);
     }
@@ -228,15 +231,22 @@ export class MovedTransaction {
     if (result.read !== undefined) record.addAdmitted({ ...statement, ...result.read, rowid: undefined });
     if (hasRun === true && traits !== undefined) {
       client.takeCounters(counters);
-      if (result.hasNoEffect === true) record.addAdmitted({ ...statement, answer: NO_EFFECT, rowid: undefined });
+      if (result.hasNoEffect === true) record.addAdmitted({ ...statement, resultDigest: NO_EFFECT, rowid: undefined });
       else if (isUnrepeatable(traits, error)) record.drop();
       if (isOpen && hasEffect(traits, kind, error)) {
-        const answer = answerOf(error === undefined ? { result: rows, error } : { result: undefined, error }, counters);
-        record.addAdmitted({ ...statement, answer, rowid: error === undefined ? counters.lastInsertId : undefined });
+        const resultDigest = digestOf(
+          error === undefined ? { result: rows, error } : { result: undefined, error },
+          counters,
+        );
+        record.addAdmitted({
+          ...statement,
+          resultDigest,
+          rowid: error === undefined ? counters.lastInsertId : undefined,
+        });
       }
       if (error === undefined && !traits.isReadOnly) client.transactionWrites++;
       if (kind === 'pragma' && client.storedValues) {
-        client.wantsKeysOff = wantsKeysOff(sql, statement.offset, tail, client.wantsKeysOff);
+        client.wantsForeignKeysOff = wantsForeignKeysOff(sql, statement.offset, tail, client.wantsForeignKeysOff);
       }
       // The runner cannot undo this statement alone any more.
       const refusal = isOpen ? admissionRefusal(client, result.rows) : undefined;
@@ -257,11 +267,11 @@ export class MovedTransaction {
   #restOfRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RemoteRead<undefined> {
     const { engine, record } = this.#client;
     const { clock, unread } = engine;
-    let step: Step | undefined;
-    const receive = (reply: StepResult | SqliteError | 'return'): void => {
+    let step: RunnerStep | undefined;
+    const receive = (reply: StepResult | SqlError | 'return'): void => {
       step = undefined;
       assert(reply !== 'return', 'a query needs nothing from the main thread');
-      if (reply instanceof SqliteError) return read.failed(reply);
+      if (reply instanceof SqlError) return read.failed(reply);
       const { rows, hasMore, failure } = reply;
       if (reply !== first && reply.read !== undefined) record!.amend(reply.read);
       if (reply !== first) this.#response.meter.runnerReplied(reply.work);
@@ -290,7 +300,7 @@ export class MovedTransaction {
     client.long = undefined;
     long.close();
     record!.drop();
-    // Plan with the statistics that produced the recorded answers. Old ones are reloaded after the transaction.
+    // Plan with the statistics that produced the recorded results. Old ones are reloaded after the transaction.
     client.hasNewSchema ||= long.hasDiverged;
     this.#restart(connection, kind, record!.needsBegin, !long.hasDiverged);
     const replaySlice = (): void => {
@@ -304,7 +314,7 @@ export class MovedTransaction {
         // Keep reading this version, even if no statement has written and the lock is released.
         connection.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
       } catch (error) {
-        if (error instanceof SqliteError) holder.abort(error);
+        if (error instanceof SqlError) holder.abort(error);
         throw error;
       }
       connection.flags = flags;

@@ -6,17 +6,17 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import type { Statement } from '../../sqlite/index.ts';
-import { clientLeft } from '../failure.ts';
+import type { SqlStatement } from '../../sqlite/index.ts';
+import { clientClosed } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { isLongChange } from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
-import { LongWrite, mayCompileElsewhere, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
+import { LongWrite, mayCompileOnRunner, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
 import { MovedTransaction } from './moved-transaction.ts';
 import { mayMoveTransaction } from './recorded-step.ts';
-import type { Response } from './response.ts';
-import type { TextPosition } from './text-position.ts';
-import { TextTransaction } from './text-transaction.ts';
+import type { PendingResponse } from './response.ts';
+import type { SqlPosition } from './sql-position.ts';
+import { ScriptTransaction } from './text-transaction.ts';
 
 /** A longer INSERT, REPLACE, UPDATE or DELETE can take a second to compile, which justifies moving its transaction. */
 const MOVING_CHANGE_SIZE = 4 * 1024 * 1024;
@@ -24,48 +24,54 @@ const MOVING_CHANGE_SIZE = 4 * 1024 * 1024;
 export class MovedWrite {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
-  readonly #response: Response;
-  readonly #position: TextPosition;
+  readonly #response: PendingResponse;
+  readonly #position: SqlPosition;
   /** Resumes the request at the current statement, on the client's connection. */
-  readonly #goOn: () => void;
+  readonly #resume: () => void;
   /** The write, while it runs on another thread. */
   #long: LongWrite | undefined = undefined;
   /** The open transaction, if this request began it. */
-  #transaction: TextTransaction | undefined = undefined;
+  #transaction: ScriptTransaction | undefined = undefined;
   #interactive: MovedTransaction | undefined = undefined;
   /** The request's transaction turned out to need the dedicated connection. It already holds the write lock. */
-  staysHere = false;
+  staysLocal = false;
 
   constructor(
     client: ClientState,
     request: ExecutionRequest,
-    response: Response,
-    position: TextPosition,
-    goOn: () => void,
+    response: PendingResponse,
+    position: SqlPosition,
+    resume: () => void,
   ) {
     this.#client = client;
     this.#request = request;
     this.#response = response;
     this.#position = position;
-    this.#goOn = goOn;
+    this.#resume = resume;
   }
 
   /** Handles a transaction that spans several requests. */
   get interactive(): MovedTransaction {
-    this.#interactive ??= new MovedTransaction(this.#client, this.#request, this.#response, this.#position, this.#goOn);
+    this.#interactive ??= new MovedTransaction(
+      this.#client,
+      this.#request,
+      this.#response,
+      this.#position,
+      this.#resume,
+    );
     return this.#interactive;
   }
 
   /** Whether the current statement may move to a runner if it is slow. */
-  mayMove(statement: Statement, kind: StatementKind): boolean {
+  mayMove(statement: SqlStatement, kind: StatementKind): boolean {
     if (!this.#client.inTransaction) return mayMove(this.#client, statement, kind);
     return this.#transaction?.mayMove(kind, this.#position.offset) === true;
   }
 
   /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
-  get mayCompileElsewhere(): boolean {
+  get mayCompileOnRunner(): boolean {
     const { offset } = this.#position;
-    if (!this.#client.inTransaction) return mayCompileElsewhere(this.#client, this.#request, offset);
+    if (!this.#client.inTransaction) return mayCompileOnRunner(this.#client, this.#request, offset);
     const { sql, mode } = this.#request;
     if (this.#transaction?.mayMove('change', offset) === true) return isLongChange(sql, offset);
     if (sql.length - offset <= MOVING_CHANGE_SIZE || mode === 'prepare') return false;
@@ -76,11 +82,11 @@ export class MovedWrite {
   autocommitEnded(kind: StatementKind): void {
     const { mode, sql } = this.#request;
     const { offset, usedParameters } = this.#position;
-    const isBegun = kind === 'begin' && mode === 'script' && !this.staysHere;
-    this.#transaction = isBegun ? new TextTransaction(this.#client, sql, offset, usedParameters) : undefined;
+    const isBegun = kind === 'begin' && mode === 'script' && !this.staysLocal;
+    this.#transaction = isBegun ? new ScriptTransaction(this.#client, sql, offset, usedParameters) : undefined;
   }
 
-  /** Restarts the current write on a runner. It must have changed nothing here. Throws SqliteError. */
+  /** Restarts the current write on a runner. It must have changed nothing here. Throws SqlError. */
   begin(kind: StatementKind): void {
     const client = this.#client;
     const position = this.#position;
@@ -93,10 +99,10 @@ export class MovedWrite {
     position.goTo(offset, usedParameters);
     const isTransaction = transaction !== undefined;
     const ended = (): void => client.statementEnded(isTransaction ? 'rollback' : kind, undefined);
-    connection.letGo();
+    connection.endAccess();
     if (client.isLeaving) {
       ended();
-      throw clientLeft();
+      throw clientClosed();
     }
     this.#response.enter('inLongWrite');
     const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
@@ -137,15 +143,15 @@ export class MovedWrite {
     }
     response.enter('running');
     if (runsAgain) {
-      this.staysHere = true;
+      this.staysLocal = true;
       database.lock.pass(long, holder);
-      response.whenReady(() => response.guard(this.#goOn));
+      response.whenReady(() => response.guard(this.#resume));
       return;
     }
     client.takeCounters(outcome.counters);
     if (client.openConnection !== undefined) client.openConnection.flags = outcome.flags;
     if (version > 0) response.published(version, outcome.tail);
-    if (!isTransaction && computedMs < maxFastWriteMs / 2) database.longTexts.delete(this.#request.key);
+    if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
     if (error === undefined) return this.#succeeded(outcome);
     // The transaction was rolled back on the client's connection before it moved. An undo may have closed that since.
     if (outcome.isOpen) client.refuseUntilRollback(error.message);
@@ -159,7 +165,7 @@ export class MovedWrite {
     const position = this.#position;
     position.goTo(position.offset, position.usedParameters + parameterCount);
     if (position.advance(tail)) {
-      this.#client.engine.clock.defer(() => response.whenReady(() => response.guard(this.#goOn)));
+      this.#client.engine.clock.defer(() => response.whenReady(() => response.guard(this.#resume)));
     } else if (rows === undefined || this.#request.mode !== 'query') {
       response.succeed(false);
     } else {

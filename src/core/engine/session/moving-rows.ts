@@ -6,13 +6,13 @@
 import type { Writer } from '../../../base/lib/bytes.ts';
 import { TOO_SLOW } from '../../../base/lib/errors.ts';
 import { SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
-import type { Callback, StreamEngine } from '../interfaces.ts';
-import type { Cursor } from '../rows/cursor.ts';
-import { readAtOnce } from '../rows/quick-read.ts';
-import type { Move } from '../rows/move.ts';
+import { SqlError } from '../../sqlite/index.ts';
+import type { DoneCallback, StreamEngine } from '../interfaces.ts';
+import type { RowCursor } from '../rows/cursor.ts';
+import { tryFastRead } from '../rows/fast-read.ts';
+import type { ReadMove } from '../rows/move.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
-import { refuseClosed } from './dedicated-rows.ts';
+import { rejectIfClosed } from './dedicated-rows.ts';
 
 type RemoteResult = Omit<RemoteRead, 'version'>;
 
@@ -41,7 +41,7 @@ export class RemoteRows {
   }
 
   /**
-   * Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqliteError or
+   * Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or
    * InstanceBroken.
    */
   fill(writer: Writer): boolean {
@@ -69,12 +69,12 @@ export class RemoteRows {
 }
 
 export class MovingRows extends RemoteRows {
-  readonly #cursor: Cursor;
-  readonly #move: Move;
+  readonly #cursor: RowCursor;
+  readonly #move: ReadMove;
   /** Resets the statement. */
-  readonly #statementEnded: Callback;
+  readonly #statementEnded: DoneCallback;
 
-  constructor(engine: StreamEngine, cursor: Cursor, move: Move, statementEnded: Callback) {
+  constructor(engine: StreamEngine, cursor: RowCursor, move: ReadMove, statementEnded: DoneCallback) {
     super(engine, undefined);
     this.#cursor = cursor;
     this.#move = move;
@@ -83,10 +83,10 @@ export class MovingRows extends RemoteRows {
 
   override fill(writer: Writer): boolean {
     if (this.remote !== undefined) return super.fill(writer);
-    refuseClosed(this.#cursor.statement.connection);
-    if (readAtOnce(this.#cursor, writer, this.#move)) return true;
+    rejectIfClosed(this.#cursor.statement.connection);
+    if (tryFastRead(this.#cursor, writer, this.#move)) return true;
     this.remote = this.#move.run();
-    this.#statementEnded(new SqliteError(SQLITE_INTERRUPT, TOO_SLOW));
+    this.#statementEnded(new SqlError(SQLITE_INTERRUPT, TOO_SLOW));
     return false;
   }
 }

@@ -1,15 +1,15 @@
-/** Runs the statements of a request while its client is in an optimistic transaction (`concurrent-transaction.ts`). */
+/** Runs the statements of a request while its client is in an optimistic transaction (`optimistic-transaction.ts`). */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { SqliteError, type Statement } from '../../sqlite/index.ts';
+import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { nestedBegin } from '../failure.ts';
 import { needsRows } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { commitRefusal, rightRefusal } from '../text/refusal.ts';
+import { commitRefusal, permissionError } from '../text/refusal.ts';
 import { hasStatement } from '../text/sql-text.ts';
-import { ConcurrentCommit } from './concurrent-commit.ts';
-import type { ConcurrentTransaction, Part } from './concurrent-transaction.ts';
-import type { Progress, RunningRequest } from './statement-step.ts';
+import { OptimisticCommit } from './concurrent-commit.ts';
+import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';
+import type { NextAction, RunningRequest } from './statement-step.ts';
 import { TransactionRecord } from './transaction-record.ts';
 
 export class OptimisticStatements {
@@ -27,19 +27,19 @@ export class OptimisticStatements {
   /**
    * Runs a statement without the lock. Returns `as usual` if the caller must run it like any other statement. Returns
    * `needs lock` if the statement was discarded, and the caller must take the lock and call `takeOver`. Throws
-   * SqliteError.
+   * SqlError.
    */
   run(
-    transaction: ConcurrentTransaction,
+    transaction: OptimisticTransaction,
     compiled: CompiledSql,
     kind: StatementKind,
-  ): Progress | 'as usual' | 'needs lock' {
+  ): NextAction | 'as usual' | 'needs lock' {
     const { client, request } = this.#running;
     if (kind === 'rollback' || (kind === 'commit' && !transaction.hasWritten)) return 'as usual';
     const { statement, tail } = compiled;
     // Clients send BEGIN after an error to find out whether their transaction is still open. That needs no lock.
     const refusal =
-      kind === 'begin' ? nestedBegin() : statement.needsLock ? rightRefusal(client, statement, kind) : undefined;
+      kind === 'begin' ? nestedBegin() : statement.needsLock ? permissionError(client, statement, kind) : undefined;
     if (refusal === undefined && kind !== 'commit') return this.#record(transaction, compiled, kind);
     client.finish(request.key, compiled);
     if (refusal !== undefined) throw refusal;
@@ -48,17 +48,17 @@ export class OptimisticStatements {
   }
 
   /** Must be called if the current statement could not be compiled. */
-  rejected(kind: StatementKind, error: SqliteError): void {
-    this.#running.client.concurrent?.refused(this.#part(kind), error);
+  rejected(kind: StatementKind, error: SqlError): void {
+    this.#running.client.optimistic?.refused(this.#part(kind), error);
   }
 
   /**
-   * Converts the transaction to a locked one. The request then resumes at its current statement. Throws SqliteError.
+   * Converts the transaction to a locked one. The request then resumes at its current statement. Throws SqlError.
    */
-  takeOver(kind: StatementKind): Progress {
+  takeOver(kind: StatementKind): NextAction {
     const { client, response } = this.#running;
-    const { concurrent } = client;
-    if (concurrent === undefined) {
+    const { optimistic } = client;
+    if (optimistic === undefined) {
       // The server aborted the transaction in the meantime.
       client.releaseLock();
       return 'next';
@@ -67,7 +67,7 @@ export class OptimisticStatements {
     try {
       const refusal = commitRefusal(client);
       if (refusal !== undefined) throw refusal;
-      if (!concurrent.takeOver(client.connection())) {
+      if (!optimistic.takeOver(client.connection())) {
         const proceed = (): void => {
           if (this.takeOver(kind) === 'next') this.#resume();
         };
@@ -75,26 +75,26 @@ export class OptimisticStatements {
         return 'stop';
       }
     } catch (error) {
-      if (error instanceof SqliteError) {
+      if (error instanceof SqlError) {
         if (!client.connection().autocommit) client.connection().rollBack();
         client.statementEnded(kind, error);
       }
       throw error;
     }
-    response.newRowids = concurrent.newRowids;
+    response.newRowids = optimistic.newRowids;
     client.record = new TransactionRecord(client, true);
     // A transaction rarely continues after its COMMIT has failed.
     if (kind === 'commit') client.record.drop();
-    else concurrent.copyTo(client.record);
-    client.endConcurrent();
+    else optimistic.copyTo(client.record);
+    client.endOptimistic();
     return 'next';
   }
 
   #record(
-    transaction: ConcurrentTransaction,
+    transaction: OptimisticTransaction,
     compiled: CompiledSql,
     kind: StatementKind,
-  ): Progress | 'as usual' | 'needs lock' {
+  ): NextAction | 'as usual' | 'needs lock' {
     const { client, request, response, position } = this.#running;
     const { statement, tail } = compiled;
     const outcome = transaction.run(statement, this.#part(kind));
@@ -124,25 +124,25 @@ export class OptimisticStatements {
   }
 
   /** Commits the transaction together with the writes of other clients. Returns false if it needs the lock. */
-  #commitInGroup(transaction: ConcurrentTransaction, tail: number): boolean {
+  #commitInGroup(transaction: OptimisticTransaction, tail: number): boolean {
     const { client, request, response, position } = this.#running;
     const { lock, store } = client.database;
     const isOnly = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
     // If no other client has written since the transaction began, its private pages can be published as they are.
     const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
     if (!isOnly || isNewest || this.#commitsAlone) return false;
-    return new ConcurrentCommit(client, transaction, response, () => {
+    return new OptimisticCommit(client, transaction, response, () => {
       this.#commitsAlone = true;
       this.#resume();
     }).join();
   }
 
-  #part(kind: StatementKind): Part {
+  #part(kind: StatementKind): RequestStatement {
     const { request, position } = this.#running;
     return { request, offset: position.offset, usedParameters: position.usedParameters, kind };
   }
 }
 
 /** Whether a statement returns rows and changes nothing, not even on its connection. */
-const isRead = (statement: Statement): boolean =>
+const isRead = (statement: SqlStatement): boolean =>
   statement.isReadOnly && !statement.needsLock && statement.columnCount > 0;

@@ -4,13 +4,13 @@ import { Writer } from '../../../base/lib/bytes.ts';
 import { TOO_SLOW } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { FACT_EDITS_SCHEMA, FACT_MAY_WRITE, type Connection, type Statement } from '../../sqlite/index.ts';
-import { MAX_RECORD_BYTES, TRANSACTION_PATIENCE } from '../options.ts';
+import { STMT_EDITS_SCHEMA, STMT_MAY_WRITE, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
+import { MAX_RECORD_BYTES, TRANSACTION_TIME_FACTOR } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { countersOf, runStatement } from '../rows/run-statement.ts';
 import {
-  answerOf,
+  digestOf,
   isComparable,
   isUnrepeatable,
   NO_EFFECT,
@@ -20,17 +20,17 @@ import {
 } from '../runners/replay.ts';
 import type { RecordedStatement } from '../runners/write-messages.ts';
 import type { ClientState } from './client-state.ts';
-import type { TextPosition } from './text-position.ts';
+import type { SqlPosition } from './sql-position.ts';
 import { hasEffect, TransactionRecord } from './transaction-record.ts';
 
 interface Running {
   readonly client: ClientState;
   readonly request: ExecutionRequest;
-  readonly position: TextPosition;
+  readonly position: SqlPosition;
 }
 
 /** What a replay compares. */
-type Answer = Pick<RecordedStatement, 'answer' | 'rowid' | 'maxRows'>;
+type ReplayCheck = Pick<RecordedStatement, 'resultDigest' | 'rowid' | 'maxRows'>;
 
 /**
  * Returns how long a statement may run on the main thread before its transaction moves to a runner. Returns undefined
@@ -43,7 +43,7 @@ export function moveAfterMs({ client, request }: Running, kind: StatementKind): 
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
   // Such a statement is slow because of its size, and a move would copy it twice.
   if ((request.parameters?.bytes.length ?? 0) > MAX_RECORD_BYTES / 2) return maxStepMs || undefined;
-  return Math.min(TRANSACTION_PATIENCE * maxFastWriteMs, maxStepMs || Infinity);
+  return Math.min(TRANSACTION_TIME_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
 }
 
 /**
@@ -51,23 +51,23 @@ export function moveAfterMs({ client, request }: Running, kind: StatementKind): 
  * has read, even outdated ones, until a schema change is rolled back. After that, no thread could plan the earlier
  * statements the same way.
  */
-export function mustMoveBefore({ connection, isReadOnly, facts }: Statement, kind: StatementKind): boolean {
-  const changesSchema = (kind === 'other' && !isReadOnly) || (facts & FACT_EDITS_SCHEMA) !== 0;
+export function mustMoveBefore({ connection, isReadOnly, sqlFlags }: SqlStatement, kind: StatementKind): boolean {
+  const changesSchema = (kind === 'other' && !isReadOnly) || (sqlFlags & STMT_EDITS_SCHEMA) !== 0;
   return changesSchema && connection.mayHaveOldStatistics;
 }
 
 export function mayMoveTransaction(client: ClientState): boolean {
   const { engine, database, record } = client;
   if (!client.ownsWriteLock || !isRecorded(client) || engine.writeRunners?.isAvailable !== true) return false;
-  if (client.hasPages || client.deleteOnCommit || client.isLeaving || client.long !== undefined) return false;
+  if (client.hasShippedPages || client.deleteOnCommit || client.isLeaving || client.long !== undefined) return false;
   // A transaction that has read an old version must fail, instead of starting again on the newest one.
   const isCurrent = client.connection().file.version === database.store.newest;
   return isCurrent && (record === undefined || record.statements !== undefined);
 }
 
 /** An optimistic transaction keeps its own record until it takes the lock. */
-const isRecorded = ({ inTransaction, isBound, concurrent }: ClientState): boolean =>
-  inTransaction && !isBound && concurrent === undefined;
+const isRecorded = ({ inTransaction, isBound, optimistic }: ClientState): boolean =>
+  inTransaction && !isBound && optimistic === undefined;
 
 /**
  * Runs a statement through `run`, and records it if it is part of a transaction. With `mayMove`, the caller moves the
@@ -75,7 +75,7 @@ const isRecorded = ({ inTransaction, isBound, concurrent }: ClientState): boolea
  */
 export function runRecorded(
   running: Running,
-  statement: Statement,
+  statement: SqlStatement,
   kind: StatementKind,
   mayMove: boolean,
   run: () => RowsOutcome,
@@ -87,19 +87,22 @@ export function runRecorded(
   const record = client.record ?? new TransactionRecord(client, !opens);
   const outcome = runAndRecord(running, record, statement, run, done => {
     const { error } = done;
-    if (connection.sqlite.wasLate || (mayMove && error?.message === TOO_SLOW)) {
+    if (connection.sqlite.timedOut || (mayMove && error?.message === TOO_SLOW)) {
       // SQLite has continued after a failed allocation, which a replay could not reproduce.
       if (!mayMove && error === undefined) record.drop();
       return undefined;
     }
-    if (settleFailedWrite(statement, error)) return { answer: NO_EFFECT, rowid: undefined };
+    if (settleFailedWrite(statement, error)) return { resultDigest: NO_EFFECT, rowid: undefined };
     // What `PRAGMA optimize` analyzes depends on the history of its connection.
-    const isLocal = isUnrepeatable(statement, error) || (statement.facts & FACT_MAY_WRITE) !== 0;
+    const isLocal = isUnrepeatable(statement, error) || (statement.sqlFlags & STMT_MAY_WRITE) !== 0;
     if (isLocal && connection.isWriting) record.drop();
     // A write that has failed without getting the lock has done nothing.
     if (connection.autocommit || (needsLock && !connection.isWriting) || !hasEffect(statement, kind, error))
       return undefined;
-    return { answer: answerOf(done, connection), rowid: error === undefined ? connection.lastInsertId : undefined };
+    return {
+      resultDigest: digestOf(done, connection),
+      rowid: error === undefined ? connection.lastInsertId : undefined,
+    };
   });
   if (!opens || !connection.autocommit) client.record = record;
   return outcome;
@@ -112,7 +115,7 @@ export function runRecorded(
  */
 export function readRecorded(
   running: Running,
-  statement: Statement,
+  statement: SqlStatement,
   kind: StatementKind,
 ): RowsOutcome | 'long' | undefined {
   const { client, request, position } = running;
@@ -124,16 +127,16 @@ export function readRecorded(
   const query = new VerifiableQuery(statement, { form: request.form, storedValues: client.storedValues }, options);
   const rows = new Writer(512);
   const bind = (): void => bindParameters(statement, request, position.parameters);
-  const read = (): Writer | undefined => (query.cursor.fillAtOnce(rows, maxMs, false) ? rows : undefined);
+  const read = (): Writer | undefined => (query.cursor.tryFillAll(rows, maxMs, false) ? rows : undefined);
   const run = (): RowsOutcome => runStatement(statement, client, { maxStepMs }, bind, read);
   const record = (client.record ??= new TransactionRecord(client, true));
   const startMs = clock.monotonicMs();
   const outcome = runAndRecord(running, record, statement, run, ({ result }) =>
-    result !== undefined && isComparable(statement) ? { ...query.answer(true), rowid: undefined } : undefined,
+    result !== undefined && isComparable(statement) ? { ...query.resultDigest(true), rowid: undefined } : undefined,
   );
   pause.stepped(startMs);
   if (outcome.result !== undefined) return outcome;
-  if (sqlite.wasLate) return 'long';
+  if (sqlite.timedOut) return 'long';
   if (statement.connection.autocommit) return outcome;
   statement.reset();
   // These rows cannot be verified, and only statistics could make the earlier writes turn out differently.
@@ -143,40 +146,40 @@ export function readRecorded(
   return undefined;
 }
 
-function hasStatistics(connection: Connection): boolean {
-  const probe = connection.prepareOwn("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'");
+function hasStatistics(connection: SqlConnection): boolean {
+  const probe = connection.prepareInternal("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'");
   const isFound = probe.step() === SQLITE_ROW;
   probe.finalize();
   return isFound;
 }
 
-/** `answerFor` returns undefined if a replay does not need the statement. */
+/** `checkFor` returns undefined if a replay does not need the statement. */
 function runAndRecord(
   { client, request, position: { offset, usedParameters } }: Running,
   record: TransactionRecord,
-  { connection }: Statement,
+  { connection }: SqlStatement,
   run: () => RowsOutcome,
-  answerFor: (outcome: RowsOutcome) => Answer | undefined,
+  checkFor: (outcome: RowsOutcome) => ReplayCheck | undefined,
 ): RowsOutcome {
   if (record.statements === undefined) return run();
   const { sqlite } = client.engine;
-  const moment = sqlite.moment();
+  const timeAndSeed = sqlite.timeAndSeed();
   const flags = (record.flags = connection.flags);
-  const outcome = sqlite.at(moment, run);
-  const answer = answerFor(outcome);
-  if (answer === undefined) return outcome;
+  const outcome = sqlite.at(timeAndSeed, run);
+  const resultDigest = checkFor(outcome);
+  if (resultDigest === undefined) return outcome;
   record.add({
     job: record.jobOf(request),
     mode: request.mode,
     offset,
     usedParameters,
-    moment,
+    timeAndSeed,
     counters: countersOf(client),
     flags,
-    keepsChildren: client.wantsKeysOff,
-    answer: answer.answer,
-    rowid: answer.rowid,
-    maxRows: answer.maxRows,
+    guardsForeignKeys: client.wantsForeignKeysOff,
+    resultDigest: resultDigest.resultDigest,
+    rowid: resultDigest.rowid,
+    maxRows: resultDigest.maxRows,
   });
   return outcome;
 }

@@ -5,7 +5,7 @@
  * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
  * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
  * reveals nothing about the data. A transaction that holds the write lock confirms leadership only once
- * (`lock-confirmation.ts`), and may be answered early (`early-answers.ts`).
+ * (`lock-confirmation.ts`), and may be answered early (`early-responses.ts`).
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';
@@ -16,14 +16,14 @@ import {
   SQLITE_IOERR_NOT_LEADER,
   SQLITE_READONLY,
 } from '../../../base/lib/sqlite-codes.ts';
-import { InstanceBroken, SqliteError } from '../../sqlite/index.ts';
+import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { PendingReceipt } from '../database/receipts.ts';
-import type { Cursor } from '../rows/cursor.ts';
-import { leadershipLost, resultUnwanted } from '../failure.ts';
-import type { Callback, StreamResponse } from '../interfaces.ts';
-import type { Answer, ExecutionRequest } from '../request.ts';
-import type { Move } from '../rows/move.ts';
+import type { RowCursor } from '../rows/cursor.ts';
+import { leadershipLost, resultCanceled } from '../failure.ts';
+import type { DoneCallback, StreamResponse } from '../interfaces.ts';
+import type { ResponseSink, ExecutionRequest } from '../request.ts';
+import type { ReadMove } from '../rows/move.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { RemoteRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';
@@ -53,17 +53,17 @@ const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly Re
   waitingForLock: ['running', 'waitingForCommit'],
   /** Another thread runs its statement. */
   inLongWrite: ['running'],
-  /** The answer is known. */
+  /** The response is known. */
   waitingForCommit: [],
   /** The client reads rows while they are produced. */
   streaming: [],
-  /** The request is over, with or without an answer. */
+  /** The request is over, with or without a response. */
   ended: [],
 };
 
-export class Response implements StreamResponse {
+export class PendingResponse implements StreamResponse {
   readonly #client: ClientState;
-  readonly #answer: Answer;
+  readonly #sink: ResponseSink;
   readonly meter: StatementMeter;
   readonly #onlyCompiles: boolean;
   #state: RequestState = 'running';
@@ -72,10 +72,10 @@ export class Response implements StreamResponse {
   /** The rowids that the COMMIT of an optimistic transaction has reassigned. */
   newRowids: readonly bigint[] | undefined = undefined;
   #stream: RowProducer | undefined = undefined;
-  /** The newest version that the answer could depend on. */
+  /** The newest version that the response could depend on. */
   #version: number;
   /** The last statement created that version, so its commit also confirms leadership. */
-  #isOwnVersion = false;
+  #createdVersion = false;
   /** A statement of the request has created a version. */
   #hasPublished = false;
   /** A statement before the current one has created a version. */
@@ -88,9 +88,9 @@ export class Response implements StreamResponse {
   /** The current statement's receipt. Set if the statement created a version and the client has a tag. */
   #receipt: PendingReceipt | undefined = undefined;
 
-  constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
+  constructor(client: ClientState, request: ExecutionRequest, sink: ResponseSink) {
     this.#client = client;
-    this.#answer = answer;
+    this.#sink = sink;
     this.meter = client.meter = new StatementMeter(client.engine.statistics, client.database.key, request, client);
     this.#onlyCompiles = request.mode === 'prepare';
     this.#version = client.isLocal ? 0 : client.database.store.newest;
@@ -122,7 +122,7 @@ export class Response implements StreamResponse {
     this.#client.holder.requestEnded();
   }
 
-  /** Runs `work`, and sends any SqliteError that it throws to the client. */
+  /** Runs `work`, and sends any SqlError that it throws to the client. */
   guard(work: () => void): void {
     const { engine } = this.#client;
     try {
@@ -131,8 +131,8 @@ export class Response implements StreamResponse {
       if (error instanceof InstanceBroken) {
         engine.instanceBroken(error);
         // If the connection had state, the session has ended, and has answered this request.
-        if (this.#state !== 'ended') this.failNow(new SqliteError(SQLITE_ERROR, error.message));
-      } else if (error instanceof SqliteError) {
+        if (this.#state !== 'ended') this.failNow(new SqlError(SQLITE_ERROR, error.message));
+      } else if (error instanceof SqlError) {
         this.fail(error);
       } else {
         throw error;
@@ -140,9 +140,9 @@ export class Response implements StreamResponse {
     }
   }
 
-  // --- What the answer depends on -------------------------------------------------------------------------------
+  // --- What the response depends on -----------------------------------------------------------------------------
 
-  /** Makes the response depend on the newest version. Throws SqliteError if part of the request was undone. */
+  /** Makes the response depend on the newest version. Throws SqlError if part of the request was undone. */
   seesNewest(): void {
     const { database, engine } = this.#client;
     if (this.#undoCount !== database.undoCount) {
@@ -157,14 +157,14 @@ export class Response implements StreamResponse {
     this.#version = 0;
   }
 
-  /** Lets a lock holder's response leave before the newest version is committed (`early-answers.ts`). */
-  answerEarly(): void {
+  /** Lets a lock holder's response leave before the newest version is committed (`early-responses.ts`). */
+  respondEarly(): void {
     this.seesOnlyCommitted();
-    this.#client.database.answersEarly = true;
+    this.#client.database.respondsEarly = true;
   }
 
   statementBegins(): void {
-    this.#isOwnVersion = false;
+    this.#createdVersion = false;
     this.#isPartial = this.#hasPublished;
     this.#receipt = undefined;
   }
@@ -175,21 +175,21 @@ export class Response implements StreamResponse {
    */
   published(version: number, tail: number, isQuery = false): void {
     this.#version = version;
-    this.#isOwnVersion = true;
+    this.#createdVersion = true;
     this.#hasPublished = true;
     if (!isQuery) this.#issueReceipt(version, tail);
   }
 
   /** Whether the request's changes are being replicated. Only a change of leader can stop them now. */
   get isCommitting(): boolean {
-    return this.#state === 'waitingForCommit' && this.#isOwnVersion;
+    return this.#state === 'waitingForCommit' && this.#createdVersion;
   }
 
-  /** Records that the statement ran in a group that ended at `version`. `isOwn` is true if the group created it. */
-  groupPublished(version: number, isOwn: boolean): void {
+  /** Records that the statement ran in a group that ended at `version`. `isCreator` is true if the group created it. */
+  groupPublished(version: number, isCreator: boolean): void {
     this.#version = Math.max(this.#version, version);
-    this.#isOwnVersion = isOwn;
-    if (isOwn) this.#issueReceipt(version, 0);
+    this.#createdVersion = isCreator;
+    if (isCreator) this.#issueReceipt(version, 0);
   }
 
   #issueReceipt(version: number, tail: number): void {
@@ -199,16 +199,16 @@ export class Response implements StreamResponse {
     client.database.receipts.push(this.#receipt);
   }
 
-  // --- Answers --------------------------------------------------------------------------------------------------
+  // --- Responses ------------------------------------------------------------------------------------------------
 
   prepared(parameterCount: number, tail: number): void {
-    this.#send(() => this.#answer.prepared(parameterCount, tail));
+    this.#send(() => this.#sink.prepared(parameterCount, tail));
   }
 
   /** Sends RESULT. Pass `atOnce` only if the response reveals nothing about the database. */
   succeed(atOnce: boolean): void {
     const { lastInsertId, changes } = this.#client;
-    const deliver = (): void => this.#answer.result(lastInsertId, changes, this.newRowids);
+    const deliver = (): void => this.#sink.result(lastInsertId, changes, this.newRowids);
     if (!atOnce) {
       this.#send(deliver);
       return;
@@ -225,7 +225,7 @@ export class Response implements StreamResponse {
     this.enter('waitingForCommit');
     this.#receipt?.returned(rows.written());
     let isSent = false;
-    this.#answer.rows({
+    this.#sink.rows({
       mayStop,
       fill: writer => {
         if (!isSent) writer.raw(rows.written());
@@ -233,7 +233,7 @@ export class Response implements StreamResponse {
         return true;
       },
       whenSendable: callback =>
-        atOnce ? callback(undefined) : this.#client.whenSendable(this.#version, this.#isOwnVersion, callback),
+        atOnce ? callback(undefined) : this.#client.whenSendable(this.#version, this.#createdVersion, callback),
       close: () => this.end(),
     });
   }
@@ -242,11 +242,11 @@ export class Response implements StreamResponse {
    * Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a
    * runner.
    */
-  stream(cursor: Cursor | RemoteRows, statementEnded: Callback, move?: Move): void {
+  stream(cursor: RowCursor | RemoteRows, statementEnded: DoneCallback, move?: ReadMove): void {
     this.enter('streaming');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
-    if (this.#client.isGone) this.#stream.terminate(resultUnwanted());
-    this.#answer.rows(this.#stream);
+    if (this.#client.isGone) this.#stream.terminate(resultCanceled());
+    this.#sink.rows(this.#stream);
   }
 
   /** Whether a version that this request may have read or written has been undone. */
@@ -255,7 +255,7 @@ export class Response implements StreamResponse {
     return this.#undoCount !== database.undoCount && this.#version > database.store.committed;
   }
 
-  whenSendable(callback: Callback): void {
+  whenSendable(callback: DoneCallback): void {
     const { database, engine } = this.#client;
     if (this.#isUndone) {
       // This happens to rows from a runner, which can arrive after an undo.
@@ -270,7 +270,7 @@ export class Response implements StreamResponse {
     }
     stream.isHeldBack = true;
     this.#client.whenSendable(this.#version, false, error => {
-      stream.letGo();
+      stream.releaseFirstChunk();
       callback(error);
     });
   }
@@ -281,11 +281,11 @@ export class Response implements StreamResponse {
   }
 
   /** Aborts the result that the client is reading. */
-  endStream(error: SqliteError): void {
+  endStream(error: SqlError): void {
     this.#stream?.terminate(error);
   }
 
-  fail(error: SqliteError): void {
+  fail(error: SqlError): void {
     this.#receipt?.failed(error);
     // The client sends a statement that a local replica cannot run to the leader, which counts it.
     if (this.#client.isLocal && error.code === SQLITE_READONLY) this.meter.discard();
@@ -293,16 +293,16 @@ export class Response implements StreamResponse {
     // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
     // get "not leader" instead and retry the statement.
     if (error.code === SQLITE_INTERRUPT && !this.#isPartial) this.failNow(error);
-    else this.#send(() => this.#answer.failed(error));
+    else this.#send(() => this.#sink.failed(error));
   }
 
-  failNow(error: SqliteError): void {
+  failNow(error: SqlError): void {
     this.meter.fail();
     this.end();
     // Clients retry a request after "not leader", because it means that nothing was done. That does not hold here,
     // because the next leader may still commit earlier statements of this script.
-    const isDoubtful = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
-    this.#answer.failed(isDoubtful ? leadershipLost() : error);
+    const isUncertain = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
+    this.#sink.failed(isUncertain ? leadershipLost() : error);
   }
 
   // --- Waiting --------------------------------------------------------------------------------------------------
@@ -315,7 +315,7 @@ export class Response implements StreamResponse {
       return;
     }
     this.enter('waitingForCommit');
-    this.#client.whenSendable(this.#version, this.#isOwnVersion, error => {
+    this.#client.whenSendable(this.#version, this.#createdVersion, error => {
       if (this.#state === 'ended') return;
       if (error !== undefined) {
         this.failNow(error);

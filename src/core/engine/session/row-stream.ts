@@ -5,11 +5,11 @@
 
 import type { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
-import { InstanceBroken, SqliteError } from '../../sqlite/index.ts';
-import type { Cursor } from '../rows/cursor.ts';
-import type { Callback, OldReader, StreamEngine, StreamResponse } from '../interfaces.ts';
+import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
+import type { RowCursor } from '../rows/cursor.ts';
+import type { DoneCallback, OldReader, StreamEngine, StreamResponse } from '../interfaces.ts';
 import type { RowSource } from '../request.ts';
-import type { Move } from '../rows/move.ts';
+import type { ReadMove } from '../rows/move.ts';
 import { MovingRows, RemoteRows } from './moving-rows.ts';
 import { DedicatedRows } from './dedicated-rows.ts';
 
@@ -17,10 +17,10 @@ export class RowProducer implements RowSource, OldReader {
   readonly mayStop = true;
   readonly #engine: StreamEngine;
   readonly #response: StreamResponse;
-  readonly #cursor: Cursor | undefined;
+  readonly #cursor: RowCursor | undefined;
   readonly #rows: DedicatedRows | RemoteRows;
   /** Resets the statement; not called if its connection is closed. */
-  readonly #statementEnded: Callback;
+  readonly #statementEnded: DoneCallback;
   /**
    * When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole
    * result.
@@ -34,15 +34,15 @@ export class RowProducer implements RowSource, OldReader {
   /** False if the result consists only of the time limit error. */
   #revealsData = true;
   /** Why the server has ended the result. */
-  #terminated: SqliteError | undefined = undefined;
+  #terminated: SqlError | undefined = undefined;
 
   /** `move` is undefined if the statement cannot run on a runner. */
   constructor(
     engine: StreamEngine,
-    source: Cursor | RemoteRows,
+    source: RowCursor | RemoteRows,
     response: StreamResponse,
-    statementEnded: Callback,
-    move: Move | undefined,
+    statementEnded: DoneCallback,
+    move: ReadMove | undefined,
   ) {
     this.#engine = engine;
     this.#response = response;
@@ -71,9 +71,9 @@ export class RowProducer implements RowSource, OldReader {
         this.#response.meter.fail();
         this.#engine.streams.delete(this);
         this.#engine.instanceBroken(error);
-        throw new SqliteError(SQLITE_ERROR, error.message);
+        throw new SqlError(SQLITE_ERROR, error.message);
       }
-      if (error instanceof SqliteError) {
+      if (error instanceof SqlError) {
         this.#revealsData = error.code !== SQLITE_INTERRUPT || writer.offset > start;
         this.#finish(error);
       }
@@ -85,7 +85,7 @@ export class RowProducer implements RowSource, OldReader {
     this.#rows.whenMore(callback);
   }
 
-  whenSendable(callback: Callback): void {
+  whenSendable(callback: DoneCallback): void {
     this.#rows.whenFilled(() => {
       // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client
       // would get "not leader" instead and retry the statement.
@@ -116,7 +116,7 @@ export class RowProducer implements RowSource, OldReader {
   }
 
   /** Records that the first chunk, held back until now, is being sent. */
-  letGo(): void {
+  releaseFirstChunk(): void {
     this.isHeldBack = false;
     if (this.#firstFillMs > 0) this.#lastFillMs = this.#engine.clock.monotonicMs();
   }
@@ -126,11 +126,11 @@ export class RowProducer implements RowSource, OldReader {
   }
 
   endRead(cause: string): void {
-    this.terminate(new SqliteError(SQLITE_ERROR, cause));
+    this.terminate(new SqlError(SQLITE_ERROR, cause));
   }
 
   /** Aborts the result. The client gets the error instead of its next chunk. */
-  terminate(error: SqliteError): void {
+  terminate(error: SqlError): void {
     this.#terminated = error;
     this.#finish(error);
   }
@@ -143,7 +143,7 @@ export class RowProducer implements RowSource, OldReader {
     }
   }
 
-  #finish(error: SqliteError | undefined): void {
+  #finish(error: SqlError | undefined): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
     if (error !== undefined) this.#response.meter.fail();

@@ -1,22 +1,22 @@
 /**
  * A client's session on one database. It keeps the prepared statements and runs one request at a time.
- * `client-state.ts` holds the state between requests, and `execution.ts` runs each request.
+ * `client-state.ts` holds the state between requests, and `request-router.ts` runs each request.
  */
 
 import type { Epoch } from '../../../protocol/lease/index.ts';
 import { assert } from '../../../base/lib/assert.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
-import { LOCK_NONE, SqliteError, type ClientCounters } from '../../sqlite/index.ts';
+import { LOCK_NONE, SqlError, type ClientCounters } from '../../sqlite/index.ts';
 import { shipPages } from './shipped-pages.ts';
 import type { TransactionStatus } from '../../../protocol/wire/index.ts';
 import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
-import { Execution } from './execution.ts';
-import { noDatabase, noStatement, resultUnwanted } from '../failure.ts';
+import { RequestRouter } from './request-router.ts';
+import { noDatabase, noStatement, resultCanceled } from '../failure.ts';
 import type { ConnectionHolder, DatabaseUser, SessionEngine } from '../interfaces.ts';
-import type { Answer, ExecutionRequest } from '../request.ts';
-import { LEVEL, lacksRight } from '../rights.ts';
-import { sqlText, type SqlText } from '../text/sql-text.ts';
+import type { ResponseSink, ExecutionRequest } from '../request.ts';
+import { LEVEL, accessDenied } from '../permissions.ts';
+import { sqlText, type SqlSource } from '../text/sql-text.ts';
 
 /** The options that a client negotiated in the handshake. */
 export interface Dialect {
@@ -34,11 +34,11 @@ export interface Dialect {
   readonly epoch?: Epoch | undefined;
 }
 
-const RIGHTS_CHANGED = "this client's permissions have changed";
+const PERMISSIONS_CHANGED = "this client's permissions have changed";
 
 export class Session implements DatabaseUser, ConnectionHolder {
   readonly client: ClientState;
-  readonly isUsual = true;
+  readonly isOrdinary = true;
   readonly #engine: SessionEngine;
   readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
@@ -53,11 +53,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
    * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). Compilation is
    * deferred until execution.
    */
-  readonly #prepared: (SqlText | undefined)[] = [];
+  readonly #prepared: (SqlSource | undefined)[] = [];
   #preparedCount = 0;
   #preparedBytes = 0;
-  #execution: Execution | undefined = undefined;
-  /** When the last answer was sent while the client held the write lock, on the monotonic clock. */
+  #execution: RequestRouter | undefined = undefined;
+  /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
   /** The running request, if it is observed. */
   #observed: { readonly sql: Uint8Array; readonly startMs: number; readonly changes: number } | undefined = undefined;
@@ -94,7 +94,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.client.inTransaction ? 'open' : 'idle';
   }
 
-  /** Whether a statement that the client sends now is a transaction of its own. */
+  /** Whether a statement that the client sends now is a separate transaction. */
   get isAutocommit(): boolean {
     return !this.client.inTransaction && this.client.abortCause === undefined;
   }
@@ -106,7 +106,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   /** What the client would lose with this session. */
   get holds(): 'settings' | 'transaction' | 'none' {
     if (this.client.isSticky) return 'settings';
-    return this.client.needsOwnConnection ? 'transaction' : 'none';
+    return this.client.needsDedicated ? 'transaction' : 'none';
   }
 
   get counters(): ClientCounters {
@@ -121,12 +121,12 @@ export class Session implements DatabaseUser, ConnectionHolder {
   // --- Prepared statements --------------------------------------------------------------------------------------
 
   /** Wraps an SQL string with this client's rule for double-quoted names. */
-  text(sql: Uint8Array): SqlText {
+  text(sql: Uint8Array): SqlSource {
     return sqlText(sql, this.#strictNames);
   }
 
   /** Returns the id of a new prepared statement. */
-  addPrepared(prepared: SqlText): number {
+  addPrepared(prepared: SqlSource): number {
     const id = this.#preparedCount === this.#prepared.length ? this.#preparedCount : this.#prepared.indexOf(undefined);
     assert(id >= 0, 'a free statement id');
     this.#prepared[id] = prepared;
@@ -149,11 +149,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.#preparedCount;
   }
 
-  prepared(id: number): SqlText | undefined {
+  prepared(id: number): SqlSource | undefined {
     return this.#prepared[id];
   }
 
-  /** Forgets a prepared statement. Throws SqliteError if there is none with that id. */
+  /** Forgets a prepared statement. Throws SqlError if there is none with that id. */
   finalize(id: number): void {
     const prepared = this.#prepared[id];
     if (prepared === undefined) throw noStatement();
@@ -166,32 +166,32 @@ export class Session implements DatabaseUser, ConnectionHolder {
   // --- Requests -------------------------------------------------------------------------------------------------
 
   /** Runs a request. The previous one must have ended. */
-  execute(request: ExecutionRequest, answer: Answer): void {
+  execute(request: ExecutionRequest, sink: ResponseSink): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
-    if (this.client.level < LEVEL.read) return answer.failed(lacksRight(this.#database.key, 'read'));
+    if (this.client.level < LEVEL.read) return sink.failed(accessDenied(this.#database.key, 'read'));
     if (this.#mustExist && this.#database.committedBytes === 0) {
       this.forget(noDatabase());
-      return answer.failed(noDatabase());
+      return sink.failed(noDatabase());
     }
     if (this.#engine.observer !== undefined) {
       const startMs = this.#engine.clock.monotonicMs();
       this.#observed = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
     this.client.requestStarts();
-    this.#execution = new Execution(this.client, request, answer);
+    this.#execution = new RequestRouter(this.client, request, sink);
     // `keep` may end idle sessions. This one counts as busy now, because its execution is set.
-    this.#engine.heapRoom.keep();
+    this.#engine.heapLimiter.keep();
     this.#execution.start();
   }
 
-  /** Adds shipped pages to the open transaction. Throws SqliteError. */
+  /** Adds shipped pages to the open transaction. Throws SqlError. */
   shipPages(request: Parameters<typeof shipPages>[1], commitIndex: number): void {
     assert(this.#execution === undefined, 'a client has one request at a time');
     this.#idleSinceMs = this.#engine.clock.monotonicMs();
     try {
       shipPages(this.client, request, commitIndex);
     } catch (error) {
-      if (error instanceof SqliteError && this.client.inTransaction) this.client.pagesRefusal = error;
+      if (error instanceof SqlError && this.client.inTransaction) this.client.shippingError = error;
       throw error;
     }
   }
@@ -200,7 +200,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     const hasWaited = this.#execution?.response.hasWaitedForLock === true;
     this.#execution = undefined;
     const { client } = this;
-    this.#engine.proposer.answerSent(this);
+    this.#engine.proposer.responseSent(this);
     if (this.#observed !== undefined) {
       const { sql, startMs, changes } = this.#observed;
       this.#observed = undefined;
@@ -212,17 +212,17 @@ export class Session implements DatabaseUser, ConnectionHolder {
     const connection = client.openConnection;
     if (connection === undefined) return;
     const { file } = connection;
-    if (file.lock !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.letGo());
+    if (file.lock !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.endAccess());
     if (file.unusable) {
-      this.connectionLost(new SqliteError(SQLITE_ERROR, 'its connection became unusable'));
+      this.connectionLost(new SqlError(SQLITE_ERROR, 'its connection became unusable'));
     } else if (!client.inTransaction && (file.lock !== LOCK_NONE || file.set !== undefined)) {
-      this.#engine.defect('a connection still held a lock after its request ended', undefined);
-      this.connectionLost(new SqliteError(SQLITE_ERROR, 'internal error'));
+      this.#engine.logError('a connection still held a lock after its request ended', undefined);
+      this.connectionLost(new SqlError(SQLITE_ERROR, 'internal error'));
     }
   }
 
   /**
-   * Handles INTERRUPT. Returns `stopped` if the running request gets no answer, `executed` if it is too late to stop
+   * Handles INTERRUPT. Returns `stopped` if the running request gets no response, `executed` if it is too late to stop
    * it.
    */
   interrupt(): 'stopped' | 'executed' {
@@ -249,8 +249,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   endResult(): void {
     const { long, isGone } = this.client;
     if (long !== undefined && (isGone || this.#execution?.cancelsNow() === true))
-      this.#execution?.endLongWrite(resultUnwanted());
-    this.#execution?.response.endStream(resultUnwanted());
+      this.#execution?.endLongWrite(resultCanceled());
+    this.#execution?.response.endStream(resultCanceled());
   }
 
   // --- What the server ends -------------------------------------------------------------------------------------
@@ -276,7 +276,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   get #level(): number {
-    const level = this.#engine.rights.sessionLevelOf(this.#user, this.#database.key);
+    const level = this.#engine.permissions.sessionLevelOf(this.#user, this.#database.key);
     return this.#isReader ? Math.min(level, LEVEL.read) : level;
   }
 
@@ -312,15 +312,15 @@ export class Session implements DatabaseUser, ConnectionHolder {
   /** Aborts the client's transaction or its pending request. */
   endWork(cause: string): void {
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);
-    else this.#execution?.endWork(new SqliteError(SQLITE_INTERRUPT, cause));
+    else this.#execution?.endWork(new SqlError(SQLITE_INTERRUPT, cause));
   }
 
   /** Applies the client's new permissions immediately. Work that they forbid is aborted in the next event loop turn. */
-  rightsChanged(): void {
+  permissionsChanged(): void {
     const { client } = this;
     const former = client.level;
     client.level = this.#level;
-    if (client.level < former) this.#engine.clock.defer(() => this.#rightsLost());
+    if (client.level < former) this.#engine.clock.defer(() => this.#permissionsLost());
   }
 
   epochChanged(): void {
@@ -337,16 +337,18 @@ export class Session implements DatabaseUser, ConnectionHolder {
     if (this.#mustExist && !this.client.deleteOnCommit) this.forget(noDatabase());
   }
 
-  #rightsLost(): void {
+  #permissionsLost(): void {
     const { client } = this;
     if (client.level < LEVEL.read) {
-      const error = lacksRight(this.#database.key, 'read');
+      const error = accessDenied(this.#database.key, 'read');
       this.#execution?.response.endStream(error);
       this.forget(error);
     } else {
-      const { rights } = this.#engine;
+      const { permissions } = this.#engine;
       const { key } = this.#database;
-      const error = rights.isFrozen(key) ? rights.denial(key, 'write') : new SqliteError(SQLITE_PERM, RIGHTS_CHANGED);
+      const error = permissions.isFrozen(key)
+        ? permissions.denial(key, 'write')
+        : new SqlError(SQLITE_PERM, PERMISSIONS_CHANGED);
       this.#execution?.endLongWrite(error);
       if (client.ownsWriteLock) this.#abort(error.message);
     }
@@ -354,11 +356,11 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   endRead(cause: string): void {
     if (this.client.inTransaction) this.#abort(cause);
-    else this.connectionLost(new SqliteError(SQLITE_ERROR, cause));
+    else this.connectionLost(new SqlError(SQLITE_ERROR, cause));
   }
 
   /** Rolls the client's transaction back, between two requests or while the client reads rows. */
-  abort(cause: SqliteError): void {
+  abort(cause: SqlError): void {
     this.#abort(cause.message);
   }
 
@@ -375,8 +377,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
       return;
     }
     // The connection holds the client's temporary tables or settings, so it must stay open.
-    this.#execution?.response.endStream(new SqliteError(SQLITE_ABORT_ROLLBACK, cause));
-    if (!client.rollBack(cause)) this.forget(new SqliteError(SQLITE_ERROR, cause));
+    this.#execution?.response.endStream(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
+    if (!client.rollBack(cause)) this.forget(new SqlError(SQLITE_ERROR, cause));
   }
 
   get hasConnection(): boolean {
@@ -384,7 +386,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   get isDisposable(): boolean {
-    return this.hasConnection && !this.client.needsOwnConnection && this.#execution === undefined;
+    return this.hasConnection && !this.client.needsDedicated && this.#execution === undefined;
   }
 
   dispose(): void {
@@ -396,16 +398,16 @@ export class Session implements DatabaseUser, ConnectionHolder {
    * Drops the client's SQLite connection. If it had state that a new one would lack, ends the session: the client must
    * open the database again.
    */
-  connectionLost(cause: SqliteError): void {
+  connectionLost(cause: SqlError): void {
     if (this.client.isSticky) this.forget(cause);
     else this.client.dropConnection(cause.message);
   }
 
   /**
    * Ends the session: rolls back, frees everything, releases the lock. A request that is still running fails. If it has
-   * already run, the client gets the answer when its outcome is known.
+   * already run, the client gets the response when its outcome is known.
    */
-  forget(error: SqliteError): void {
+  forget(error: SqlError): void {
     if (this.isClosed) return;
     this.client.isClosed = true;
     this.#countPrepared(-this.#preparedBytes);

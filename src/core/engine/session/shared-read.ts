@@ -1,33 +1,33 @@
 /**
  * An autocommit read on one of the connections that all clients share (`readers.ts`). It sees only committed versions.
- * If it takes long, it starts again on a runner, at the same version.
+ * If it takes a long time, it starts again on a runner, at the same version.
  */
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import { bindParameters } from '../rows/bind.ts';
 import type { ClientState } from './client-state.ts';
-import { Cursor } from '../rows/cursor.ts';
+import { RowCursor } from '../rows/cursor.ts';
 import { rowsFromExec } from '../failure.ts';
-import { FAST_BYTES } from '../options.ts';
-import { readAtOnce } from '../rows/quick-read.ts';
+import { FAST_READ_BYTES } from '../options.ts';
+import { tryFastRead } from '../rows/fast-read.ts';
 import type { ReadStatement } from '../database/readers.ts';
 import type { ExecutionRequest } from '../request.ts';
-import type { Response } from './response.ts';
-import type { Move } from '../rows/move.ts';
+import type { PendingResponse } from './response.ts';
+import type { ReadMove } from '../rows/move.ts';
 import { rowWriter } from '../rows/row-writer.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 
-/** Runs a QUERY. Throws SqliteError. */
+/** Runs a QUERY. Throws SqlError. */
 export function streamRead(
   read: ReadStatement,
   request: ExecutionRequest,
   client: ClientState,
-  response: Response,
+  response: PendingResponse,
 ): void {
   const { engine, storedValues } = client;
   const { maxRowBytes, maxStepMs } = engine.options;
@@ -41,9 +41,9 @@ export function streamRead(
   }
   response.seesOnlyCommitted();
   const encoder = request.form === undefined ? read.encoder : rowWriter(statement, maxRowBytes, request.form);
-  const cursor = new Cursor(statement, encoder, maxStepMs, storedValues);
+  const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
   const mayMove = engine.readRunners?.isAvailable === true;
-  const move: Move | undefined = mayMove
+  const move: ReadMove | undefined = mayMove
     ? {
         maxMs: read.isLong ? 0 : engine.options.maxFastMs,
         maxValueBytes: read.maxValueBytes,
@@ -61,7 +61,7 @@ export function readBeforeBarrier(
   read: ReadStatement,
   request: ExecutionRequest,
   client: ClientState,
-  response: Response,
+  response: PendingResponse,
 ): boolean {
   const { database } = client;
   const { statement } = read;
@@ -73,7 +73,7 @@ export function readBeforeBarrier(
     }
   } catch (error) {
     // The error may not occur on the other version.
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
   }
   finish(read, response, rows === undefined);
   if (rows === undefined || !database.barrierShadow.reads(rows, request, client)) return false;
@@ -82,7 +82,7 @@ export function readBeforeBarrier(
   return true;
 }
 
-function finish(read: ReadStatement, { meter }: Response, hasFailed: boolean): void {
+function finish(read: ReadStatement, { meter }: PendingResponse, hasFailed: boolean): void {
   meter.ran(read.statement, read.key);
   read.reader.finish(read, hasFailed);
 }
@@ -100,17 +100,17 @@ function runRemotely(read: ReadStatement, request: ExecutionRequest, client: Cli
   // runner.
   result.completed = () => {
     read.isLong =
-      read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_BYTES / 2;
+      read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_READ_BYTES / 2;
   };
   return result;
 }
 
-/** Runs a read that came as EXEC, which must not return rows. Throws SqliteError. */
+/** Runs a read that was sent as EXEC, which must not return rows. Throws SqlError. */
 export function stepRead(
   read: ReadStatement,
   request: ExecutionRequest,
   client: ClientState,
-  response: Response,
+  response: PendingResponse,
 ): void {
   const { readRunners, options, sqlite } = client.engine;
   const { statement, reader, encoder, maxValueBytes } = read;
@@ -120,9 +120,9 @@ export function stepRead(
   try {
     bindParameters(statement, request);
     if (readRunners?.isAvailable === true) {
-      const cursor = new Cursor(statement, encoder, options.maxStepMs, false);
+      const cursor = new RowCursor(statement, encoder, options.maxStepMs, false);
       const limits = { maxMs: read.isLong ? 0 : options.maxFastMs, maxValueBytes };
-      if (readAtOnce(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
+      if (tryFastRead(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
       else stepRemotely(read, request, client, response);
     } else {
       const code = sqlite.limited(options, () => statement.step(), statement);
@@ -134,10 +134,15 @@ export function stepRead(
     finish(read, response, hasFailed);
   }
   response.seesOnlyCommitted();
-  if (hasRows !== undefined) answerExec(hasRows, response);
+  if (hasRows !== undefined) respondToExec(hasRows, response);
 }
 
-function stepRemotely(read: ReadStatement, request: ExecutionRequest, client: ClientState, response: Response): void {
+function stepRemotely(
+  read: ReadStatement,
+  request: ExecutionRequest,
+  client: ClientState,
+  response: PendingResponse,
+): void {
   const result = runRemotely(read, request, client);
   result.whenFilled(() => {
     const { failure, rows } = result;
@@ -145,12 +150,12 @@ function stepRemotely(read: ReadStatement, request: ExecutionRequest, client: Cl
     if (response.state === 'ended') return;
     response.guard(() => {
       if (failure !== undefined) throw failure;
-      answerExec(rows > 0, response);
+      respondToExec(rows > 0, response);
     });
   });
 }
 
-function answerExec(hasRows: boolean, response: Response): void {
+function respondToExec(hasRows: boolean, response: PendingResponse): void {
   if (hasRows) throw rowsFromExec();
   response.succeed(false);
 }

@@ -13,48 +13,48 @@ import {
   SQLITE_NOTADB,
 } from '../../../base/lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from '../../pages/index.ts';
-import type { Request } from '../../../protocol/wire/index.ts';
-import { databasesFull, sizeRefusal, SqliteError, type MainFile } from '../../sqlite/index.ts';
+import type { WireRequest } from '../../../protocol/wire/index.ts';
+import { databasesFull, sizeRefusal, SqlError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
-import { LEVEL } from '../rights.ts';
+import { LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
 
-/** Adds pages to the open transaction. Throws SqliteError. */
+/** Adds pages to the open transaction. Throws SqlError. */
 export function shipPages(
   client: ClientState,
-  request: Extract<Request, { kind: 'changes' }>,
+  request: Extract<WireRequest, { kind: 'changes' }>,
   commitIndex: number,
 ): void {
   const { database, engine, level } = client;
   const refusal =
-    engine.writeRefusal() ?? (level < LEVEL.owner ? engine.rights.denial(database.key, 'owner') : undefined);
+    engine.writeRefusal() ?? (level < LEVEL.owner ? engine.permissions.denial(database.key, 'owner') : undefined);
   if (refusal !== undefined) throw refusal;
   if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
   const file = client.openConnection?.file;
-  const hasLock = client.ownsWriteLock && client.concurrent === undefined;
+  const hasLock = client.ownsWriteLock && client.optimistic === undefined;
   if (!hasLock || file?.set === undefined || client.mayHaveWritten || client.deleteOnCommit) {
     const message =
       'pages can be shipped only in a transaction that began with BEGIN IMMEDIATE and has made no other writes';
-    throw new SqliteError(SQLITE_MISUSE, message);
+    throw new SqlError(SQLITE_MISUSE, message);
   }
   if (request.size > 0 || request.pages.length > 0) checkBase(client, request.base ?? client.assumedBase, commitIndex);
-  client.hasPages = true;
+  client.hasShippedPages = true;
   const { store } = file;
   write(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
   const { firstPage } = file.set;
   client.hasNewSchema ||= firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
-  if (!store.mayHave(request.size)) throw new SqliteError(SQLITE_FULL, databasesFull(store));
+  if (!store.mayHave(request.size)) throw new SqlError(SQLITE_FULL, databasesFull(store));
   // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
   client.takeCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
 }
 
-/** Pages are valid only on the version that they were built on, and would corrupt any other. Throws SqliteError. */
+/** Pages are valid only on the version that they were built on, and would corrupt any other. Throws SqlError. */
 function checkBase({ database }: ClientState, base: number | undefined, commitIndex: number): void {
   if (base !== undefined && base >= database.changedIndex && base <= commitIndex && !database.hasUncommitted) return;
   const reason = base === undefined ? 'may not have been' : 'was not';
-  throw new SqliteError(SQLITE_ABORT_ROLLBACK, `the transaction ran on a replica that ${reason} up to date`);
+  throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction ran on a replica that ${reason} up to date`);
 }
 
 function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
@@ -62,11 +62,11 @@ function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: numbe
   while (reader.remaining >= PAGE_SIZE) {
     const page = reader.safeUint64('page number');
     const content = reader.slice(PAGE_SIZE, 'page');
-    if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqliteError(SQLITE_NOTADB, `invalid page number ${page}`);
+    if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqlError(SQLITE_NOTADB, `invalid page number ${page}`);
     const refusal = page === 1 ? file.headerRefusal(content, 0) : undefined;
-    if (refusal !== undefined) throw new SqliteError(SQLITE_IOERR_WRITE, refusal);
+    if (refusal !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, refusal);
     const isFull = set.has(page) ? undefined : sizeRefusal(set, file.store.limits, maxPages);
-    if (isFull !== undefined) throw new SqliteError(SQLITE_FULL, isFull);
+    if (isFull !== undefined) throw new SqlError(SQLITE_FULL, isFull);
     set.write(page, content);
     if (page === 1) toStored(set.firstPage!, 0);
   }

@@ -7,60 +7,60 @@ import type { Writer } from '../../../base/lib/bytes.ts';
 import { TOO_SLOW } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import {
-  FACT_CHECK,
-  FACT_EDITS_SCHEMA,
-  FACT_LONG,
-  FACT_MAY_WRITE,
-  FACT_STICKY,
-  SqliteError,
-  type Statement,
+  STMT_CHECK,
+  STMT_EDITS_SCHEMA,
+  STMT_LONG,
+  STMT_MAY_WRITE,
+  STMT_STICKY,
+  SqlError,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { LEVEL } from '../rights.ts';
+import { LEVEL } from '../permissions.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
+import { RowCursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import { runRequest, type Outcome } from '../rows/run-statement.ts';
+import { runRequest, type StepOutcome } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
-import { wantsKeysOff } from '../text/useless-pragma.ts';
+import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
 import type { ClientState } from './client-state.ts';
-import type { EarlyAnswers } from './early-answers.ts';
-import { isKnownAsLong } from './long-write.ts';
+import type { EarlyResponses } from './early-responses.ts';
+import { isKnownToBeSlow } from './long-write.ts';
 import type { MovedWrite } from './moved-write.ts';
 import { moveAfterMs, mustMoveBefore, readRecorded, runRecorded } from './recorded-step.ts';
-import type { Response } from './response.ts';
-import type { TextPosition } from './text-position.ts';
+import type { PendingResponse } from './response.ts';
+import type { SqlPosition } from './sql-position.ts';
 import { moveOf } from './transaction-read.ts';
 
 /** `next`: run the request's next statement. `stop`: the request has been answered, or continues later. */
-export type Progress = 'next' | 'stop';
+export type NextAction = 'next' | 'stop';
 
 export interface RunningRequest {
   readonly client: ClientState;
   readonly request: ExecutionRequest;
-  readonly response: Response;
-  readonly position: TextPosition;
+  readonly response: PendingResponse;
+  readonly position: SqlPosition;
   readonly moved: MovedWrite;
-  /** Continues the request at its current statement. Throws SqliteError. */
+  /** Continues the request at its current statement. Throws SqlError. */
   readonly resume: () => void;
   /** The request is a read that has already taken too long on the main thread. */
   isSlowRead: boolean;
 }
 
-/** The client must have the write lock if the statement needs it. Throws SqliteError. */
-export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): Progress {
+/** The client must have the write lock if the statement needs it. Throws SqlError. */
+export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): NextAction {
   const { client, request, response, position, moved } = running;
   const { statement } = compiled;
-  const isOptimistic = client.concurrent !== undefined;
+  const isOptimistic = client.optimistic !== undefined;
   statement.connection.file.published = 0;
   const isRead = onlyReads(running, statement, kind);
-  const early = earlyAnswersFor(running, compiled, kind);
+  const early = earlyResponsesFor(running, compiled, kind);
   if (client.inTransaction && !isRead) client.mayHaveWritten = true;
   const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
-  if (isQuery && client.earlyAnswers !== undefined) {
-    if ((statement.facts & FACT_LONG) !== 0) return readAfterCommit(running, compiled);
+  if (isQuery && client.earlyResponses !== undefined) {
+    if ((statement.sqlFlags & STMT_LONG) !== 0) return readAfterCommit(running, compiled);
     if (early !== undefined && mayTryRead(client)) return readEarly(running, compiled, kind, early);
   }
   const outcome = isQuery ? readRecorded(running, statement, kind) : runUnlessLong(running, statement, kind);
@@ -70,15 +70,15 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
     moved.begin(kind);
     return 'stop';
   }
-  noteEffects(running, compiled, kind, outcome.error);
+  applyEffects(running, compiled, kind, outcome.error);
   if (outcome.error !== undefined) throw outcome.error;
   if (position.advance(compiled.tail)) return 'next';
-  if (early !== undefined && early === client.earlyAnswers) {
+  if (early !== undefined && early === client.earlyResponses) {
     const { result } = outcome;
     const isEarly = isRead
       ? isQuery && early.allowsRead(statement, request, result!)
       : early.allowsWrite(statement, request, result);
-    if (isEarly) response.answerEarly();
+    if (isEarly) response.respondEarly();
   }
   // BEGIN, SAVEPOINT and ROLLBACK reveal no data, so their response can be sent immediately. It still waits at the end
   // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
@@ -92,19 +92,19 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
 }
 
 /** PRAGMAs do not count as reads, except for integrity checks that can move to a runner thread. */
-function onlyReads({ client, request }: RunningRequest, statement: Statement, kind: StatementKind): boolean {
-  const { facts, isReadOnly } = statement;
-  if (!isReadOnly || (facts & FACT_MAY_WRITE) !== 0) return false;
-  return kind !== 'pragma' || ((facts & FACT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
+function onlyReads({ client, request }: RunningRequest, statement: SqlStatement, kind: StatementKind): boolean {
+  const { sqlFlags, isReadOnly } = statement;
+  if (!isReadOnly || (sqlFlags & STMT_MAY_WRITE) !== 0) return false;
+  return kind !== 'pragma' || ((sqlFlags & STMT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
 }
 
 /** Returns undefined if the response cannot be early, or has no commit to wait for. */
-function earlyAnswersFor(
+function earlyResponsesFor(
   { client, request, position }: RunningRequest,
   { statement, tail }: CompiledSql,
   kind: StatementKind,
-): EarlyAnswers | undefined {
-  const early = client.earlyAnswers;
+): EarlyResponses | undefined {
+  const early = client.earlyResponses;
   const isAdmitted = early?.admits(statement, kind) === true;
   return isAdmitted && position.offset === 0 && !hasStatement(request.sql, tail) ? early : undefined;
 }
@@ -116,24 +116,24 @@ function earlyAnswersFor(
 const mayTryRead = ({ engine, isSticky, mayHaveWritten }: ClientState): boolean =>
   engine.readRunners === undefined || (!isSticky && !mayHaveWritten);
 
-/** Buffers the rows, because they must be complete before they can be tested. Throws SqliteError. */
-function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyAnswers): 'stop' {
+/** Buffers the rows, because they must be complete before they can be tested. Throws SqlError. */
+function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyResponses): 'stop' {
   const { client, request, response } = running;
   const { statement } = compiled;
   let rows: Writer | undefined;
-  let failure: SqliteError | undefined;
+  let failure: SqlError | undefined;
   try {
     rows = readForComparison(statement, request, client, { maxMs: Infinity, keepsTransaction: true });
     running.isSlowRead = rows === undefined;
     if (running.isSlowRead) return readAfterCommit(running, compiled);
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     failure = error;
   }
   client.finish(request.key, compiled);
   client.statementEnded(kind, failure);
   if (rows === undefined) throw failure;
-  if (early.allowsRead(statement, request, rows)) response.answerEarly();
+  if (early.allowsRead(statement, request, rows)) response.respondEarly();
   response.deliverRows(rows, false, true);
   return 'stop';
 }
@@ -145,7 +145,7 @@ function readAfterCommit({ client, request, response, resume }: RunningRequest, 
   return 'stop';
 }
 
-/** Streams the rows to the client as it reads them. Throws SqliteError. */
+/** Streams the rows to the client as it reads them. Throws SqlError. */
 function stream(
   { client, request, response, position, isSlowRead }: RunningRequest,
   compiled: CompiledSql,
@@ -153,7 +153,7 @@ function stream(
 ): 'stop' {
   const { statement } = compiled;
   const { maxRowBytes, maxStepMs } = client.engine.options;
-  const ended = (error: SqliteError | undefined): void => {
+  const ended = (error: SqlError | undefined): void => {
     client.finish(request.key, compiled);
     client.statementEnded(kind, error);
   };
@@ -164,27 +164,27 @@ function stream(
     move = moveOf(statement, request, client);
     if (move !== undefined && isSlowRead) move = { ...move, maxMs: 0 };
   } catch (error) {
-    if (error instanceof SqliteError) ended(error);
+    if (error instanceof SqlError) ended(error);
     throw error;
   }
   const encoder = rowWriter(statement, maxRowBytes, request.form);
-  response.stream(new Cursor(statement, encoder, maxStepMs, client.storedValues), ended, move);
+  response.stream(new RowCursor(statement, encoder, maxStepMs, client.storedValues), ended, move);
   return 'stop';
 }
 
 /** Returns `long` if the statement has changed nothing and must restart on a runner. */
 function runUnlessLong(
   running: RunningRequest,
-  statement: Statement,
+  statement: SqlStatement,
   kind: StatementKind,
-): Outcome<Writer | undefined> | 'long' {
+): StepOutcome<Writer | undefined> | 'long' {
   const { client, request, position, moved } = running;
   const { engine, database, inTransaction } = client;
   const { sqlite, clock, pause, unread } = engine;
   const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
   const restarts = moved.mayMove(statement, kind);
   const fastMs = restarts ? maxFastWriteMs : moveAfterMs(running, kind);
-  if (fastMs === 0 || (restarts && isKnownAsLong(client, statement, request, position.offset))) return 'long';
+  if (fastMs === 0 || (restarts && isKnownToBeSlow(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
   if (mayMove && !restarts && mustMoveBefore(statement, kind)) {
     // Reload the statistics afterwards, so that the next transaction need not move.
@@ -194,7 +194,7 @@ function runUnlessLong(
   const rules = {
     kind,
     inTransaction,
-    keepsChildren: client.wantsKeysOff,
+    guardsForeignKeys: client.wantsForeignKeysOff,
     maxSpoolBytes,
     maxStepMs,
     grantedMs: fastMs ?? maxStepMs,
@@ -207,9 +207,9 @@ function runUnlessLong(
   pause.stepped(startMs);
   // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
   const isLate =
-    (sqlite.wasLate && (inTransaction || outcome.error !== undefined)) || outcome.error?.message === TOO_SLOW;
+    (sqlite.timedOut && (inTransaction || outcome.error !== undefined)) || outcome.error?.message === TOO_SLOW;
   if (mayMove && isLate && statement.connection.file.published === 0) {
-    if (!inTransaction) database.longTexts.add(request.key);
+    if (!inTransaction) database.slowWrites.add(request.key);
     return 'long';
   }
   if (outcome.error === undefined && inTransaction && !statement.isReadOnly) client.transactionWrites++;
@@ -217,11 +217,11 @@ function runUnlessLong(
 }
 
 /** Updates the client's state and the database after a statement. */
-function noteEffects(
+function applyEffects(
   { client, request, response, position, moved }: RunningRequest,
   compiled: CompiledSql,
   kind: StatementKind,
-  failure: SqliteError | undefined,
+  failure: SqlError | undefined,
 ): void {
   const { statement, tail } = compiled;
   const { connection, parameterCount } = statement;
@@ -229,11 +229,11 @@ function noteEffects(
   const { sql } = request;
   if (!inTransaction) moved.autocommitEnded(kind);
   else if (kind === 'pragma' && storedValues) {
-    client.wantsKeysOff = wantsKeysOff(sql, position.offset, tail, client.wantsKeysOff);
+    client.wantsForeignKeysOff = wantsForeignKeysOff(sql, position.offset, tail, client.wantsForeignKeysOff);
   }
   const isConcurrent = kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
   // A read-only client must never get the lock, so it gets a deferred transaction instead.
-  if (isConcurrent && client.level >= LEVEL.write) client.beginConcurrent();
+  if (isConcurrent && client.level >= LEVEL.write) client.beginOptimistic();
   client.takeCounters(connection);
   client.finish(request.key, compiled);
   position.usedParameters += parameterCount;
@@ -245,6 +245,6 @@ function noteEffects(
     if (failure !== undefined) failure.keptRows = true;
   }
   // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
-  const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.facts & FACT_STICKY) !== 0);
-  client.statementEnded(kind, failure, changesSchema || (statement.facts & FACT_EDITS_SCHEMA) !== 0);
+  const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.sqlFlags & STMT_STICKY) !== 0);
+  client.statementEnded(kind, failure, changesSchema || (statement.sqlFlags & STMT_EDITS_SCHEMA) !== 0);
 }

@@ -4,12 +4,12 @@
  */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import type { ClientCounters, Connection } from '../../sqlite/index.ts';
+import type { ClientCounters, SqlConnection } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import { findEnd } from '../text/sql-text.ts';
 
-export class TextTransaction {
+export class ScriptTransaction {
   readonly #client: ClientState;
   readonly #sql: Uint8Array;
   /** Position of its BEGIN in the text. */
@@ -43,7 +43,7 @@ export class TextTransaction {
   }
 
   /** Rolls the transaction back on the client's connection. The client keeps the write lock. */
-  rollBack(connection: Connection): void {
+  rollBack(connection: SqlConnection): void {
     connection.rollBack();
     connection.flags = this.#flags;
     this.#client.takeCounters(this.#counters);

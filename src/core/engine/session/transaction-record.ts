@@ -4,14 +4,14 @@
  */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { FACT_MAY_WRITE, FACT_STICKY, type SqliteError } from '../../sqlite/index.ts';
+import { STMT_MAY_WRITE, STMT_STICKY, type SqlError } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import { MAX_RECORD_BYTES, MAX_RECORDED_BYTES } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { readJobOf } from '../runners/read-job.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { isRepeatable } from '../runners/replay.ts';
-import type { ReadAnswer, RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
+import type { ReadDigest, RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const STATEMENT_BYTES = 600;
@@ -65,7 +65,7 @@ export class TransactionRecord {
     else this.drop();
   }
 
-  /** Adds a statement that has run on a runner. Other transactions may have taken its room meanwhile. */
+  /** Adds a statement that has run on a runner. Other transactions may have used up the memory limit meanwhile. */
   addAdmitted(statement: RecordedStatement): void {
     if (this.statements === undefined) return;
     const bytes = this.#bytesOf(statement.job);
@@ -76,7 +76,7 @@ export class TransactionRecord {
   }
 
   /** Extends the digest of the latest statement, a query, to further rows. */
-  amend(read: ReadAnswer): void {
+  amend(read: ReadDigest): void {
     this.statements?.push({ ...this.statements.pop()!, ...read });
   }
 
@@ -90,14 +90,14 @@ export class TransactionRecord {
 
 /** Whether a statement that has left its transaction open may have changed it. Under OR FAIL, a failed write does. */
 export function hasEffect(
-  { facts, isReadOnly }: Omit<StatementTraits, 'isQuery'>,
+  { sqlFlags, isReadOnly }: Omit<StatementTraits, 'isQuery'>,
   kind: StatementKind,
-  error: Pick<SqliteError, 'code'> | undefined,
+  error: Pick<SqlError, 'code'> | undefined,
 ): boolean {
   if (kind === 'begin') return false;
   if (error !== undefined) return !isReadOnly && isRepeatable(error);
   const isSavepoint = kind === 'savepoint' || kind === 'release' || kind === 'rollbackTo' || kind === 'rollback';
-  return isSavepoint || !isReadOnly || (facts & (FACT_MAY_WRITE | FACT_STICKY)) !== 0;
+  return isSavepoint || !isReadOnly || (sqlFlags & (STMT_MAY_WRITE | STMT_STICKY)) !== 0;
 }
 
 function sizeOf({ sql, key, parameters, form }: ReadJob): number {

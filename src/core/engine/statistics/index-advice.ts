@@ -10,7 +10,7 @@ import { isPlainName } from '../../../base/sql/keywords.ts';
 import { fold, quoteName, quoteText, unquoted } from '../../../base/sql/quote.ts';
 import { tokensOf } from '../../../base/sql/tokens.ts';
 import type { IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
-import type { Planner } from './planner.ts';
+import type { QueryPlanner } from './planner.ts';
 
 const SAMPLE_ROWS = 20_000;
 /** Scanning a smaller table costs about as much as the request itself. */
@@ -45,7 +45,7 @@ interface Candidate {
 }
 
 /** How one step of a plan uses an index. */
-interface Use {
+interface IndexUse {
   readonly isSearch: boolean;
   readonly isCovering: boolean;
   /** The number of leading terms that are compared for equality. */
@@ -53,14 +53,14 @@ interface Use {
   readonly hasRange: boolean;
 }
 
-/** `yielded`: the rows that the executions have returned or changed, for each scanned row. Throws SqliteError. */
-export function adviseIndexes(database: Planner, sql: string, yielded: number | undefined): IndexAdvice[] {
+/** `yielded`: the rows that the executions have returned or changed, for each scanned row. Throws SqlError. */
+export function adviseIndexes(database: QueryPlanner, sql: string, yielded: number | undefined): IndexAdvice[] {
   return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yielded).advise());
 }
 
 class Advisor {
-  readonly #database: Planner;
-  readonly #copy: Planner;
+  readonly #database: QueryPlanner;
+  readonly #copy: QueryPlanner;
   readonly #sql: string;
   /** The names and keywords in the statement and in the views that it uses, in lowercase. */
   readonly #words: Set<string>;
@@ -70,7 +70,7 @@ class Advisor {
   /** The fraction of a single table that has passed the statement's conditions, if the results show that. */
   readonly #passed: number | undefined;
 
-  constructor(database: Planner, copy: Planner, sql: string, yielded: number | undefined) {
+  constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yielded: number | undefined) {
     this.#database = database;
     this.#copy = copy;
     this.#sql = sql;
@@ -140,7 +140,10 @@ class Advisor {
     return this.#with(indexes, () => this.#copy.plan(this.#sql));
   }
 
-  /** Returns whether the program still tests rows that the indexes have found. The test of LIMIT follows MustBeInt. */
+  /**
+   * Returns whether the compiled statement still tests rows that the indexes have found. The test of LIMIT follows
+   * MustBeInt.
+   */
   #filtersRows(indexes: readonly Candidate[]): boolean {
     const opcodes = this.#with(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
     return opcodes.some((opcode, i) => TESTS.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
@@ -180,7 +183,7 @@ class Advisor {
     // An index that provides an order is slower than a scan if another condition rejects most rows.
     const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#before) && this.#mentions('limit');
     const isNarrow = 2 * terms.length <= table.columnCount && tableSteps(plan) === 1;
-    const helps = ({ isSearch, isCovering, equalities, hasRange }: Use): boolean => {
+    const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {
       if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#writes)) return true;
       if ((equalities === 0 && !hasRange) || (passed ?? 0) > MAX_MATCHED) return false;
       return (isExact && passed !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
@@ -260,7 +263,7 @@ const definitionOf = ({ name, table, terms }: Candidate): string =>
 const wordsOf = (sql: string): string[] =>
   Array.from(tokensOf(sql), ({ start, end }) => fold(unquoted(sql.slice(start, end))));
 
-function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): Use[] {
+function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): IndexUse[] {
   return plan.flatMap(({ detail }) => {
     const [step = '', conditions] = `${detail} `.split(` INDEX ${name} `);
     if (conditions === undefined) return [];

@@ -5,10 +5,10 @@
  * as one call. The time of all attempts is added up, while the rows and SQLite's counters are those of the last one.
  */
 
-import type { ClientCounters, Sqlite, SqliteError, Statement, StatementWork } from '../../sqlite/index.ts';
-import { bytesKey, type SqlText } from '../text/sql-text.ts';
+import type { ClientCounters, Sqlite, SqlError, SqlStatement, StatementWork } from '../../sqlite/index.ts';
+import { bytesKey, type SqlSource } from '../text/sql-text.ts';
 import { normalize, outline } from './normalize.ts';
-import { Entry, type StatisticsStore } from './store.ts';
+import { StatisticsEntry, type StatisticsStore } from './store.ts';
 
 /** The statements that a runner has completed within one transaction. Flat, because there can be a great many. */
 export interface ScriptWork {
@@ -18,7 +18,7 @@ export interface ScriptWork {
   readonly samples: number[];
 }
 
-type Callback = (error: SqliteError | undefined) => void;
+type Callback = (error: SqlError | undefined) => void;
 
 const SAMPLE_SIZE = 8;
 /** Limits the statements of a script whose entries a meter remembers. */
@@ -30,7 +30,7 @@ export class ScriptRecorder {
   readonly work: ScriptWork = { texts: [], samples: [] };
   readonly #indexes = new Map<string, number>();
 
-  add(request: SqlText, offset: number, tail: number, totalChanges: number, work: StatementWork): void {
+  add(request: SqlSource, offset: number, tail: number, totalChanges: number, work: StatementWork): void {
     const { texts, samples } = this.work;
     const text = normalize(request, offset, tail);
     if (!this.#indexes.has(text)) this.#indexes.set(text, texts.push(text) - 1);
@@ -42,7 +42,7 @@ export class ScriptRecorder {
 export class StatementMeter {
   readonly #store: StatisticsStore;
   readonly #database: string;
-  readonly #request: SqlText;
+  readonly #request: SqlSource;
   readonly #counters: Pick<ClientCounters, 'totalChanges'>;
   /** The position of the current statement in the text. */
   #offset = 0;
@@ -53,22 +53,22 @@ export class StatementMeter {
   /** The last attempt. Undefined until the statement has compiled. */
   #work: StatementWork | undefined = undefined;
   /** The first statement of the text, if it was compiled on this thread. It caches its entry. */
-  #statement: Statement | undefined = undefined;
+  #statement: SqlStatement | undefined = undefined;
   /** The entries of earlier statements of a script, by their original text. */
-  #remembered: Map<string, Entry | undefined> | undefined = undefined;
+  #remembered: Map<string, StatisticsEntry | undefined> | undefined = undefined;
   #hasFailed = false;
   #waitsFor: 'lock' | 'commit' | 'runner' | undefined = undefined;
   #waitsSinceMs = 0;
   #isSendable = true;
   #hasEnded = false;
   /** Set when the request has ended. The response to a pipelined read can still be waiting then. */
-  #entry: Entry | undefined = undefined;
+  #entry: StatisticsEntry | undefined = undefined;
 
   /** `database` is the name as a byte string. */
   constructor(
     store: StatisticsStore,
     database: string,
-    request: SqlText,
+    request: SqlSource,
     counters: Pick<ClientCounters, 'totalChanges'>,
   ) {
     this.#store = store;
@@ -81,7 +81,7 @@ export class StatementMeter {
   // --- Execution ------------------------------------------------------------------------------------------------
 
   /** Must be called before a statement of this thread is reset or freed. `key` is that of the statement's text. */
-  ran(statement: Statement, key: string): void {
+  ran(statement: SqlStatement, key: string): void {
     const work = statement.takeWork();
     this.#executionMs += work.computedMs;
     // An optimistic transaction replays other requests, which only cost this one time.
@@ -177,7 +177,7 @@ export class StatementMeter {
     let entry = this.#remembered?.get(text);
     if (entry?.shared === undefined) {
       entry = this.#entryOf(tail);
-      const remembered = (this.#remembered ??= new Map<string, Entry | undefined>());
+      const remembered = (this.#remembered ??= new Map<string, StatisticsEntry | undefined>());
       if (text !== '' && remembered.size < MAX_REMEMBERED) remembered.set(text, entry);
     }
     this.#next(entry, tail, this.#counters.totalChanges);
@@ -198,7 +198,7 @@ export class StatementMeter {
     if (this.#entry !== undefined) this.#count(this.#entry, this.#counters.totalChanges);
   }
 
-  #next(entry: Entry | undefined, tail: number, totalChanges: number): void {
+  #next(entry: StatisticsEntry | undefined, tail: number, totalChanges: number): void {
     if (entry !== undefined) this.#count(entry, totalChanges);
     this.#offset = tail;
     this.#changesBefore = totalChanges;
@@ -207,10 +207,10 @@ export class StatementMeter {
   }
 
   /** Returns undefined if the text has no statement. */
-  #entryOf(end: number): Entry | undefined {
+  #entryOf(end: number): StatisticsEntry | undefined {
     const statement = this.#statement;
     const cached = statement?.statistics;
-    if (cached instanceof Entry && cached.shared !== undefined) return cached;
+    if (cached instanceof StatisticsEntry && cached.shared !== undefined) return cached;
     const store = this.#store;
     let text = normalize(this.#request, this.#offset, end);
     if (text === '') return undefined;
@@ -220,7 +220,7 @@ export class StatementMeter {
     return entry;
   }
 
-  #count(entry: Entry, totalChanges: number): void {
+  #count(entry: StatisticsEntry, totalChanges: number): void {
     entry.addCall(this.#executionMs);
     entry.lockWaitMs += this.#lockWaitMs;
     entry.commitWaitMs += this.#commitWaitMs;

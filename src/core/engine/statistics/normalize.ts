@@ -4,7 +4,7 @@
  */
 
 import { tokenAt, type Token } from '../../../base/sql/tokens.ts';
-import { bytesKey, skipBlank, type SqlText } from '../text/sql-text.ts';
+import { bytesKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
 
 /** Ends a text that is incomplete. */
 export const TRUNCATED = ' [truncated]';
@@ -36,7 +36,7 @@ const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*
 
 /** Returns the normalized statement at `offset` as a byte string. It may share memory with the original text. */
 export function normalize(
-  { sql, strictNames }: Pick<SqlText, 'sql' | 'strictNames'>,
+  { sql, strictNames }: Pick<SqlSource, 'sql' | 'strictNames'>,
   offset: number,
   end: number,
 ): string {

@@ -5,27 +5,29 @@ import { quoteText } from '../../../base/sql/quote.ts';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import type { PlanStep } from '../../../base/lib/statement-statistics.ts';
 import { PagePool, PageStore } from '../../pages/index.ts';
-import { Connection, SqliteError, withStandIns } from '../../sqlite/index.ts';
+import { SqlConnection, SqlError, withStubFunctions } from '../../sqlite/index.ts';
 import { compile } from '../text/compile.ts';
 
-export class Planner {
-  readonly #connection: Connection;
+export class QueryPlanner {
+  readonly #connection: SqlConnection;
   readonly #endMs: number;
 
-  constructor(connection: Connection, endMs: number) {
+  constructor(connection: SqlConnection, endMs: number) {
     this.#connection = connection;
     this.#endMs = endMs;
   }
 
-  /** Runs one statement, and returns its values as text. Throws SqliteError. */
+  /** Runs one statement, and returns its values as text. Throws SqlError. */
   rows(sql: string): string[][] {
     const connection = this.#connection;
     const { sqlite, pointer } = connection;
     if (sqlite.environment.monotonicMs() >= this.#endMs) {
-      throw new SqliteError(SQLITE_INTERRUPT, 'the search for an index took too long');
+      throw new SqlError(SQLITE_INTERRUPT, 'the search for an index took too long');
     }
     const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
-    const { statement } = withStandIns(sqlite, pointer, sqlite.nullCallback, () => compile(connection, text, 0, false));
+    const { statement } = withStubFunctions(sqlite, pointer, sqlite.nullCallback, () =>
+      compile(connection, text, 0, false),
+    );
     if (statement === undefined) return [];
     const rows: string[][] = [];
     let code = statement.step();
@@ -44,19 +46,19 @@ export class Planner {
   }
 
   /** Calls `work` with a database in private memory that has the same schema and ANALYZE statistics, but no rows. */
-  withSchemaCopy<T>(work: (copy: Planner) => T): T {
-    const connection = new Connection(this.#connection.sqlite, new PageStore(new PagePool()), 'session');
+  withSchemaCopy<T>(work: (copy: QueryPlanner) => T): T {
+    const connection = new SqlConnection(this.#connection.sqlite, new PageStore(new PagePool()), 'session');
     try {
       connection.file.isPrivate = true;
       connection.execute('BEGIN');
-      const copy = new Planner(connection, this.#endMs);
+      const copy = new QueryPlanner(connection, this.#endMs);
       const objects = "SELECT sql FROM sqlite_schema WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*'";
       for (const [sql] of this.rows(`${objects} ORDER BY type <> 'table', type = 'trigger', rowid`)) {
         try {
           copy.rows(sql!);
         } catch (error) {
           // A virtual table has created its own tables already. If a needed object is missing, planning fails later.
-          if (!(error instanceof SqliteError) || error.code === SQLITE_INTERRUPT) throw error;
+          if (!(error instanceof SqlError) || error.code === SQLITE_INTERRUPT) throw error;
         }
       }
       this.#copyStatistics(connection);
@@ -66,7 +68,7 @@ export class Planner {
     }
   }
 
-  #copyStatistics(copy: Connection): void {
+  #copyStatistics(copy: SqlConnection): void {
     if (this.rows("SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'").length === 0) return;
     // The first ANALYZE creates the table, and the second one loads it.
     copy.execute('ANALYZE sqlite_schema');

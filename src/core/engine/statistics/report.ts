@@ -10,20 +10,20 @@ import {
   type StatisticsOrder,
   type StatisticsReport,
 } from '../../../base/lib/statement-statistics.ts';
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { Engine } from '../engine.ts';
-import { isSystemDatabase } from '../rights.ts';
+import { isSystemDatabase } from '../permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesKey, keyBytes } from '../text/sql-text.ts';
 import { NOT_COMPILED, TRUNCATED } from './normalize.ts';
-import { Totals, type DatabaseEntries, type Entry } from './store.ts';
+import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
 
 const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** A request explains no further statement after this time. */
 const REQUEST_MS = 10_000;
 
-/** `node` is this node's address. Rejects with SqliteError if the client may not read `filter.database`. */
+/** `node` is this node's address. Rejects with SqlError if the client may not read `filter.database`. */
 export async function reportStatistics(
   engine: Engine,
   user: string,
@@ -56,31 +56,35 @@ export async function reportStatistics(
   return { node, since, statements, databases, evicted };
 }
 
-function readableDatabases({ statistics, rights }: Engine, user: string, name: string | undefined): DatabaseEntries[] {
+function readableDatabases(
+  { statistics, permissions }: Engine,
+  user: string,
+  name: string | undefined,
+): DatabaseEntries[] {
   if (name === undefined) {
     const all = [...statistics.databases.values()];
-    return all.filter(({ key }) => !isSystemDatabase(key) && rights.refusal(user, key, 'read') === undefined);
+    return all.filter(({ key }) => !isSystemDatabase(key) && permissions.refusal(user, key, 'read') === undefined);
   }
   const key = bytesKey(encodeUtf8(name));
-  rights.check(user, key, 'read');
+  permissions.check(user, key, 'read');
   const database = statistics.databases.get(key);
   return database === undefined ? [] : [database];
 }
 
 const textOf = (bytes: string): string => decodeUtf8(keyBytes(bytes));
 
-function valueOf(entry: Entry, order: StatisticsOrder): number {
+function valueOf(entry: StatisticsEntry, order: StatisticsOrder): number {
   if (order === 'totalMs') return entry.executionMs + entry.lockWaitMs + entry.commitWaitMs;
   return order === 'meanMs' ? entry.executionMs / entry.calls : entry[order];
 }
 
-function idOf({ database, shared }: Entry): string {
+function idOf({ database, shared }: StatisticsEntry): string {
   shared!.digest ??= fingerprint(keyBytes(shared!.text));
   const [, ...halves] = fingerprint(keyBytes(`${shared!.digest} ${database.key}`)).split(' ');
   return halves.map(half => Number(half).toString(16).padStart(8, '0')).join('');
 }
 
-function describe(entry: Entry): StatementStatistics {
+function describe(entry: StatisticsEntry): StatementStatistics {
   const { database, shared, p99Ms, maxMs } = entry;
   const names = { id: idOf(entry), database: textOf(database.key), sql: textOf(shared!.text) };
   return Object.assign(names, new Totals().add(entry), { p99Ms, maxMs });
@@ -100,7 +104,7 @@ async function explanationOf(
   if (sql.endsWith(NOT_COMPILED)) return missing('the statement failed before it was compiled');
   if (engine.clock.monotonicMs() > endMs)
     return missing('the time for this request is used up: ask for fewer statements');
-  const { readRunners, rights, catalog } = engine;
+  const { readRunners, permissions, catalog } = engine;
   if (readRunners?.isAvailable !== true) return missing('this node cannot start worker threads');
   const explains = {
     mayScan: fullScanSteps + sorts + autoIndexRows + errors > 0,
@@ -109,7 +113,7 @@ async function explanationOf(
   const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
   const job: ReadJob = { ...text, parameters: undefined, form: undefined, storedValues: true, wallMs: 0, explains };
   try {
-    rights.check(user, key, 'read');
+    permissions.check(user, key, 'read');
     const database = catalog.find(key);
     if (database === undefined) return missing('the database does not exist');
     const read = readRunners.start(job, new DatabaseImage(database));
@@ -122,7 +126,7 @@ async function explanationOf(
       read.close();
     }
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     return missing(error.message);
   }
 }

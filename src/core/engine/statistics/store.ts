@@ -50,7 +50,7 @@ interface SharedText {
 }
 
 /** One statement in one database. */
-export class Entry extends Totals {
+export class StatisticsEntry extends Totals {
   readonly database: DatabaseEntries;
   /** Undefined once the entry is evicted. Compiled statements may still refer to the entry. */
   shared: SharedText | undefined;
@@ -100,7 +100,7 @@ export interface DatabaseEntries {
   /** The name of the database, as a byte string. */
   readonly key: string;
   /** By normalized text. */
-  readonly entries: Map<string, Entry>;
+  readonly entries: Map<string, StatisticsEntry>;
   /** The sum of the evicted entries. */
   evictedTotals: Totals | undefined;
   evictedCount: number;
@@ -129,16 +129,16 @@ export class StatisticsStore {
     return this.#databases;
   }
 
-  find(key: string, text: string): Entry | undefined {
+  find(key: string, text: string): StatisticsEntry | undefined {
     return this.#databases.get(key)?.entries.get(text);
   }
 
   /** Returns the entry of a normalized text, and creates it if necessary. */
-  entry(key: string, text: string): Entry {
+  entry(key: string, text: string): StatisticsEntry {
     return this.find(key, text) ?? this.#create(key, text);
   }
 
-  #create(key: string, text: string): Entry {
+  #create(key: string, text: string): StatisticsEntry {
     while (this.#entryCount >= MAX_ENTRIES || this.#textBytes > MAX_TEXT_BYTES) this.#evict();
     let database = this.#databases.get(key);
     if (database === undefined) {
@@ -153,7 +153,7 @@ export class StatisticsStore {
       this.#textBytes += text.length;
     }
     shared.users++;
-    const entry = new Entry(database, shared);
+    const entry = new StatisticsEntry(database, shared);
     database.entries.set(shared.text, entry);
     this.#entryCount++;
     return entry;
@@ -164,7 +164,7 @@ export class StatisticsStore {
     const nowMs = this.clock.monotonicMs();
     const decay = 0.5 ** ((nowMs - this.#weighedAtMs) / HALF_LIFE_MS);
     this.#weighedAtMs = nowMs;
-    const all: Entry[] = [];
+    const all: StatisticsEntry[] = [];
     const weights = new Float64Array(this.#entryCount);
     for (const { entries } of this.#databases.values()) {
       for (const entry of entries.values()) {
@@ -187,7 +187,7 @@ export class StatisticsStore {
     }
   }
 
-  #remove(entry: Entry): void {
+  #remove(entry: StatisticsEntry): void {
     const shared = entry.shared!;
     entry.shared = undefined;
     entry.database.entries.delete(shared.text);

@@ -3,12 +3,12 @@
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { fold } from '../../../base/sql/quote.ts';
 import { tokenAt, tokensOf } from '../../../base/sql/tokens.ts';
-import { SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
-import { bytesKey, concurrentBegin, keyBytes, type SqlText } from './sql-text.ts';
+import { SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
+import { bytesKey, concurrentBegin, keyBytes, type SqlSource } from './sql-text.ts';
 
 /** A statement compiled on the client's dedicated connection. */
 export interface CompiledSql {
-  readonly statement: Statement;
+  readonly statement: SqlStatement;
   /** Offset in the text after the statement. */
   readonly tail: number;
   /** The schema cookie at compile time. */
@@ -19,7 +19,7 @@ export interface CompiledSql {
 const COULD_BE_STRING = 'should this be a string literal in single-quotes?';
 
 /** The definitions of SQLite's internal tables (AUTOINCREMENT counters, ANALYZE statistics) in a sqlite3 dump. */
-const OWN_TABLES: ReadonlySet<string> = new Set([
+const INTERNAL_TABLES: ReadonlySet<string> = new Set([
   'sqlite_sequence ( name , seq )',
   'sqlite_stat1 ( tbl , idx , stat )',
   'sqlite_stat4 ( tbl , idx , neq , nlt , ndlt , sample )',
@@ -35,25 +35,25 @@ const IS_CONCURRENT = /^near "concurrent"/i;
 const BEGIN = encodeUtf8('BEGIN');
 
 /** Longer than any statement that sqlite3 writes for such a table. */
-const MAX_OWN_TABLE_BYTES = 500;
+const MAX_INTERNAL_TABLE_BYTES = 500;
 
 /**
- * Compiles the first statement of a text from `offset` on, as `Connection.prepare` does. With strict names, a name in
- * double quotes in the client's text must exist. Existing views and triggers may use double quotes for strings: these
- * stay strings. Throws SqliteError.
+ * Compiles the first statement of an SQL string from `offset` on, as `SqlConnection.prepare` does. With strict names, a
+ * name in double quotes in the client's text must exist. Existing views and triggers may use double quotes for strings:
+ * these stay strings. Throws SqlError.
  */
 export function compile(
-  connection: Connection,
-  { sql, strictNames }: SqlText,
+  connection: SqlConnection,
+  { sql, strictNames }: SqlSource,
   offset: number,
   persistent: boolean,
-): { statement: Statement | undefined; tail: number } {
+): { statement: SqlStatement | undefined; tail: number } {
   try {
     return connection.prepare(sql, offset, persistent, strictNames);
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
     if (error.message === IS_PROTECTED && connection.mayEditSchema) return connection.prepareSchemaEdit(sql, offset);
-    const own = error.message.startsWith(IS_RESERVED) ? compileOwnTable(connection, sql, offset) : undefined;
+    const own = error.message.startsWith(IS_RESERVED) ? compileInternalTable(connection, sql, offset) : undefined;
     if (own !== undefined) return own;
     const tail = IS_CONCURRENT.test(error.message) ? concurrentBegin(sql, offset) : undefined;
     if (tail !== undefined) return { statement: connection.prepare(BEGIN).statement, tail };
@@ -63,7 +63,7 @@ export function compile(
     try {
       connection.prepare(requoted(sql, offset)).statement?.finalize();
     } catch (own) {
-      throw own instanceof SqliteError ? error : own;
+      throw own instanceof SqlError ? error : own;
     }
     return connection.prepare(sql, offset, persistent);
   }
@@ -73,12 +73,12 @@ export function compile(
  * Dumps from sqlite3 create SQLite's internal tables. Compiles such a statement as CREATE TABLE IF NOT EXISTS. Returns
  * undefined for any other statement.
  */
-function compileOwnTable(
-  connection: Connection,
+function compileInternalTable(
+  connection: SqlConnection,
   sql: Uint8Array,
   offset: number,
-): { statement: Statement; tail: number } | undefined {
-  const text = bytesKey(sql.subarray(offset, offset + MAX_OWN_TABLE_BYTES));
+): { statement: SqlStatement; tail: number } | undefined {
+  const text = bytesKey(sql.subarray(offset, offset + MAX_INTERNAL_TABLE_BYTES));
   const words: string[] = [];
   let end = text.length;
   for (const token of tokensOf(text)) {
@@ -87,7 +87,7 @@ function compileOwnTable(
     words.push(fold(text.slice(token.start, token.end)));
   }
   const [, table] = /^create table (?:if not exists )?(.*)$/.exec(words.join(' ')) ?? [];
-  if (table === undefined || !OWN_TABLES.has(table)) return undefined;
+  if (table === undefined || !INTERNAL_TABLES.has(table)) return undefined;
   return { statement: connection.prepareReserved(`CREATE TABLE IF NOT EXISTS ${table}`), tail: offset + end };
 }
 

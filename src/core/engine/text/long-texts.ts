@@ -1,10 +1,10 @@
-/** The texts of writes that took long the last time: they run on another thread from the start. */
+/** The SQL strings of writes that were slow last time. They start directly on a runner. */
 
 import { NO_KEY } from './sql-text.ts';
 
-const MAX_TEXTS = 200;
+const MAX_SLOW_WRITES = 200;
 
-export class LongTexts {
+export class SlowWrites {
   readonly #keys = new Set<string>();
 
   has(key: string): boolean {
@@ -13,7 +13,7 @@ export class LongTexts {
 
   add(key: string): void {
     if (key === NO_KEY) return;
-    if (this.#keys.size >= MAX_TEXTS) for (const oldest of [...this.#keys].slice(0, 1)) this.#keys.delete(oldest);
+    if (this.#keys.size >= MAX_SLOW_WRITES) for (const oldest of [...this.#keys].slice(0, 1)) this.#keys.delete(oldest);
     this.#keys.add(key);
   }
 

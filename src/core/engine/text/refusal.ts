@@ -3,37 +3,37 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { freePages, PAGE_SIZE } from '../../pages/index.ts';
-import { FACT_DEFINES, FACT_MAY_WRITE, OLD_MEMBER, SqliteError, type Statement } from '../../sqlite/index.ts';
+import { STMT_DEFINES, STMT_MAY_WRITE, OLD_MEMBER, SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrink } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';
-import { LEVEL, lacksRight } from '../rights.ts';
+import { LEVEL, accessDenied } from '../permissions.ts';
 
 /** Checks a write that holds the lock. `length` is the size of its SQL. */
 export function writeRefusal(
   client: ClientState,
-  statement: Statement,
+  statement: SqlStatement,
   kind: StatementKind,
   length: number,
-): SqliteError | undefined {
-  const { database, engine, deleteOnCommit, hasPages } = client;
-  const { connection, facts } = statement;
+): SqlError | undefined {
+  const { database, engine, deleteOnCommit, hasShippedPages } = client;
+  const { connection, sqlFlags } = statement;
   // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
-  const refusal = engine.writeRefusal() ?? rightRefusal(client, statement, kind);
+  const refusal = engine.writeRefusal() ?? permissionError(client, statement, kind);
   if (refusal !== undefined) return refusal;
   if (deleteOnCommit) return onlyStatement();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
-  if (hasPages)
-    return new SqliteError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
+  if (hasShippedPages)
+    return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
   const { maxSchemaBytes } = engine.options;
-  if ((facts & FACT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
+  if ((sqlFlags & STMT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
   return kind === 'vacuum' ? vacuumRefusal(client) : undefined;
 }
 
 /** VACUUM copies all pages but the free ones to a temporary file, to the page file and to the log. */
 const VACUUM_COPIES = 3;
 
-function vacuumRefusal(client: ClientState): SqliteError | undefined {
+function vacuumRefusal(client: ClientState): SqlError | undefined {
   const { store } = client.database;
   const bytes = (store.size - freePages(store.firstPage(store.newest))) * PAGE_SIZE;
   const { maxVacuumBytes } = client.engine.options;
@@ -44,12 +44,12 @@ function vacuumRefusal(client: ClientState): SqliteError | undefined {
     const way =
       'stop all writers, run "dqlite-node export", VACUUM the exported file with sqlite3, and load it with "import --replace"';
     const cause = obstacle === undefined ? '' : ` because ${obstacle}`;
-    return new SqliteError(SQLITE_TOOBIG, `${reason}${cause}. To shrink the database anyway, ${way}`);
+    return new SqlError(SQLITE_TOOBIG, `${reason}${cause}. To shrink the database anyway, ${way}`);
   }
   const free = bytes > RESIDENT_VACUUM_BYTES ? store.pool.freeDiskBytes() : Infinity;
   if (free >= VACUUM_COPIES * bytes) return undefined;
   const message = `VACUUM needs ${VACUUM_COPIES * bytes} bytes of free disk space on the leader, but ${free} are free`;
-  return new SqliteError(SQLITE_FULL, message);
+  return new SqlError(SQLITE_FULL, message);
 }
 
 /** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
@@ -71,15 +71,16 @@ const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'co
  * Checks a statement that needs the write lock. Changing rows requires the write permission. Schema changes, pragmas
  * and VACUUM require the owner permission.
  */
-export function rightRefusal(
+export function permissionError(
   { database, engine, level }: Writer,
-  { facts }: Statement,
+  { sqlFlags }: SqlStatement,
   kind: StatementKind,
-): SqliteError | undefined {
+): SqlError | undefined {
   if (level >= LEVEL.owner) return undefined;
-  if (level < LEVEL.write) return engine?.rights.denial(database.key, 'write') ?? lacksRight(database.key, 'write');
-  const changesOnlyRows = kind === 'change' && (facts & (FACT_DEFINES | FACT_MAY_WRITE)) === 0;
-  return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : lacksRight(database.key, 'owner');
+  if (level < LEVEL.write)
+    return engine?.permissions.denial(database.key, 'write') ?? accessDenied(database.key, 'write');
+  const changesOnlyRows = kind === 'change' && (sqlFlags & (STMT_DEFINES | STMT_MAY_WRITE)) === 0;
+  return changesOnlyRows || TRANSACTION_CONTROL.includes(kind) ? undefined : accessDenied(database.key, 'owner');
 }
 
 /** Checks the COMMIT of a transaction that has written. */
@@ -88,10 +89,10 @@ export function commitRefusal({
   engine,
   deleteOnCommit,
   level,
-  pagesRefusal,
-}: ClientState): SqliteError | undefined {
-  if (level < LEVEL.write) return engine.rights.denial(database.key, 'write');
-  if (pagesRefusal !== undefined) return pagesRefusal;
+  shippingError,
+}: ClientState): SqlError | undefined {
+  if (level < LEVEL.write) return engine.permissions.denial(database.key, 'write');
+  if (shippingError !== undefined) return shippingError;
   return engine.writeRefusal() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
 }
 
@@ -99,16 +100,16 @@ export function commitRefusal({
 export function deletionRefusal(
   { database, engine, transactionWrites, level }: ClientState,
   isWriting: boolean,
-): SqliteError | undefined {
-  if (level < LEVEL.owner) return engine.rights.denial(database.key, 'owner');
+): SqlError | undefined {
+  if (level < LEVEL.owner) return engine.permissions.denial(database.key, 'owner');
   if (!isWriting) {
     const message = 'PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.';
-    return new SqliteError(SQLITE_ERROR, message);
+    return new SqlError(SQLITE_ERROR, message);
   }
   if (transactionWrites > 0) return onlyStatement();
   return database.store.mayShrink ? undefined : cannotShrink();
 }
 
-function onlyStatement(): SqliteError {
-  return new SqliteError(SQLITE_ERROR, 'PRAGMA delete_database must be the only statement run in the transaction.');
+function onlyStatement(): SqlError {
+  return new SqlError(SQLITE_ERROR, 'PRAGMA delete_database must be the only statement run in the transaction.');
 }

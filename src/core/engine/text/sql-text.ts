@@ -1,13 +1,13 @@
 /**
- * What the engine must know of an SQL text before SQLite compiles it: whether there is a statement, and how it begins.
- * Works on the bytes of the message, because making a string first would cost more.
+ * What the engine must know about an SQL string before SQLite compiles it: whether there is a statement, and how it
+ * begins. Works on the bytes of the message, because making a string first would cost more.
  */
 
 import { kindOfVerb, type StatementKind } from '../../../base/sql/statements.ts';
 import { firstWords } from '../../../base/sql/words.ts';
 
-/** A text that a client has sent. */
-export interface SqlText {
+/** An SQL string from a client. */
+export interface SqlSource {
   readonly sql: Uint8Array;
   /**
    * The key for caches. It differs if the same text means different things to two clients. `NO_KEY` if the text is too
@@ -24,18 +24,18 @@ const SLASH = 0x2f;
 const SEMICOLON = 0x3b;
 /** The byte that ends what each of the opening quotes begins: ' " ` [ */
 const CLOSING_QUOTES: Readonly<Record<number, number>> = { 0x27: 0x27, 0x22: 0x22, 0x60: 0x60, 0x5b: 0x5d };
-/** First character of the keys of texts with strict names. Characters of other keys are below 256. */
-const STRICT_MARK = '\u0100';
+/** First character of the keys of SQL strings with strict names. Characters of other keys are below 256. */
+const STRICT_PREFIX = '\u0100';
 
 export const NO_KEY = '';
-/** Texts with more bytes than this are not cached. */
+/** SQL strings with more bytes than this are not cached. */
 const CACHED_TEXT_SIZE = 16 * 1024;
 
-export function sqlText(sql: Uint8Array, strictNames: boolean): SqlText {
+export function sqlText(sql: Uint8Array, strictNames: boolean): SqlSource {
   const key = sql.length > CACHED_TEXT_SIZE ? NO_KEY : bytesKey(sql);
-  // Without double quotes a text means the same to all clients.
+  // Without double quotes an SQL string means the same to all clients.
   if (!strictNames || !sql.includes(DOUBLE_QUOTE)) return { sql, key, strictNames: false };
-  return { sql, key: key === NO_KEY ? NO_KEY : STRICT_MARK + key, strictNames: true };
+  return { sql, key: key === NO_KEY ? NO_KEY : STRICT_PREFIX + key, strictNames: true };
 }
 
 const isSpace = (byte: number): boolean => byte === 0x20 || (byte >= 0x09 && byte <= 0x0d);
@@ -114,12 +114,12 @@ export function concurrentBegin(sql: Uint8Array, offset: number): number | undef
   return Math.min(end + 1, sql.length);
 }
 
-/** Changes of rows with more bytes than this take longer to compile than a write may compute on the node's own thread. */
+/** A longer INSERT, UPDATE or DELETE takes more time to compile than a write may use on the main thread. */
 const LONG_CHANGE_SIZE = 128 * 1024;
 
 /**
- * Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE that takes long to compile. Only such a
- * statement is read here, up to that size.
+ * Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE that takes a long time to compile. Only
+ * such a statement is read here, up to that size.
  */
 export function isLongChange(sql: Uint8Array, offset: number, size: number = LONG_CHANGE_SIZE): boolean {
   if (sql.length - offset <= size) return false;
@@ -184,7 +184,7 @@ const { latin1Slice } = Buffer.prototype as unknown as {
   latin1Slice(this: Uint8Array, start: number, end: number): string;
 };
 
-/** Returns a string with one character per byte: texts and names need not be valid UTF-8. */
+/** Returns a string with one character per byte: SQL strings and names need not be valid UTF-8. */
 export function bytesKey(bytes: Uint8Array): string {
   return latin1Slice.call(bytes, 0, bytes.length);
 }

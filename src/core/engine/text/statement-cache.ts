@@ -1,6 +1,6 @@
 /**
- * Compiled statements, or facts about texts, by their text. They are valid for one schema: when its cookie changes, the
- * cache is emptied.
+ * Compiled statements, or their classification, by SQL string. They are valid for one schema: when its cookie changes,
+ * the cache is emptied.
  */
 
 import { NO_KEY } from './sql-text.ts';
@@ -20,7 +20,7 @@ export class StatementCache<T> {
     this.#maxEntries = maxEntries;
   }
 
-  /** Returns the cached value of a text. Empties the cache first if the schema cookie has changed. */
+  /** Returns the cached value of an SQL string. Empties the cache first if the schema cookie has changed. */
   get(key: string, cookie: number): T | undefined {
     if (cookie !== this.#cookie) {
       this.clear();

@@ -13,6 +13,6 @@ const decoder = new TextDecoder();
  * Returns whether the client thinks that foreign keys are off, after a PRAGMA in its transaction. `before`: what it thought
  * before.
  */
-export function wantsKeysOff(sql: Uint8Array, offset: number, tail: number, before: boolean): boolean {
+export function wantsForeignKeysOff(sql: Uint8Array, offset: number, tail: number, before: boolean): boolean {
   return !(foreignKeysSetting(decoder.decode(sql.subarray(offset, tail))) ?? !before);
 }

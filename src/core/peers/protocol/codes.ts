@@ -1,6 +1,6 @@
 /** Numbers of the protocol between members (raft and disk spec sections 2 and 4.1), and limits for messages. */
 
-import type { EntryType } from '../../raft/index.ts';
+import type { RaftEntryType } from '../../raft/index.ts';
 
 export const messageType = {
   appendEntries: 1,
@@ -16,7 +16,7 @@ export const messageType = {
 /** The size of type and header size, which come before each header. */
 export const PREAMBLE_SIZE = 16;
 
-export const ENTRY_TYPES: readonly (EntryType | undefined)[] = [undefined, 'command', 'barrier', 'change'];
+export const ENTRY_TYPES: readonly (RaftEntryType | undefined)[] = [undefined, 'command', 'barrier', 'change'];
 
 export const FLAG_DISRUPT_LEADER = 1;
 export const FLAG_PRE_VOTE = 2;

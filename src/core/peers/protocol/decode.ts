@@ -8,9 +8,9 @@ import { DecodeError, Reader } from '../../../base/lib/bytes.ts';
 import {
   decodeConfiguration,
   type AppendEntries,
-  type EntryType,
+  type RaftEntryType,
   type InstallSnapshot,
-  type Message,
+  type RaftMessage,
   type Term,
 } from '../../raft/index.ts';
 import {
@@ -28,7 +28,7 @@ import { readDelta, type Bases } from './deltas.ts';
 
 export interface EntryHeader {
   readonly term: Term;
-  readonly type: EntryType;
+  readonly type: RaftEntryType;
   /** The size of the entry's data in bytes. */
   readonly size: number;
 }
@@ -51,7 +51,7 @@ export interface InstallSnapshotHeader {
 }
 
 export type Header =
-  | Exclude<Message, { readonly kind: 'appendEntries' | 'installSnapshot' }>
+  | Exclude<RaftMessage, { readonly kind: 'appendEntries' | 'installSnapshot' }>
   | AppendEntriesHeader
   | InstallSnapshotHeader;
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { DecodeError, encodeUtf8 } from '../../../base/lib/bytes.ts';
-import type { AppendEntries, Entry } from '../../raft/index.ts';
+import type { AppendEntries, RaftEntry } from '../../raft/index.ts';
 import { damaged } from '../../../protocol/wire/arbitraries.test.helpers.ts';
 import { framesSize, writeFrames } from '../../disk-format/index.ts';
 import { Bases, DeltaMismatch, encodeDeltas, encodeMessage, PeerParser, suitsDeltas } from './index.ts';
@@ -11,7 +11,7 @@ const PAGE_SIZE = 4096;
 const MIB = 1024 * 1024;
 
 /** A FRAMES command at an odd offset in its buffer, as it can arrive from the network. `tail` stands for receipts. */
-function frames(name: string, pages: readonly (readonly [number, Uint8Array])[], tail = 0): Entry {
+function frames(name: string, pages: readonly (readonly [number, Uint8Array])[], tail = 0): RaftEntry {
   const data = new Uint8Array(1 + framesSize(encodeUtf8(name), pages.length) + tail).subarray(1);
   const images = {
     count: pages.length,
@@ -22,7 +22,7 @@ function frames(name: string, pages: readonly (readonly [number, Uint8Array])[],
   return { term: 2, type: 'command', data };
 }
 
-function append(...entries: readonly Entry[]): AppendEntries {
+function append(...entries: readonly RaftEntry[]): AppendEntries {
   return { kind: 'appendEntries', term: 3, previousIndex: 7, previousTerm: 1, commitIndex: 5, entries };
 }
 
@@ -55,7 +55,7 @@ test('delta decoding rebuilds every entry exactly, whatever the connection carri
       const [bases, parser] = [new Bases(), new PeerParser({ allocate: size => new Uint8Array(size).fill(0xa5) })];
       const images = new Map<string, Uint8Array>();
       for (const [items, hasDeltas, cut] of steps) {
-        const entries = items.map((item): Entry => {
+        const entries = items.map((item): RaftEntry => {
           if ('data' in item) return { ...item };
           const pages = item.pages.map(([number, edits]) => {
             const image = (images.get(`${item.name} ${number}`) ?? filled(0)).slice();

@@ -9,7 +9,7 @@
 
 import { DecodeError, uint32At, type Reader, type Writer } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../base/lib/crc32.ts';
-import type { Entry } from '../../raft/index.ts';
+import type { RaftEntry } from '../../raft/index.ts';
 import { decodeCommand, type FramesCommand } from '../../disk-format/index.ts';
 import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
 
@@ -57,7 +57,7 @@ export class Bases {
 }
 
 /** Returns whether the entries of a message should be sent as deltas. */
-export function suitsDeltas(entries: readonly Entry[]): boolean {
+export function suitsDeltas(entries: readonly RaftEntry[]): boolean {
   let size = 0;
   for (const { data } of entries) {
     if (data.length > ENTRY_SIZE_MAX) return false;
@@ -67,7 +67,7 @@ export function suitsDeltas(entries: readonly Entry[]): boolean {
 }
 
 /** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
-export function writeDelta(writer: Writer, { type, data }: Entry, bases: Bases): void {
+export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bases): void {
   const frames = type === 'command' ? framesOf(data) : undefined;
   const count = frames?.count ?? 0;
   const pagesOffset = frames?.pagesOffset ?? data.length;

@@ -3,7 +3,7 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
 import { copyOf } from '../../../base/lib/small-bytes.ts';
-import { encodeConfiguration, type AppendEntries, type InstallSnapshot, type Message } from '../../raft/index.ts';
+import { encodeConfiguration, type AppendEntries, type InstallSnapshot, type RaftMessage } from '../../raft/index.ts';
 import {
   APPEND_ENTRIES_SIZE,
   ENTRY_HEADER_SIZE,
@@ -30,7 +30,7 @@ const scratch = new Writer();
  * Returns the pieces of a message, which must be sent one after the other. Large entry data is not copied: the pieces
  * are the data of the entries themselves.
  */
-export function encodeMessage(message: Exclude<Message, InstallSnapshot>): Uint8Array[] {
+export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): Uint8Array[] {
   switch (message.kind) {
     case 'appendEntries':
       return encodeAppendEntries(message);

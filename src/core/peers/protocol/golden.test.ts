@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { C_DIRECTORIES } from '../../../../test/support/paths.ts';
-import { decodeConfiguration, type Message } from '../../raft/index.ts';
+import { decodeConfiguration, type RaftMessage } from '../../raft/index.ts';
 import { encodeInstallSnapshot, encodeMessage, PeerParser, type PeerEvent } from './index.ts';
 
 interface Captured {
@@ -39,7 +39,7 @@ function parse(bytes: Uint8Array, chunkSize = bytes.length): PeerEvent[] {
   return events;
 }
 
-function messageOf(name: string): Message {
+function messageOf(name: string): RaftMessage {
   const [event, ...others] = parse(bytesOf(name));
   assert.deepEqual(others, []);
   assert.equal(event?.kind, 'message');

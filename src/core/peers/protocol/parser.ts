@@ -8,13 +8,13 @@
 
 import { ByteQueue } from '../../../base/lib/byte-queue.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
-import type { AppendEntries, Entry, InstallSnapshot, Message } from '../../raft/index.ts';
+import type { AppendEntries, RaftEntry, InstallSnapshot, RaftMessage } from '../../raft/index.ts';
 import { APPEND_ENTRIES_SIZE, ENTRY_HEADER_SIZE, HEADER_SIZE_MAX, messageType, PREAMBLE_SIZE } from './codes.ts';
 import { decodeDeltas, decodeHeader, type AppendEntriesHeader } from './decode.ts';
 import { Bases } from './deltas.ts';
 
 export type PeerEvent =
-  | { readonly kind: 'message'; readonly message: Exclude<Message, InstallSnapshot> }
+  | { readonly kind: 'message'; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /** `size` bytes of data follow as `snapshotData`, then `snapshotEnd`. */
   | { readonly kind: 'snapshot'; readonly message: InstallSnapshot; readonly size: number }
   /** `bytes` is a view of a chunk. */
@@ -51,7 +51,7 @@ export class PeerParser {
   #append: AppendEntriesHeader | undefined = undefined;
   /** The number of entries of `#append` in earlier messages. `#entries` are for the next one. */
   #emitted = 0;
-  #entries: Entry[] = [];
+  #entries: RaftEntry[] = [];
   #entriesBytes = 0;
   #partial: Partial | undefined = undefined;
   /** The bytes of the snapshot that have not arrived yet; undefined if no snapshot is being received. */

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { DecodeError } from '../../../base/lib/bytes.ts';
-import type { Entry, InstallSnapshot, Message } from '../../raft/index.ts';
+import type { RaftEntry, InstallSnapshot, RaftMessage } from '../../raft/index.ts';
 import {
   ENTRY_SIZE_MAX,
   encodeInstallSnapshot,
@@ -12,10 +12,10 @@ import {
   type PeerEvent,
 } from './index.ts';
 
-type Plain = Exclude<Message, InstallSnapshot>;
+type Plain = Exclude<RaftMessage, InstallSnapshot>;
 
 const position = fc.nat({ max: 2 ** 40 });
-const entry: fc.Arbitrary<Entry> = fc.record(
+const entry: fc.Arbitrary<RaftEntry> = fc.record(
   {
     term: position,
     type: fc.constantFrom('command', 'barrier', 'change'),
@@ -115,7 +115,7 @@ test('a read probe is an AppendEntries with previous index 2^62 + number', () =>
 });
 
 test('an AppendEntries larger than the batch size is split into equivalent smaller messages', () => {
-  const entries: Entry[] = [8, 16, 200_000, 8, 8].map((size, i) => ({
+  const entries: RaftEntry[] = [8, 16, 200_000, 8, 8].map((size, i) => ({
     term: i + 1,
     type: 'command',
     data: new Uint8Array(size).fill(i + 1),

@@ -1,33 +1,33 @@
 /** The leader's work that keeps a two-voter configuration armed: proving the store, binding both voters, and renewing. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, Peer, Term } from '../../raft/index.ts';
-import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
-import type { Exchange } from './exchange.ts';
-import { Key } from './key.ts';
+import type { Index, RaftPeer, Term } from '../../raft/index.ts';
+import { problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import type { WitnessExchange } from './exchange.ts';
+import { WitnessKey } from './key.ts';
 import { BINDING, bindingOf, encodeBinding, voterIds, type Binding } from './notes.ts';
 
 export class Arming {
-  readonly #context: Context;
-  readonly #exchange: Exchange;
-  readonly #task: Task;
+  readonly #context: WitnessContext;
+  readonly #exchange: WitnessExchange;
+  readonly #task: BackgroundTask;
   /** Settles when the current attempt has ended. */
   #running: Promise<unknown> = Promise.resolve();
   /** The index of the latest configuration, if this process has appended it. */
   #appendedIndex: Index | undefined = undefined;
   /** The key of the configuration that this node was last bound to. */
-  lastKey: Key | undefined;
+  lastKey: WitnessKey | undefined;
 
-  constructor(context: Context, exchange: Exchange) {
+  constructor(context: WitnessContext, exchange: WitnessExchange) {
     this.#context = context;
     this.#exchange = exchange;
-    this.#task = new Task(context.node, STORE_BACKOFF);
+    this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
     const binding = bindingOf(context.options.file, context.node.raft.log.lastIndex);
-    this.lastKey = binding && new Key(context, binding, false);
+    this.lastKey = binding && new WitnessKey(context, binding, false);
   }
 
   /** The key of the latest configuration, if this node is bound to it. */
-  get key(): Key | undefined {
+  get key(): WitnessKey | undefined {
     return this.#context.node.raft.witness.isBound ? this.lastKey : undefined;
   }
 
@@ -50,7 +50,7 @@ export class Arming {
    * Answers the core's request to close a configuration that this node is not bound to. The binding may have been lost
    * with an old copy of the directory, so the peer must confirm that it has none either.
    */
-  async closeUnbound(): Promise<void> {
+  async closeWithoutBinding(): Promise<void> {
     const { node } = this.#context;
     const { term, configurationIndex: index, witness } = node.raft;
     const peer = witness.peer!;
@@ -72,22 +72,22 @@ export class Arming {
   }
 
   /** Proves that the store works for this node and these members, and that all see the same one. Resolves with its id. */
-  async prove(location: string, members: readonly Peer[]): Promise<string> {
+  async verifyStore(location: string, members: readonly RaftPeer[]): Promise<string> {
     const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
     const storeId = await store.establishId(random);
-    await store.prove(random);
+    await store.verifyStore(random);
     await Promise.all(members.map(member => this.#exchange.send(member, { kind: 'check', location, storeId })));
     return storeId;
   }
 
   /** Binds this node for the leader of `term`. Resolves when that is durable. Each configuration is bound only once. */
-  async bind(binding: Binding, term: Term): Promise<Key> {
+  async bind(binding: Binding, term: Term): Promise<WitnessKey> {
     const { node } = this.#context;
     const { witness, configuration } = node.raft;
     const isNew = witness.index !== binding.index && binding.voters === voterIds(configuration);
     if (isNew) node.step({ kind: 'bind', index: binding.index, term });
     if (!isNew || witness.index !== binding.index) throw changed();
-    const key = (this.lastKey = new Key(this.#context, binding, true));
+    const key = (this.lastKey = new WitnessKey(this.#context, binding, true));
     const written = this.#context.write({ [BINDING]: encodeBinding(binding) });
     key.arming = written.catch(() => {});
     await written;
@@ -123,7 +123,7 @@ export class Arming {
     if (this.#isHalfBound) await this.#renew();
     const { location, version } = setting;
     // The old key stays until a new one is known to work: the peer may still be able to use it.
-    const storeId = await this.prove(location, [peer]);
+    const storeId = await this.verifyStore(location, [peer]);
     if (this.key !== undefined && !this.#isNeeded) return;
     if (this.key !== undefined) await this.#renew();
     if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw changed();

@@ -3,7 +3,7 @@
 import { FileError, sleep, type Clock, type Random } from '../../../base/host/index.ts';
 import { delayOf, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Change, Peer, RaftErrorCode, Role, Server } from '../../raft/index.ts';
+import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
 import type { CoreLoop } from '../core-loop.ts';
 import type { Finished } from '../core-requests.ts';
 import { decodeSetting, encodeSetting, isNewer, SETTING, type NoteFile, type Setting } from './notes.ts';
@@ -24,7 +24,7 @@ export interface WitnessOptions {
 
 export interface WitnessedNode extends CoreLoop {
   readonly identity: { readonly id: string | undefined };
-  change(change: Change, finished: Finished): void;
+  change(change: MembershipChange, finished: Finished): void;
   renew(finished: Finished): void;
   confirmLeadership(confirmed: (leads: boolean) => void): void;
 }
@@ -45,7 +45,7 @@ export const STORE_BACKOFF: Backoff = { firstMs: 500, maxMs: 30_000 };
 const OPEN_STORES = 3;
 const IDENTITY_TICKS = 6;
 
-export class Context {
+export class WitnessContext {
   readonly node: WitnessedNode;
   readonly options: WitnessOptions & NodeTraits;
   setting: Setting | undefined;
@@ -63,7 +63,7 @@ export class Context {
   }
 
   /** The members of the latest configuration, without this node. */
-  get others(): readonly Server[] {
+  get others(): readonly RaftServer[] {
     const { configuration, id } = this.node.raft;
     return configuration.servers.filter(server => server.id !== id);
   }
@@ -99,8 +99,8 @@ export class Context {
     return store;
   }
 
-  /** Gives a member another role. Rejects with DqliteError. */
-  async assign({ id, address }: Peer, role: Role): Promise<void> {
+  /** Changes the role of a member. Rejects with DqliteError. */
+  async assign({ id, address }: RaftPeer, role: ServerRole): Promise<void> {
     const error = await new Promise<RaftErrorCode | undefined>(resolve =>
       this.node.change({ kind: 'assign', id, role }, resolve),
     );
@@ -144,7 +144,7 @@ export function problemOf(error: unknown): string {
 }
 
 /** Background work that runs once at a time, and pauses for longer after each failure. */
-export class Task {
+export class BackgroundTask {
   readonly #node: Pick<CoreLoop, 'fail'> & { readonly clock: Clock };
   readonly #backoff: Backoff;
   #failures = 0;

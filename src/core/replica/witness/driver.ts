@@ -4,62 +4,65 @@
  *
  * `setup.ts` changes the setting, `arming.ts` keeps a two-voter configuration armed, and `key.ts` claims and closes it.
  * `peer-watch.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `milestones.ts` and
- * `copy-check.ts` keep an old copy of a directory from leading alone.
+ * `staleness-check.ts` keep an old copy of a directory from leading alone.
  */
 
 import { within } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { voters, type Peer, type ServerId } from '../../raft/index.ts';
+import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
 import { Arming } from './arming.ts';
 import {
-  Context,
+  WitnessContext,
   problemOf,
   STORE_BACKOFF,
-  Task,
+  BackgroundTask,
   type NodeTraits,
   type WitnessedNode,
   type WitnessOptions,
 } from './context.ts';
-import { CopyCheck } from './copy-check.ts';
-import { Exchange, readMessage, unsupported, type Answer, type Message } from './exchange.ts';
+import { StalenessCheck } from './staleness-check.ts';
+import { WitnessExchange, readMessage, unsupported, type WitnessResponse, type WitnessMessage } from './exchange.ts';
 import { Milestones } from './milestones.ts';
 import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
 import { PeerWatch } from './peer-watch.ts';
 import { SecondVoter } from './second-voter.ts';
-import { Setup } from './setup.ts';
+import { WitnessSetup } from './setup.ts';
 import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
 
 /** A problem or a wait is logged once it has lasted this many election timeouts. */
-const LASTING = 2;
+const LOG_AFTER_TIMEOUTS = 2;
 /** Below the sender's timeout, so that it learns the reason. */
 const CHECK_LIMIT_MS = 4000;
 
 export class WitnessDriver {
-  readonly #context: Context;
-  readonly #exchange: Exchange;
+  readonly #context: WitnessContext;
+  readonly #exchange: WitnessExchange;
   readonly #arming: Arming;
   readonly #secondVoter: SecondVoter;
-  readonly #copyCheck: CopyCheck;
-  readonly #setup: Setup;
+  readonly #stalenessCheck: StalenessCheck;
+  readonly #setup: WitnessSetup;
   readonly #milestones: Milestones;
-  readonly #demotion: Task;
+  readonly #demotion: BackgroundTask;
   readonly #startMs: number;
   #watch: PeerWatch | undefined = undefined;
   #isLeaving = false;
   #takeovers = 0;
   /** What is wrong, since when, and whether that was logged. */
-  #trouble: { readonly text: string | undefined; readonly sinceMs: number; isLogged: boolean } | undefined = undefined;
+  #lastProblem: { readonly text: string | undefined; readonly sinceMs: number; isLogged: boolean } | undefined =
+    undefined;
 
   /** Throws DqliteError CONFIGURATION if the node's file is invalid. */
   constructor(node: WitnessedNode, options: WitnessOptions & NodeTraits) {
-    const context = (this.#context = new Context(node, options));
-    const exchange = (this.#exchange = new Exchange(context));
+    const context = (this.#context = new WitnessContext(node, options));
+    const exchange = (this.#exchange = new WitnessExchange(context));
     const arming = (this.#arming = new Arming(context, exchange));
-    this.#secondVoter = new SecondVoter(context, exchange, (location, member) => arming.prove(location, [member]));
+    this.#secondVoter = new SecondVoter(context, exchange, (location, member) =>
+      arming.verifyStore(location, [member]),
+    );
     this.#milestones = new Milestones(context, arming);
-    this.#copyCheck = new CopyCheck(context, exchange, this.#milestones);
-    this.#setup = new Setup(context, exchange, arming, this.#milestones);
-    this.#demotion = new Task(node, STORE_BACKOFF);
+    this.#stalenessCheck = new StalenessCheck(context, exchange, this.#milestones);
+    this.#setup = new WitnessSetup(context, exchange, arming, this.#milestones);
+    this.#demotion = new BackgroundTask(node, STORE_BACKOFF);
     this.#startMs = context.nowMs;
   }
 
@@ -78,7 +81,7 @@ export class WitnessDriver {
 
   /** Resolves when a held node has been released, or has found that it must wait. */
   get checked(): Promise<void> {
-    return this.#context.node.raft.witness.isHeld ? this.#copyCheck.attempted : Promise.resolve();
+    return this.#context.node.raft.witness.isHeld ? this.#stalenessCheck.attempted : Promise.resolve();
   }
 
   /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
@@ -116,13 +119,13 @@ export class WitnessDriver {
   tick(): void {
     const { node, setting, options } = this.#context;
     if (setting === undefined && options.option === undefined && this.#arming.lastKey === undefined) return;
-    if (node.raft.witness.isHeld) this.#copyCheck.tick();
+    if (node.raft.witness.isHeld) this.#stalenessCheck.tick();
     this.#updateWatch();
     this.#watch?.tick();
     this.#arming.key?.tick();
     this.#secondVoter.tick();
     this.advance();
-    this.#logTrouble();
+    this.#logProblem();
   }
 
   /** Starts the work that is due. Called at every tick, and when a membership change has ended. */
@@ -148,7 +151,8 @@ export class WitnessDriver {
   request(action: 'arm' | 'claim' | 'close'): void {
     const { key } = this.#arming;
     if (key !== undefined) key.request(action);
-    else if (action === 'close') this.#arming.closeUnbound().catch((error: unknown) => this.#context.node.fail(error));
+    else if (action === 'close')
+      this.#arming.closeWithoutBinding().catch((error: unknown) => this.#context.node.fail(error));
   }
 
   /** Must be called when the latest configuration has changed. */
@@ -229,7 +233,7 @@ export class WitnessDriver {
     this.#watch = peer && new PeerWatch(this.#context, peer, () => this.#peerLost(peer));
   }
 
-  #peerLost(peer: Peer): void {
+  #peerLost(peer: RaftPeer): void {
     const { raft } = this.#context.node;
     const { key } = this.#arming;
     if (key !== undefined && raft.witness.decision !== 'closed') {
@@ -241,7 +245,7 @@ export class WitnessDriver {
     }
   }
 
-  async #answer(message: Message | undefined): Promise<Answer> {
+  async #answer(message: WitnessMessage | undefined): Promise<WitnessResponse> {
     const context = this.#context;
     const { raft, identity } = context.node;
     if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
@@ -263,7 +267,7 @@ export class WitnessDriver {
     };
   }
 
-  async #act(message: Message): Promise<void> {
+  async #act(message: WitnessMessage): Promise<void> {
     const { peer } = this.#context.node.raft.witness;
     if (message.kind === 'greet') return;
     if (message.kind === 'check') {
@@ -281,7 +285,7 @@ export class WitnessDriver {
   /** Reads the id first, so that nothing is written into the directory of an unmounted share. */
   async #check(location: string, storeId: string): Promise<void> {
     const store = this.#context.storeAt(location);
-    if ((await store.id()) === storeId) return store.prove(this.#context.options.random);
+    if ((await store.id()) === storeId) return store.verifyStore(this.#context.options.random);
     throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
       hint: 'use a bucket, or a share that is mounted on both machines',
     });
@@ -319,23 +323,28 @@ export class WitnessDriver {
     if (raft.leader !== undefined) return undefined;
     const address = (others.find(({ role }) => role === 'voter') ?? others[0])?.address;
     if (!raft.isOnlyVoter) return address === undefined ? undefined : waitOf(address, raft, this.#arming.key);
-    const reason = raft.witness.isHeld ? this.#copyCheck.problem : undefined;
+    const reason = raft.witness.isHeld ? this.#stalenessCheck.problem : undefined;
     if (reason === undefined) return undefined;
-    const loses = this.#copyCheck.isOld
+    const loses = this.#stalenessCheck.isOld
       ? 'every write since the copy was made'
       : 'nothing, unless this directory is an old copy';
     return { address: address ?? 'the current leader', reason, loses };
   }
 
-  #logTrouble(): void {
+  #logProblem(): void {
     const { node, options, nowMs } = this.#context;
     const { waiting, problem = this.setupProblem } = this.state ?? {};
     const text = waiting?.reason ?? problem;
-    if (this.#trouble === undefined || this.#trouble.text !== text)
-      this.#trouble = { text, sinceMs: nowMs, isLogged: false };
-    const trouble = this.#trouble;
-    if (text === undefined || trouble.isLogged || nowMs - trouble.sinceMs < LASTING * options.electionTimeoutMs) return;
-    trouble.isLogged = true;
+    if (this.#lastProblem === undefined || this.#lastProblem.text !== text)
+      this.#lastProblem = { text, sinceMs: nowMs, isLogged: false };
+    const lastProblem = this.#lastProblem;
+    if (
+      text === undefined ||
+      lastProblem.isLogged ||
+      nowMs - lastProblem.sinceMs < LOG_AFTER_TIMEOUTS * options.electionTimeoutMs
+    )
+      return;
+    lastProblem.isLogged = true;
     if (waiting === undefined) node.logger.warn({ problem }, 'the witness does not protect the cluster');
     else
       node.logger.warn(

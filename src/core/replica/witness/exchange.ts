@@ -1,11 +1,11 @@
 /**
- * The messages of WITNESSSYNC (raft and disk spec section 5.13), and this node's side of sending them. Every message and every
- * answer carries the sender's setting, which spreads it through the cluster.
+ * The messages of WITNESSSYNC (raft and disk spec section 5.13), and this node's side of sending them. Every message
+ * and every response carries the sender's setting, which spreads it through the cluster.
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Index, Peer, ServerId, Term } from '../../raft/index.ts';
-import { CHECK_MS, Task, type Context } from './context.ts';
+import type { Index, RaftPeer, ServerId, Term } from '../../raft/index.ts';
+import { CHECK_MS, BackgroundTask, type WitnessContext } from './context.ts';
 import { decodeSetting, encodeSetting } from './notes.ts';
 
 export type Action =
@@ -20,13 +20,13 @@ export type Action =
   /** Make the sender a standby, because it is stopping. */
   | { readonly kind: 'leave' };
 
-export type Message = Action & {
+export type WitnessMessage = Action & {
   readonly cluster: string;
   readonly from: string;
   readonly setting?: string | undefined;
 };
 
-export interface Answer {
+export interface WitnessResponse {
   /** Why the action failed. The other fields may then be missing. */
   readonly error?: string | undefined;
   readonly setting?: string | undefined;
@@ -39,36 +39,36 @@ export interface Answer {
   readonly uptimeMs: number;
 }
 
-/** An answer, and when the member started by this node's clock. */
-export type Heard = Answer & { readonly startedMs: number };
+/** A response, and when the member started by this node's clock. */
+export type TimedResponse = WitnessResponse & { readonly startedMs: number };
 
 interface Contact {
-  readonly task: Task;
-  /** The situation in which the last answer was requested. */
+  readonly task: BackgroundTask;
+  /** The situation in which the last response was requested. */
   situation: string;
-  answer: Heard | 'unsupported' | undefined;
+  answer: TimedResponse | 'unsupported' | undefined;
   /** The number of the request that `answer` belongs to. */
   number: number;
 }
 
 const GREETING_BACKOFF = { firstMs: 200, maxMs: 10_000 };
 
-export const unsupported = ({ address }: Peer): DqliteError =>
+export const unsupported = ({ address }: RaftPeer): DqliteError =>
   new DqliteError('UNSUPPORTED', `${address} does not support a witness`, {
     hint: 'upgrade it to dqlite-node 0.8.0 or later',
   });
 
-export class Exchange {
-  readonly #context: Context;
+export class WitnessExchange {
+  readonly #context: WitnessContext;
   readonly #contacts = new Map<ServerId, Contact>();
   #sent = 0;
 
-  constructor(context: Context) {
+  constructor(context: WitnessContext) {
     this.#context = context;
   }
 
   /** Greets these members when the situation changes, every minute, and more often while they report an obstacle. */
-  greet(members: readonly Peer[]): void {
+  greet(members: readonly RaftPeer[]): void {
     const situation = this.#situation;
     for (const id of this.#contacts.keys()) if (!members.some(member => member.id === id)) this.#contacts.delete(id);
     for (const member of members) {
@@ -78,11 +78,13 @@ export class Exchange {
         contact.task.reset();
       }
       contact.task.run(async () => {
-        const { obstacle } = await this.send(member, { kind: 'greet' }).catch((error: unknown): Partial<Answer> => {
-          // An upgrade breaks the connection, so there is no need to ask more often.
-          if (contact.answer === 'unsupported' && (error as DqliteError).code === 'UNSUPPORTED') return {};
-          throw error;
-        });
+        const { obstacle } = await this.send(member, { kind: 'greet' }).catch(
+          (error: unknown): Partial<WitnessResponse> => {
+            // An upgrade breaks the connection, so there is no need to ask more often.
+            if (contact.answer === 'unsupported' && (error as DqliteError).code === 'UNSUPPORTED') return {};
+            throw error;
+          },
+        );
         if (obstacle !== undefined) throw new DqliteError('IO', obstacle);
       }, CHECK_MS);
     }
@@ -94,14 +96,14 @@ export class Exchange {
     if (task?.problem === undefined) task?.reset();
   }
 
-  /** The member's latest answer in the current situation. */
+  /** The member's latest response in the current situation. */
   answerOf(id: ServerId): Contact['answer'] {
     const contact = this.#contacts.get(id);
     return contact?.situation === this.#situation ? contact.answer : undefined;
   }
 
   /** Rejects with DqliteError that names the member, or with FileError. */
-  async send(member: Peer, action: Action): Promise<Answer> {
+  async send(member: RaftPeer, action: Action): Promise<WitnessResponse> {
     const { node, options, setting } = this.#context;
     const [number, situation] = [++this.#sent, this.#situation];
     const sender = {
@@ -111,7 +113,7 @@ export class Exchange {
     };
     const json = await options.ask(member.address, JSON.stringify({ ...action, ...sender }));
     if (json === undefined) throw new DqliteError('CONNECTION', `${member.address} is not responding`);
-    const answer = json === 'unsupported' ? json : readAnswer(member, json, this.#context.nowMs);
+    const answer = json === 'unsupported' ? json : readResponse(member, json, this.#context.nowMs);
     const contact = this.#contactOf(member.id);
     if (number > contact.number && (answer === 'unsupported' || answer.error === undefined)) {
       Object.assign(contact, { situation, answer, number });
@@ -131,7 +133,7 @@ export class Exchange {
   #contactOf(id: ServerId): Contact {
     const known = this.#contacts.get(id);
     const contact = known ?? {
-      task: new Task(this.#context.node, GREETING_BACKOFF),
+      task: new BackgroundTask(this.#context.node, GREETING_BACKOFF),
       situation: '',
       answer: undefined,
       number: 0,
@@ -142,23 +144,23 @@ export class Exchange {
 }
 
 /** Returns undefined unless the text is a message with fields of the right types. */
-export function readMessage(json: string): Message | undefined {
+export function readMessage(json: string): WitnessMessage | undefined {
   const { kind, cluster, from, setting = '', location, storeId, term, binding } = fieldsOf(json);
   const areTexts = (...values: unknown[]): boolean => values.every(value => typeof value === 'string');
   const isAction =
     (kind === 'check' && areTexts(location, storeId)) ||
     (kind === 'bind' && areTexts(binding) && typeof term === 'number') ||
     ['greet', 'read', 'leave'].includes(kind as string);
-  return isAction && areTexts(cluster, from, setting) ? (JSON.parse(json) as Message) : undefined;
+  return isAction && areTexts(cluster, from, setting) ? (JSON.parse(json) as WitnessMessage) : undefined;
 }
 
-function readAnswer({ address }: Peer, json: string, nowMs: number): Heard {
+function readResponse({ address }: RaftPeer, json: string, nowMs: number): TimedResponse {
   const answer = fieldsOf(json);
   const isComplete = [answer['committed'], answer['bound'], answer['uptimeMs']].every(
     value => typeof value === 'number',
   );
   if (isComplete || typeof answer['error'] === 'string')
-    return { ...(answer as unknown as Answer), startedMs: nowMs - Number(answer['uptimeMs']) };
+    return { ...(answer as unknown as WitnessResponse), startedMs: nowMs - Number(answer['uptimeMs']) };
   throw new DqliteError('PROTOCOL', `${address} sent an invalid response to WITNESSSYNC`);
 }
 

@@ -1,25 +1,25 @@
 /** Carries out the core's requests for the configuration that this node is bound to, and watches its key in the store. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Decision } from '../../raft/index.ts';
-import { CHECK_MS, problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import type { WitnessDecision } from '../../raft/index.ts';
+import { CHECK_MS, problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { Binding } from './notes.ts';
-import type { Reading } from './store.ts';
+import type { WitnessReading } from './store.ts';
 
 /** The cluster is down while a claim fails, so it is retried more often than other requests. */
 const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
 /** The time that a leader has to arm a new binding before a follower reads the key unasked. */
 const ARMING_MS = 10_000;
 
-export class Key {
+export class WitnessKey {
   readonly binding: Binding;
-  readonly #context: Context;
-  readonly #check: Task;
-  readonly #claim: Task;
+  readonly #context: WitnessContext;
+  readonly #check: BackgroundTask;
+  readonly #claim: BackgroundTask;
   #rounds = 0;
   #hasWarned = false;
-  /** The last answer of the store; undefined before the first one. */
-  reading: Reading['kind'] | undefined = undefined;
+  /** The last response of the store; undefined before the first one. */
+  reading: WitnessReading['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
   /** Only a create that succeeds ends it. */
   #createProblem: string | undefined = undefined;
@@ -31,11 +31,11 @@ export class Key {
   arming: Promise<void> = Promise.resolve();
 
   /** `isNew`: the configuration is about to be armed. */
-  constructor(context: Context, binding: Binding, isNew: boolean) {
+  constructor(context: WitnessContext, binding: Binding, isNew: boolean) {
     this.binding = binding;
     this.#context = context;
-    this.#check = new Task(context.node, STORE_BACKOFF);
-    this.#claim = new Task(context.node, CLAIM_BACKOFF);
+    this.#check = new BackgroundTask(context.node, STORE_BACKOFF);
+    this.#claim = new BackgroundTask(context.node, CLAIM_BACKOFF);
     this.#isProven = isNew;
     if (isNew) this.#check.dueMs = context.nowMs + ARMING_MS;
   }
@@ -44,7 +44,7 @@ export class Key {
     return this.#isProven;
   }
 
-  /** Why the store fails, or why its answer is useless. */
+  /** Why the store fails, or why its response is useless. */
   get problem(): string | undefined {
     return this.#readProblem ?? this.#createProblem;
   }
@@ -84,7 +84,7 @@ export class Key {
 
   async #prove(): Promise<void> {
     try {
-      await this.#context.storeAt(this.binding.location).prove(this.#context.options.random);
+      await this.#context.storeAt(this.binding.location).verifyStore(this.#context.options.random);
       [this.#isProven, this.#createProblem] = [true, undefined];
     } catch (error) {
       this.#createProblem = problemOf(error);
@@ -116,9 +116,9 @@ export class Key {
 
   /**
    * Proposes a decision, if given, and passes the store's decision to the core. Rejects with DqliteError if the store
-   * fails, or if its answer cannot be trusted.
+   * fails, or if its response cannot be trusted.
    */
-  async decide(proposal?: Decision): Promise<void> {
+  async decide(proposal?: WitnessDecision): Promise<void> {
     const { node } = this.#context;
     const { index, location } = this.binding;
     if (proposal !== undefined && !this.#isProven) await this.#prove();
@@ -164,7 +164,7 @@ export class Key {
   }
 }
 
-function unusable(kind: Reading['kind'], location: string): DqliteError {
+function unusable(kind: WitnessReading['kind'], location: string): DqliteError {
   if (kind === 'missing') {
     return new DqliteError('IO', `the witness ${location} has no arming record for the current voters`, {
       hint: 'check that the share is mounted, and that no lifecycle rule deletes its objects',

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
 import type { Arming } from './arming.ts';
-import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
+import { problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import { ORIGIN_CLOSED, voterIds } from './notes.ts';
 import { closeOrigin } from './retire.ts';
 import { WitnessStore } from './store.ts';
@@ -14,16 +14,16 @@ const unknownStore = (location: string): DqliteError =>
   });
 
 export class Milestones {
-  readonly #context: Context;
+  readonly #context: WitnessContext;
   readonly #arming: Arming;
-  readonly #task: Task;
+  readonly #task: BackgroundTask;
   /** The version of the setting and the index of the configuration that this node has last recorded. */
   #recorded = '';
 
-  constructor(context: Context, arming: Arming) {
+  constructor(context: WitnessContext, arming: Arming) {
     this.#context = context;
     this.#arming = arming;
-    this.#task = new Task(context.node, STORE_BACKOFF);
+    this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
   /** Why the last attempt has failed. */

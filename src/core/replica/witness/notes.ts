@@ -1,7 +1,7 @@
 /** The lines of `dqlite-node-id` that concern the witness (raft and disk spec section 5.13). */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { voters, type Configuration, type Index, type Peer } from '../../raft/index.ts';
+import { voters, type Configuration, type Index, type RaftPeer } from '../../raft/index.ts';
 
 /** Where a cluster's witness is. Members exchange their settings, and the newest one wins. */
 export interface Setting {
@@ -26,7 +26,7 @@ export interface Binding {
 
 export interface NoteFile {
   note(key: string): string | undefined;
-  write(self: Peer, changes: Readonly<Record<string, string | undefined>>): Promise<void>;
+  write(self: RaftPeer, changes: Readonly<Record<string, string | undefined>>): Promise<void>;
 }
 
 export const SETTING = 'witness';

@@ -4,22 +4,22 @@
  */
 
 import type { Timer } from '../../../base/host/types.ts';
-import type { Index, Peer } from '../../raft/index.ts';
-import { ANSWER_MS, BREAK_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
-import type { Context } from './context.ts';
+import type { Index, RaftPeer } from '../../raft/index.ts';
+import { RESPONSE_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
+import type { WitnessContext } from './context.ts';
 
 /**
  * A peer that accepts connections is lost after this many election timeouts of silence. The leader must claim before its
  * quorum check fails. The follower must lead before a supervisor gives up, after two election timeouts.
  */
-const LEADER_PATIENCE = 2 / 3;
-const FOLLOWER_PATIENCE = 1.5;
+const LEADER_TIMEOUTS = 2 / 3;
+const FOLLOWER_TIMEOUTS = 1.5;
 /** A follower that answers, but stores no entries for this many election timeouts, is lost too. Its disk may be full. */
-const STALL_PATIENCE = 2;
+const STALL_TIMEOUTS = 2;
 
 export class PeerWatch {
-  readonly peer: Peer;
-  readonly #context: Context;
+  readonly peer: RaftPeer;
+  readonly #context: WitnessContext;
   readonly #lost: () => void;
   readonly #startMs: number;
   /** When the peer last did its part as a follower or leader. */
@@ -38,7 +38,7 @@ export class PeerWatch {
   #isStopped = false;
 
   /** `lost` is called when the peer is found to be lost, and then at every tick until it is back. */
-  constructor(context: Context, peer: Peer, lost: () => void) {
+  constructor(context: WitnessContext, peer: RaftPeer, lost: () => void) {
     this.peer = peer;
     this.#context = context;
     this.#lost = lost;
@@ -57,14 +57,14 @@ export class PeerWatch {
     this.#listen();
     if (lateMs > options.heartbeatMs && this.#pausedMs === 0) this.#pausedMs = lateMs;
     const silentMs = nowMs - this.#heardMs - this.#pausedMs;
-    const patience = this.#leads ? LEADER_PATIENCE : FOLLOWER_PATIENCE;
+    const patience = this.#leads ? LEADER_TIMEOUTS : FOLLOWER_TIMEOUTS;
     if (this.isLost || silentMs >= patience * options.electionTimeoutMs) this.#declareLost();
     else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#check(0, 2 * options.heartbeatMs);
   }
 
   /** The connection to the peer broke. Both sides notice that at once, so a shorter head start is enough. */
   unreachable(): void {
-    if (!this.isLost) this.#check(BREAK_MS, this.#context.options.heartbeatMs);
+    if (!this.isLost) this.#check(CHECK_DELAY_MS, this.#context.options.heartbeatMs);
   }
 
   stop(): void {
@@ -83,7 +83,7 @@ export class PeerWatch {
     let heardMs = node.raft.leaderHeardMs;
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
-    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_PATIENCE * options.electionTimeoutMs;
+    const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
     if (progress?.isTrusted === true && !isStalled) heardMs = progress.heardMs;
     if (heardMs <= this.#heardMs) return;
     // The peer may have been down when this watch began.
@@ -92,7 +92,7 @@ export class PeerWatch {
     this.#pausedMs = 0;
   }
 
-  /** Finds out whether the peer's process or machine is gone. A follower then leaves the leader `headStartMs`. */
+  /** Finds out whether the peer's process or machine is down. A follower then leaves the leader `headStartMs`. */
   #check(delayMs: number, headStartMs: number): void {
     if (this.#isChecking) return;
     this.#isChecking = true;
@@ -110,7 +110,7 @@ export class PeerWatch {
   }
 
   async #accepts(): Promise<boolean> {
-    const isAccepted = await this.#context.options.accepts(this.peer.address, ANSWER_MS);
+    const isAccepted = await this.#context.options.accepts(this.peer.address, RESPONSE_MS);
     this.#hasAccepted ||= isAccepted;
     return isAccepted;
   }

@@ -1,7 +1,7 @@
 /** What `recover` must tell the operator about the witness before it changes anything. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import type { Index, Peer } from '../../raft/index.ts';
+import type { Index, RaftPeer } from '../../raft/index.ts';
 import { problemOf } from './context.ts';
 import { BINDING, decodeBinding, decodeSetting, encodeSetting, nextVersion, SETTING, type NoteFile } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
@@ -10,12 +10,12 @@ import { WitnessStore, type OpenStore } from './store.ts';
 export const witnessLocationOf = (file: NoteFile): string | undefined => decodeSetting(file.note(SETTING))?.location;
 
 /**
- * Resolves with a sentence that says whether the cluster has continued without this directory, whose log ends at
+ * Resolves with a message that states whether the cluster has continued without this directory, whose log ends at
  * `lastIndex`. It only reads the store. Resolves with undefined if there is no witness.
  */
 export async function describeWitness(
   file: NoteFile,
-  self: Peer,
+  self: RaftPeer,
   lastIndex: Index,
   open: OpenStore,
   clock: Clock,
@@ -47,7 +47,7 @@ export async function describeWitness(
 }
 
 /** Turns the witness off in a copy of a directory, so that the copy never writes to the store of the original. */
-export async function detachWitness(file: NoteFile, self: Peer, clock: Clock): Promise<void> {
+export async function detachWitness(file: NoteFile, self: RaftPeer, clock: Clock): Promise<void> {
   const setting = decodeSetting(file.note(SETTING));
   if (setting === undefined) return;
   const off = encodeSetting({ version: nextVersion(setting, clock.wallMs()), origin: 'command' });

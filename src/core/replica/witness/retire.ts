@@ -1,7 +1,7 @@
 /** Ends the use of a witness by the members that `recover` or a restore leaves behind. */
 
 import type { Clock } from '../../../base/host/types.ts';
-import type { Index, Peer } from '../../raft/index.ts';
+import type { Index, RaftPeer } from '../../raft/index.ts';
 import { problemOf } from './context.ts';
 import {
   BINDING,
@@ -24,7 +24,7 @@ const ADVICE = 'make sure that the former members stay stopped';
  */
 export async function retireWitness(
   file: NoteFile,
-  self: Peer,
+  self: RaftPeer,
   index: Index,
   open: OpenStore,
   clock: Clock,

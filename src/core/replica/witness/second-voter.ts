@@ -3,24 +3,24 @@
  * and for longer after each recent takeover, so that a flapping link leaves the cluster with one voter.
  */
 
-import type { Server, ServerId } from '../../raft/index.ts';
-import { STORE_BACKOFF, Task, type Context } from './context.ts';
-import type { Exchange } from './exchange.ts';
+import type { RaftServer, ServerId } from '../../raft/index.ts';
+import { STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import type { WitnessExchange } from './exchange.ts';
 
 /** The next three times are in election timeouts. */
-const STEADY = 1 / 3;
-const MAX_STEADY = 100;
+const STEADY_TIMEOUTS = 1 / 3;
+const MAX_STEADY_TIMEOUTS = 100;
 /** Takeovers count as recent until there has been none for this long. */
-const CALM = 200;
+const CALM_TIMEOUTS = 200;
 
 /** Rejects unless the store works, and this member sees the same one. */
-type Prove = (location: string, member: Server) => Promise<unknown>;
+type VerifyStore = (location: string, member: RaftServer) => Promise<unknown>;
 
 export class SecondVoter {
-  readonly #context: Context;
-  readonly #exchange: Exchange;
-  readonly #prove: Prove;
-  readonly #task: Task;
+  readonly #context: WitnessContext;
+  readonly #exchange: WitnessExchange;
+  readonly #verifyStore: VerifyStore;
+  readonly #task: BackgroundTask;
   /** Since when each standby has followed without a gap. */
   readonly #steadySinceMs = new Map<ServerId, number>();
   /** The commit index at the previous tick. */
@@ -28,11 +28,11 @@ export class SecondVoter {
   #recentTakeovers = 0;
   #takeoverMs = -Infinity;
 
-  constructor(context: Context, exchange: Exchange, prove: Prove) {
+  constructor(context: WitnessContext, exchange: WitnessExchange, verifyStore: VerifyStore) {
     this.#context = context;
     this.#exchange = exchange;
-    this.#prove = prove;
-    this.#task = new Task(context.node, STORE_BACKOFF);
+    this.#verifyStore = verifyStore;
+    this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
   /** Why the last promotion failed. */
@@ -43,7 +43,7 @@ export class SecondVoter {
   /** Must be called when this node has become the only voter because its peer was lost. */
   tookOver(): void {
     const { nowMs, options } = this.#context;
-    if (nowMs - this.#takeoverMs > CALM * options.electionTimeoutMs) this.#recentTakeovers = 0;
+    if (nowMs - this.#takeoverMs > CALM_TIMEOUTS * options.electionTimeoutMs) this.#recentTakeovers = 0;
     this.#recentTakeovers++;
     this.#takeoverMs = nowMs;
     this.#task.reset();
@@ -63,7 +63,7 @@ export class SecondVoter {
       else if (!this.#steadySinceMs.has(id)) this.#steadySinceMs.set(id, nowMs);
     }
     this.#committed = raft.commitIndex;
-    const answers = ({ id }: Server): boolean => typeof this.#exchange.answerOf(id) === 'object';
+    const answers = ({ id }: RaftServer): boolean => typeof this.#exchange.answerOf(id) === 'object';
     const due = standbys.filter(({ id }) => this.#isDue(id));
     const standby = due.find(answers) ?? due[0];
     const spare = standbys.length === 0 ? others.find(answers) : undefined;
@@ -89,14 +89,14 @@ export class SecondVoter {
     // A member that has restarted since the last takeover was down, so the link is not to blame.
     const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
     const isSuspect = this.#recentTakeovers > 1 && !hasRestarted;
-    const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY) : STEADY;
+    const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY_TIMEOUTS) : STEADY_TIMEOUTS;
     return nowMs - (this.#steadySinceMs.get(id) ?? Infinity) >= timeouts * options.electionTimeoutMs;
   }
 
-  /** Two voters without a working witness would stop when either fails, so the proof comes first. */
-  async #promote(member: Server, location: string): Promise<void> {
+  /** Two voters without a working witness would stop when either fails, so the witness is verified first. */
+  async #promote(member: RaftServer, location: string): Promise<void> {
     await this.#exchange.send(member, { kind: 'greet' });
-    await this.#prove(location, member);
+    await this.#verifyStore(location, member);
     const { node, setting } = this.#context;
     const isWanted = node.raft.isOnlyVoter && setting?.location === location;
     if (isWanted && this.#isDue(member.id)) await this.#context.assign(member, 'voter');

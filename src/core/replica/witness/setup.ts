@@ -1,30 +1,30 @@
 /** Changes the cluster's setting, for a command or for the leader's option. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import type { Peer } from '../../raft/index.ts';
+import type { RaftPeer } from '../../raft/index.ts';
 import type { Arming } from './arming.ts';
-import { problemOf, STORE_BACKOFF, Task, type Context } from './context.ts';
-import type { Exchange } from './exchange.ts';
+import { problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import type { WitnessExchange } from './exchange.ts';
 import type { Milestones } from './milestones.ts';
 import { nextVersion, type Setting } from './notes.ts';
 
 const retry = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): DqliteError =>
   new DqliteError(code, message, { hint: 'retry when all members are running' });
 
-export class Setup {
-  readonly #context: Context;
-  readonly #exchange: Exchange;
+export class WitnessSetup {
+  readonly #context: WitnessContext;
+  readonly #exchange: WitnessExchange;
   readonly #arming: Arming;
   readonly #milestones: Milestones;
-  readonly #task: Task;
+  readonly #task: BackgroundTask;
   #isSetting = false;
 
-  constructor(context: Context, exchange: Exchange, arming: Arming, milestones: Milestones) {
+  constructor(context: WitnessContext, exchange: WitnessExchange, arming: Arming, milestones: Milestones) {
     this.#context = context;
     this.#exchange = exchange;
     this.#arming = arming;
     this.#milestones = milestones;
-    this.#task = new Task(context.node, STORE_BACKOFF);
+    this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
   /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
@@ -67,12 +67,12 @@ export class Setup {
   async #change(location: string | undefined, origin: Setting['origin'], isAutomatic: boolean): Promise<void> {
     const context = this.#context;
     const members = context.others.filter(({ role }) => role !== 'spare');
-    const greet = (member: Peer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
-    const tryToGreet = (member: Peer): Promise<unknown> => greet(member).catch(problemOf);
+    const greet = (member: RaftPeer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
+    const tryToGreet = (member: RaftPeer): Promise<unknown> => greet(member).catch(problemOf);
     // A member may know a newer setting, which the new version must exceed.
     await Promise.all(members.map(location === undefined ? tryToGreet : greet));
     if (isAutomatic && !this.#isOptionPending && !this.#isRetired) return;
-    if (location !== undefined) await this.#arming.prove(location, members);
+    if (location !== undefined) await this.#arming.verifyStore(location, members);
     if (!(await context.leads())) throw retry('NOT_LEADER', 'the leader changed before the witness was set');
     const { setting } = context;
     // A new version has new keys, so repeating the command also repairs a store whose records do not fit.

@@ -1,7 +1,7 @@
 /** What a node reports about its cluster's witness. It is plain JSON. */
 
 import type { Raft } from '../../raft/index.ts';
-import type { Key } from './key.ts';
+import type { WitnessKey } from './key.ts';
 
 export interface WitnessState {
   /** A directory, or `s3://bucket/path`. */
@@ -30,7 +30,7 @@ export interface WitnessWait {
 }
 
 /** Returns why a node without a leader waits for the voter at `address`; undefined if it is about to lead or follow. */
-export function waitOf(address: string, raft: Raft, key: Key | undefined): WitnessWait | undefined {
+export function waitOf(address: string, raft: Raft, key: WitnessKey | undefined): WitnessWait | undefined {
   const { peer, decision, isInStep } = raft.witness;
   const wait = (reason: string, loses: string): WitnessWait => ({ address, reason, loses });
   if (peer === undefined || key?.reading === 'superseded' || (key !== undefined && decision === peer.id)) {

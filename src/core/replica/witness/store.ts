@@ -6,7 +6,7 @@
 import type { Clock, Objects, Random } from '../../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import type { Decision, Index } from '../../raft/index.ts';
+import type { WitnessDecision, Index } from '../../raft/index.ts';
 import { newClusterId as randomId } from '../cluster-identity.ts';
 import type { Binding } from './notes.ts';
 
@@ -14,9 +14,9 @@ import type { Binding } from './notes.ts';
 export type OpenStore = (location: string) => Promise<Objects>;
 
 /** What the store shows for a configuration. */
-export type Reading =
+export type WitnessReading =
   /** `committed`: the commit index that the winner had when it claimed; 0 without a claim. */
-  | { readonly kind: 'armed'; readonly decision: Decision | undefined; readonly committed: Index }
+  | { readonly kind: 'armed'; readonly decision: WitnessDecision | undefined; readonly committed: Index }
   /** The arming record or the store id is missing, so a decision may have been deleted too. */
   | { readonly kind: 'missing' }
   /** The cluster has committed a later configuration. */
@@ -63,7 +63,7 @@ export class WitnessStore {
   }
 
   /** Proves that this node can create an object, and that its second create fails. Each node has its own way to the store. */
-  async prove(random: Random): Promise<void> {
+  async verifyStore(random: Random): Promise<void> {
     const name = await this.createProbe(random);
     const isCreatedTwice = await this.#create(name, 'second');
     const text = await this.#read(name);
@@ -98,7 +98,7 @@ export class WitnessStore {
    * and after, because a share can be unmounted at any time. The arming record is read last: if it still exists then,
    * no earlier decision has been removed.
    */
-  async decide(binding: Binding, proposal: Decision | undefined, committed: Index): Promise<Reading> {
+  async decide(binding: Binding, proposal: WitnessDecision | undefined, committed: Index): Promise<WitnessReading> {
     const name = this.#name(binding, 'decision');
     if ((await this.id()) !== binding.storeId) return { kind: 'missing' };
     let failure: unknown;
@@ -149,7 +149,7 @@ export class WitnessStore {
     return (await this.#records(version, KEPT))[0]?.index ?? 0;
   }
 
-  /** Removes the records of old configurations. Arming records go first, so that nobody can decide a key again. */
+  /** Removes the records of old configurations. Arming records go first, so that no node can decide a key again. */
   async prune(version: number): Promise<void> {
     const records = await this.#records(version, LIST_LIMIT);
     const oldest = [...new Set(records.map(({ index }) => index))][KEPT - 1] ?? 0;
@@ -161,7 +161,7 @@ export class WitnessStore {
 
   /** Removes the probes that a restart or a failed request has left. */
   async pruneProbes(): Promise<void> {
-    // Probes lie beside the id. A directory of their own would be removed when empty, under another node's create.
+    // Probes are stored next to the id. A separate directory would be removed when empty, under another node's create.
     const folder = this.#root;
     const listed = await this.#request(objects => objects.list(folder, { after: 'probe-', limit: LIST_LIMIT }));
     const old = listed.filter(({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_MS);

@@ -7,7 +7,7 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
 import type { Heap } from './heap.ts';
-import type { Instance } from './instance.ts';
+import type { WasmInstance } from './instance.ts';
 import type { Pointer } from './wasm.ts';
 
 const CONFIG_MALLOC = 4;
@@ -28,7 +28,7 @@ const SMALL_COUNT = 1000;
  * Calls `mayAllocate` for some allocations, and makes an allocation fail if it returns false. Must be called before
  * SQLite is used.
  */
-export function watchAllocations(instance: Instance, heap: Heap, mayAllocate: () => boolean): void {
+export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate: () => boolean): void {
   const { exports } = instance;
   const table = exports.__indirect_function_table;
   assert(exports.sqlite3_shutdown() === SQLITE_OK, 'SQLite could not be shut down');
@@ -59,7 +59,7 @@ export function watchAllocations(instance: Instance, heap: Heap, mayAllocate: ()
  * By default, each cache starts with room for 20 pages, which is more than half of the memory of a connection to a small
  * database. The option takes three arguments, all 0 here. The wrapper passes one, so SQLite reads the others from the stack.
  */
-function allocatePagesSingly({ exports }: Instance, heap: Heap): void {
+function allocatePagesSingly({ exports }: WasmInstance, heap: Heap): void {
   const top = exports.emscripten_stack_get_current();
   heap.bytes.fill(0, top - FRAME_BYTES, top);
   assert(exports.sqlite3__wasm_config_i(CONFIG_PAGECACHE, 0) === SQLITE_OK, 'SQLite refuses the page cache option');

@@ -16,7 +16,7 @@ import {
   VALUE_NULL,
   VALUE_TEXT,
 } from './value-layout.ts';
-import { Instance } from './instance.ts';
+import { WasmInstance } from './instance.ts';
 import type { Pointer } from './wasm.ts';
 
 const OPEN_READWRITE_CREATE = 6;
@@ -29,7 +29,7 @@ interface Prepared {
 }
 
 /** The module as it comes, with a database in its memory. */
-class Build extends Instance {
+class Build extends WasmInstance {
   readonly #out: Pointer = this.out;
   #db: Pointer = 0;
 
@@ -86,7 +86,7 @@ function assumption(number: number, sentence: string, check: (build: Build) => v
 }
 
 test('the SQLite build is the exact one that these assumptions were tested against', () => {
-  assert.doesNotThrow(() => new Instance());
+  assert.doesNotThrow(() => new WasmInstance());
 });
 
 assumption(1, 'pointers are numbers of 32 bits, and 64-bit integers are bigints', ({ exports }) => {

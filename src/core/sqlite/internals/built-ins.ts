@@ -10,7 +10,7 @@
 import { assert } from '../../../base/lib/assert.ts';
 import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { Heap } from './heap.ts';
-import type { Instance } from './instance.ts';
+import type { WasmInstance } from './instance.ts';
 import type { Pointer } from './wasm.ts';
 
 /** A SQL function as SQLite calls it: with a context, the number of arguments, and an array of pointers to them. */
@@ -24,12 +24,12 @@ const CALL = 4;
 const NAME = 8;
 const BUILT_IN = 0x80_0001;
 
-/** After this many calls, less than a millisecond, `mayGoOn` is called. */
+/** After this many calls, less than a millisecond, `mayContinue` is called. */
 const CALLS = 1000;
 
 /** Replaces the implementations of these SQL functions by `replace(original)`. */
 export function replaceBuiltIn(
-  instance: Instance,
+  instance: WasmInstance,
   heap: Heap,
   names: readonly string[],
   replace: (original: SqlFunction) => SqlFunction,
@@ -63,10 +63,10 @@ const FTS5_METHODS = 23;
 const FTS5_INST = 9;
 
 /**
- * Makes the auxiliary functions of full-text search fail as soon as `mayGoOn` returns false. `snippet` compares all
+ * Makes the auxiliary functions of full-text search fail as soon as `mayContinue` returns false. `snippet` compares all
  * places of a phrase with each other, and calls `xInst` for each.
  */
-export function limitFullText(instance: Instance, heap: Heap, refusal: number, mayGoOn: () => boolean): void {
+export function limitFullText(instance: WasmInstance, heap: Heap, refusal: number, mayContinue: () => boolean): void {
   const words = heap.words.subarray(0, STATIC_END / 4);
   const table = instance.exports.__indirect_function_table;
   const isMethod = (word: number): boolean => word > 0 && word < table.length;
@@ -80,7 +80,7 @@ export function limitFullText(instance: Instance, heap: Heap, refusal: number, m
   const original = table.get(place) as (context: Pointer, index: number, ...out: Pointer[]) => number;
   let calls = 0;
   const limited = (context: Pointer, index: number, phrase: Pointer, column: Pointer, offset: Pointer): number =>
-    ++calls % CALLS === 0 && !mayGoOn() ? refusal : original(context, index, phrase, column, offset);
+    ++calls % CALLS === 0 && !mayContinue() ? refusal : original(context, index, phrase, column, offset);
   table.set(place, table.get(instance.install(limited, 'i(pippp)')));
 }
 

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Heap } from './heap.ts';
 import { run, World } from '../sqlite.test.helpers.ts';
-import type { Memory } from './wasm.ts';
+import type { WasmMemory } from './wasm.ts';
 
-/** Like `WebAssembly.Memory`: growing detaches the old buffer. */
-class GrowingMemory implements Memory {
+/** Like `WebAssembly.WasmMemory`: growing detaches the old buffer. */
+class GrowingMemory implements WasmMemory {
   buffer = new ArrayBuffer(64 * 1024);
 
   grow(): void {

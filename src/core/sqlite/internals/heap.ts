@@ -4,15 +4,15 @@
  */
 
 import { SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
-import type { Memory, Pointer } from './wasm.ts';
+import type { WasmMemory, Pointer } from './wasm.ts';
 
 export class Heap {
-  readonly #memory: Memory;
+  readonly #memory: WasmMemory;
   #bytes: Uint8Array;
   #words: Int32Array;
   #view: DataView;
 
-  constructor(memory: Memory) {
+  constructor(memory: WasmMemory) {
     this.#memory = memory;
     this.#bytes = new Uint8Array(memory.buffer);
     this.#words = new Int32Array(memory.buffer);

@@ -14,7 +14,7 @@ import { wasm, type Exports, type Pointer } from './wasm.ts';
 const EXPECTED_VERSION = '3.54.1';
 const FILE = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
 /** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
-const BESIDE_BUNDLE = './sqlite3.wasm';
+const BUNDLED_PATH = './sqlite3.wasm';
 const FIRST_PAGES = 128;
 
 type Callback = (...values: never[]) => unknown;
@@ -32,7 +32,7 @@ let layouts: readonly Layout[] | undefined;
 const adapters = new Map<string, object>();
 
 function compile(): object {
-  const beside = new URL(BESIDE_BUNDLE, import.meta.url);
+  const beside = new URL(BUNDLED_PATH, import.meta.url);
   try {
     return new wasm.Module(readFileSync(existsSync(beside) ? beside : createRequire(import.meta.url).resolve(FILE)));
   } catch (error) {
@@ -62,7 +62,7 @@ function adapter(signature: string): object {
 }
 
 /** One instance of SQLite, with its own memory. */
-export class Instance {
+export class WasmInstance {
   readonly exports: Exports;
   readonly heap: Heap;
   /** Memory for results that SQLite returns through pointers. */

@@ -9,7 +9,7 @@ import type { Exports } from './wasm.ts';
  */
 const STACK_SIZE = 4 * 1024 * 1024;
 
-/** Moves the stack into memory of its own. Must not be called from within SQLite's functions. */
+/** Moves the stack into a separate allocation. Must not be called from within SQLite's functions. */
 export function enlargeStack(exports: Exports): void {
   // The stack grows down, from an address that is a multiple of 16.
   exports._emscripten_stack_restore((exports.sqlite3_malloc(STACK_SIZE) + STACK_SIZE) & ~15);

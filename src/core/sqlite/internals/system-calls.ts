@@ -2,9 +2,9 @@
 
 import { realClock } from '../../../base/host/index.ts';
 import type { Heap } from './heap.ts';
-import { wasm, type Memory, type Pointer } from './wasm.ts';
+import { wasm, type WasmMemory, type Pointer } from './wasm.ts';
 
-interface GrowingMemory extends Memory {
+interface GrowingMemory extends WasmMemory {
   grow(pages: number): number;
 }
 
@@ -19,7 +19,7 @@ const EBADF = 8;
 const RANDOM = 100;
 
 /** Returns the module's imports. All file operations fail, except on /dev/urandom, which seeds SQLite's random numbers. */
-export function systemCalls(module: object, memory: Memory, heap: Heap): object {
+export function systemCalls(module: object, memory: WasmMemory, heap: Heap): object {
   const implemented: Readonly<Record<string, unknown>> = {
     memory,
     emscripten_date_now: () => realClock.wallMs(),
@@ -51,7 +51,7 @@ export function systemCalls(module: object, memory: Memory, heap: Heap): object 
   return imports;
 }
 
-function grow(memory: Memory, size: number): number {
+function grow(memory: WasmMemory, size: number): number {
   const have = memory.buffer.byteLength;
   // Growing memory is expensive, so allocate extra if possible.
   for (const wanted of [Math.max(size, Math.min(have * 1.2, size + MAX_SPARE_BYTES)), size]) {

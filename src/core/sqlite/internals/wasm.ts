@@ -3,13 +3,13 @@
 /** An address in the WASM heap. */
 export type Pointer = number;
 
-/** The used part of `WebAssembly.Memory`. */
-export interface Memory {
+/** The used part of `WebAssembly.WasmMemory`. */
+export interface WasmMemory {
   readonly buffer: ArrayBuffer;
 }
 
 interface Wasm {
-  readonly Memory: new (size: { readonly initial: number; readonly maximum: number }) => Memory;
+  readonly Memory: new (size: { readonly initial: number; readonly maximum: number }) => WasmMemory;
   readonly Module: {
     new (bytes: Uint8Array): object;
     imports(module: object): { readonly module: string; readonly name: string }[];

@@ -16,12 +16,12 @@ import type { OpenBlocking } from '../../../base/lib/blocking-file.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import {
-  type Instance,
-  SqliteError,
+  type WasmInstance,
+  SqlError,
   type ClientCounters,
-  type Connection,
+  type SqlConnection,
   type Pointer,
-  type Statement,
+  type SqlStatement,
 } from '../../../core/sqlite/index.ts';
 import {
   sqliteFailure,
@@ -47,14 +47,14 @@ const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConne
 let sqlite: LocalSqlite | undefined;
 
 /** Registers a user function or virtual table on a connection. Returns SQLite's result code. */
-type Registration = (sqlite: Instance, db: Pointer, onError: OnError) => number;
+type Registration = (sqlite: WasmInstance, db: Pointer, onError: OnError) => number;
 
 export class LocalConnection {
   readonly #replica: InProcessReplica;
   /** User functions and virtual tables. They must be registered again on each new SQLite connection. */
   readonly #additions: Registration[] = [];
   /** For each connection, how many entries of `#additions` have been registered on it. */
-  readonly #added = new WeakMap<Connection, number>();
+  readonly #added = new WeakMap<SqlConnection, number>();
   /** The PRAGMAs to apply to each new SQLite connection. */
   #settings: readonly string[] = [];
   /** Settings that have not been applied to the current connection yet. */
@@ -62,7 +62,7 @@ export class LocalConnection {
   /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
   #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
   /** The connection that is up to date with all user functions, virtual tables and settings. */
-  #complete: Connection | undefined = undefined;
+  #complete: SqlConnection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
   #thrown: Thrown | undefined = undefined;
   readonly #compiled: LocalStatementCache<LocalStatement>;
@@ -72,7 +72,7 @@ export class LocalConnection {
   /** The nesting depth of running statements. With node:sqlite, a user function can run statements too. */
   #depth = 0;
   /** The connection used by the current read, if that read is outside a transaction. */
-  #reading: Connection | undefined = undefined;
+  #reading: SqlConnection | undefined = undefined;
   #isReadAbandoned = false;
   /** Whether the open transaction has tried to turn foreign keys off (design rules, "Foreign keys that stay on"). */
   wantsKeysOff = false;
@@ -133,7 +133,7 @@ export class LocalConnection {
       if (this.#isReadAbandoned) return undefined;
       const thrown = this.#thrown as Thrown | undefined;
       if (thrown !== undefined) throw thrown.error;
-      if (error instanceof SqliteError) return undefined;
+      if (error instanceof SqlError) return undefined;
       throw error;
     } finally {
       this.#thrown = undefined;
@@ -194,7 +194,7 @@ export class LocalConnection {
       });
       return bytes === undefined ? this.#notRead : (bytes ?? undefined);
     } catch (error) {
-      if (error instanceof SqliteError) return undefined;
+      if (error instanceof SqlError) return undefined;
       throw error;
     }
   }
@@ -215,7 +215,7 @@ export class LocalConnection {
     this.#complete = undefined;
   }
 
-  #prepare(connection: Connection): void {
+  #prepare(connection: SqlConnection): void {
     const added = this.#added.get(connection);
     for (const register of this.#additions.slice(added)) {
       register(connection.sqlite.instance, connection.pointer, error => (this.#thrown ??= { error }));
@@ -308,7 +308,7 @@ export class LocalConnection {
     return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
   }
 
-  #within<T>(work: (connection: Connection) => T): T {
+  #within<T>(work: (connection: SqlConnection) => T): T {
     this.#thrown = undefined;
     this.#depth++;
     try {
@@ -324,7 +324,7 @@ export class LocalConnection {
     } catch (error) {
       const thrown = this.#thrown as Thrown | undefined;
       if (thrown !== undefined) throw thrown.error;
-      if (error instanceof SqliteError) throw sqliteFailure(error.code, error.message);
+      if (error instanceof SqlError) throw sqliteFailure(error.code, error.message);
       throw error;
     } finally {
       this.#thrown = undefined;
@@ -344,7 +344,7 @@ export class LocalConnection {
     );
   }
 
-  #with<T>(connection: Connection, sql: string, work: (compiled: LocalStatement) => T): T {
+  #with<T>(connection: SqlConnection, sql: string, work: (compiled: LocalStatement) => T): T {
     // A nested call must not use the cache, because the cached statement may still be running.
     if (this.#depth > 1) return once(newStatement(connection, sql), work);
     const known = this.#compiled.get(sql);
@@ -362,10 +362,10 @@ export class LocalConnection {
   }
 }
 
-function newStatement(connection: Connection, sql: string): LocalStatement {
+function newStatement(connection: SqlConnection, sql: string): LocalStatement {
   const text = { sql: Buffer.from(sql), key: '', strictNames: true };
   const { statement } = compile(connection, text, 0, true);
-  return { connection, statement: statement as Statement, names: [], generation: -1 };
+  return { connection, statement: statement as SqlStatement, names: [], generation: -1 };
 }
 
 /** Runs `work` with an uncached statement, then finalizes the statement. */

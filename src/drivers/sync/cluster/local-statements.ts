@@ -2,14 +2,14 @@
 
 import { countersOf, finalize, runStatement } from '../../../core/engine/local.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Connection, type Statement } from '../../../core/sqlite/index.ts';
+import { SqlError, type SqlConnection, type SqlStatement } from '../../../core/sqlite/index.ts';
 import { sqliteFailure, type Changes, type Cursor, type Rows, type SqlValue, type Thrown } from '../connection.ts';
 import { bindValue, columnValue } from '../plain/values.ts';
 import { cursorOf } from './cursors.ts';
 
 export interface LocalStatement {
-  readonly connection: Connection;
-  readonly statement: Statement;
+  readonly connection: SqlConnection;
+  readonly statement: SqlStatement;
   /**
    * The column names, which are valid until SQLite recompiles the statement. Recompiling changes the statement's
    * `generation`.
@@ -26,11 +26,11 @@ function bind({ statement, connection }: LocalStatement, values: readonly SqlVal
   const { pointer } = statement;
   for (let i = 0; i < values.length; i++) {
     const code = bindValue(connection.sqlite, pointer, i + 1, values[i]!);
-    if (code !== SQLITE_OK) throw new SqliteError(code, 'a parameter could not be bound');
+    if (code !== SQLITE_OK) throw new SqlError(code, 'a parameter could not be bound');
   }
 }
 
-const namesOf = (statement: Statement): string[] =>
+const namesOf = (statement: SqlStatement): string[] =>
   Array.from({ length: statement.columnCount }, (_, i) => Buffer.from(statement.columnName(i)).toString());
 
 function rowOf({ statement, connection }: LocalStatement, length: number, bigints: boolean): SqlValue[] {
@@ -40,7 +40,7 @@ function rowOf({ statement, connection }: LocalStatement, length: number, bigint
 }
 
 /**
- * Returns up to `limit` rows. After an error, returns the rows so far if `mayStop()` is true, and throws SqliteError
+ * Returns up to `limit` rows. After an error, returns the rows so far if `mayStop()` is true, and throws SqlError
  * otherwise.
  */
 export function readRows(
@@ -70,9 +70,9 @@ export function readRows(
 }
 
 /**
- * Runs a statement to completion and discards its rows. For `keepsChildren`, see `StatementRules`. Throws SqliteError.
+ * Runs a statement to completion and discards its rows. For `guardsForeignKeys`, see `StatementRules`. Throws SqlError.
  */
-export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], keepsChildren: boolean): Changes {
+export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], guardsForeignKeys: boolean): Changes {
   const { statement, connection } = compiled;
   const before = countersOf(connection);
   const step = (): void => {
@@ -85,7 +85,7 @@ export function runToEnd(compiled: LocalStatement, values: readonly SqlValue[], 
     const { error } = runStatement(
       statement,
       before,
-      { maxStepMs: 0, keepsChildren },
+      { maxStepMs: 0, guardsForeignKeys },
       () => bind(compiled, values),
       step,
     );

@@ -17,7 +17,7 @@ import {
   type Thrown,
 } from '../connection.ts';
 import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
-import type { Instance, Pointer } from '../../../core/sqlite/index.ts';
+import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
 import { plainSqlite } from './instance.ts';
 import { register } from './register.ts';
 import { bindValue, columnValue, withText } from './values.ts';
@@ -61,9 +61,9 @@ class PlainStatement implements Compiled {
   readonly isReadOnly: boolean;
   readonly returnsRows: boolean;
   readonly parameters: readonly (string | undefined)[];
-  readonly #sqlite: Instance;
+  readonly #sqlite: WasmInstance;
 
-  constructor(sqlite: Instance, pointer: Pointer, sql: string) {
+  constructor(sqlite: WasmInstance, pointer: Pointer, sql: string) {
     const { exports: c, heap } = sqlite;
     this.#sqlite = sqlite;
     this.sql = sql;

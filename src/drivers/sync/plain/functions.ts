@@ -1,7 +1,7 @@
 /** The callbacks through which SQLite calls user functions and aggregates. */
 
 import type { FunctionOptions, SqlValue, UserAggregate, UserFunction } from '../connection.ts';
-import type { Instance, Pointer } from '../../../core/sqlite/index.ts';
+import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
 import { argumentValue, giveResult, withText } from './values.ts';
 
 const UTF8 = 1;
@@ -20,7 +20,7 @@ interface State {
 
 /** The user functions of all connections in a SQLite instance. SQLite refers to each function by its id. */
 export class Functions {
-  readonly #sqlite: Instance;
+  readonly #sqlite: WasmInstance;
   readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
   readonly #states = new Map<number, State>();
   #last = 0;
@@ -31,7 +31,7 @@ export class Functions {
   readonly #value: Pointer;
   readonly #final: Pointer;
 
-  constructor(sqlite: Instance) {
+  constructor(sqlite: WasmInstance) {
     this.#sqlite = sqlite;
     type Call = (context: Pointer, count: number, values: Pointer) => void;
     const call: Call = (context, count, values) =>

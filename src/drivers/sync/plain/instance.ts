@@ -1,11 +1,11 @@
 /** The SQLite instance that all in-memory databases of this thread share. */
 
-import { Instance } from '../../../core/sqlite/index.ts';
+import { WasmInstance } from '../../../core/sqlite/index.ts';
 import { enlargeStack } from '../../../core/sqlite/internals/stack.ts';
 
-let shared: Instance | undefined;
+let shared: WasmInstance | undefined;
 
-export function plainSqlite(): Instance {
-  if (shared === undefined) enlargeStack((shared = new Instance()).exports);
+export function plainSqlite(): WasmInstance {
+  if (shared === undefined) enlargeStack((shared = new WasmInstance()).exports);
   return shared;
 }

@@ -7,7 +7,7 @@ import { quoteName } from '../../../base/sql/quote.ts';
 import { SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
 import type { SqlValue, TableDefinition, UserModule } from '../connection.ts';
 import type { OnError } from './functions.ts';
-import type { Instance, Pointer } from '../../../core/sqlite/index.ts';
+import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
 import { argumentValue, giveResult, withText } from './values.ts';
 
 interface Module extends UserModule {
@@ -40,7 +40,7 @@ const CURSOR_SIZE = 4;
 const COST = 1e9;
 
 export class Tables {
-  readonly #sqlite: Instance;
+  readonly #sqlite: WasmInstance;
   readonly #modules = new Map<number, Module>();
   readonly #tables = new Map<Pointer, Table>();
   readonly #scans = new Map<Pointer, Scan>();
@@ -49,7 +49,7 @@ export class Tables {
   readonly #ordinary: Pointer;
   readonly #eponymous: Pointer;
 
-  constructor(sqlite: Instance) {
+  constructor(sqlite: WasmInstance) {
     this.#sqlite = sqlite;
     this.#destroy = sqlite.install((id: number) => void this.#modules.delete(id), 'v(i)');
     const on =

@@ -2,7 +2,7 @@
 
 import { SQLITE_NOMEM } from '../../../base/lib/sqlite-codes.ts';
 import type { SqlValue } from '../connection.ts';
-import type { Instance, Pointer } from '../../../core/sqlite/index.ts';
+import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
 
 const INTEGER = 1;
 const FLOAT = 2;
@@ -13,10 +13,10 @@ const TRANSIENT = -1;
 /** Up to this length, decoding a string byte by byte is faster than using Buffer. */
 const SHORT_TEXT = 24;
 
-type Source = Pick<Instance, 'exports' | 'heap'>;
+type Source = Pick<WasmInstance, 'exports' | 'heap'>;
 
 /** Calls `work` with a temporary copy of `text` in SQLite's heap. */
-export function withText<T>(sqlite: Instance, text: string, work: (pointer: Pointer) => T): T {
+export function withText<T>(sqlite: WasmInstance, text: string, work: (pointer: Pointer) => T): T {
   const pointer = sqlite.text(text);
   try {
     return work(pointer);
@@ -64,7 +64,7 @@ export function columnValue(source: Source, statement: Pointer, i: number, bigin
   }
 }
 
-export function argumentValue(source: Instance, value: Pointer, bigints: boolean): SqlValue {
+export function argumentValue(source: WasmInstance, value: Pointer, bigints: boolean): SqlValue {
   const { exports: c } = source;
   switch (c.sqlite3_value_type(value)) {
     case INTEGER: {
@@ -104,7 +104,7 @@ export function bindValue({ exports: c, heap }: Source, statement: Pointer, inde
 }
 
 /** Sets a function's result. If SQLite cannot store the value, throws an error that begins with `returned`. */
-export function giveResult(sqlite: Instance, context: Pointer, value: unknown, returned: string): void {
+export function giveResult(sqlite: WasmInstance, context: Pointer, value: unknown, returned: string): void {
   const { exports: c } = sqlite;
   if (value === null || value === undefined) return c.sqlite3_result_null(context);
   if (typeof value === 'number') return c.sqlite3_result_double(context, value);

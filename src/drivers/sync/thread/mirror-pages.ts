@@ -4,7 +4,7 @@
  */
 
 import type { CopiedPages } from '../../../client/internal.ts';
-import { Changes } from '../../../core/engine/local.ts';
+import { ChangeHub } from '../../../core/engine/local.ts';
 import type { ThreadHost, Timer } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import { packedPages, PagePool, PageStore, SharedTable, SparseTable, unpackPages } from '../../../core/pages/index.ts';
@@ -28,7 +28,7 @@ export interface PageSupplier {
 
 class WholeDatabase {
   readonly store = new PageStore(new PagePool());
-  readonly #changes = new Changes(this.store);
+  readonly #changes = new ChangeHub(this.store);
   readonly table: SharedTable;
   /** The pages received so far for an update that is still incomplete. */
   #arriving: WriteSet | undefined = undefined;

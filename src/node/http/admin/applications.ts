@@ -1,6 +1,6 @@
 /** Lists and moves the applications that `dqlite-node run` supervises. */
 
-import { lacksRight, SqliteError } from '../../../core/engine/index.ts';
+import { accessDenied, SqlError } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { text, type Fields } from '../shape.ts';
@@ -10,16 +10,16 @@ export function answerApplications(exchange: Exchange, { leases }: AdministeredN
   sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
 }
 
-/** Responds when the move has begun. Rejects with Failure or SqliteError. */
+/** Responds when the move has begun. Rejects with Failure or SqlError. */
 export async function moveApplication(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const application = fields['name'] === undefined ? undefined : text(fields, 'name');
   const move = { kind: 'move', application, address: text(fields, 'move') } as const;
-  const isRefused = !node.engine.rights.mayAdminister(exchange.user);
+  const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
   const peer = peerOf(exchange.request, exchange.isForwarded) ?? 'a member';
   node.administered({ user: exchange.user, peer }, { kind: 'lease', json: JSON.stringify(move) }, isRefused);
-  if (isRefused) throw lacksRight('', 'admin');
+  if (isRefused) throw accessDenied('', 'admin');
   await new Promise<void>((resolve, reject) => {
-    node.leases!.answer(move, result => (result instanceof SqliteError ? reject(result) : resolve()));
+    node.leases!.answer(move, result => (result instanceof SqlError ? reject(result) : resolve()));
   });
   sendText(exchange, 202, '{"moving":true}', 'application/json');
 }

@@ -3,7 +3,7 @@
 import type { IncomingMessage } from 'node:http';
 import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
-import { UnreadAnswer, UPLOAD_PIECE_BYTES, type Engine } from '../../../core/engine/index.ts';
+import { UnreadResponse, UPLOAD_CHUNK_BYTES, type Engine } from '../../../core/engine/index.ts';
 import { HeldRequest } from '../body.ts';
 import type { HttpMemory } from '../memory.ts';
 import { SEEN_HEADER, sendPiece, sendText, type Exchange } from '../exchange.ts';
@@ -24,7 +24,7 @@ export async function sendFile({ request, response, user }: Exchange, engine: En
     response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
     if (request.method === 'HEAD') return void response.end();
     const writer = new Writer(PIECE_SIZE);
-    const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+    const unread = new UnreadResponse(engine.unread, () => response.destroy());
     for (const page of image.plainPages()) {
       writer.raw(page);
       if (writer.offset >= PIECE_SIZE) await sendPiece(response, writer, unread);
@@ -83,8 +83,8 @@ async function* piecesOf(
   request: IncomingMessage,
   held: HeldRequest,
 ): AsyncGenerator<{ piece: Buffer; isLast: boolean }> {
-  held.grow(UPLOAD_PIECE_BYTES);
-  const buffer = Buffer.allocUnsafe(UPLOAD_PIECE_BYTES);
+  held.grow(UPLOAD_CHUNK_BYTES);
+  const buffer = Buffer.allocUnsafe(UPLOAD_CHUNK_BYTES);
   let length = 0;
   for await (const bytes of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
     held.grow(0);

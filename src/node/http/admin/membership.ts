@@ -1,8 +1,8 @@
 /** Membership changes, leadership transfers and the witness, for the console and for scripts. */
 
-import { lacksRight, SqliteError } from '../../../core/engine/index.ts';
+import { accessDenied, SqlError } from '../../../core/engine/index.ts';
 import { witnessLocationError } from '../../../base/lib/witness-location.ts';
-import { clientRole, type Request } from '../../../protocol/wire/index.ts';
+import { clientRole, type WireRequest } from '../../../protocol/wire/index.ts';
 import { membershipFailure, setWitness, type GatewayNode } from '../../../core/server/index.ts';
 import { peerOf } from '../access.ts';
 import { sendText, type Exchange } from '../exchange.ts';
@@ -10,30 +10,28 @@ import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
 /** The dqlite protocol requests that these routes correspond to. */
-type MemberChange = Extract<Request, { kind: 'assign' | 'remove' | 'transfer' | 'witness' }>;
+type MemberChange = Extract<WireRequest, { kind: 'assign' | 'remove' | 'transfer' | 'witness' }>;
 
 export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer' | 'leases'>;
 
-/** Makes one change, and responds when it is committed. Rejects with Failure or SqliteError. */
+/** Makes one change, and responds when it is committed. Rejects with Failure or SqlError. */
 export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const change = changeOf(fields);
-  const isRefused = !node.engine.rights.mayAdminister(exchange.user);
+  const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
   node.administered(
     { user: exchange.user, peer: peerOf(exchange.request, exchange.isForwarded) ?? 'a member' },
     change,
     isRefused,
   );
-  if (isRefused) throw lacksRight('', 'admin');
+  if (isRefused) throw accessDenied('', 'admin');
   await new Promise<void>((resolve, reject) => {
     const finished: Parameters<GatewayNode['transfer']>[1] = error => {
       if (error === undefined) return resolve();
       const { code, message } = membershipFailure(error);
-      reject(new SqliteError(code, message));
+      reject(new SqlError(code, message));
     };
     if (change.kind === 'witness')
-      setWitness(node, change.location, error =>
-        error ? reject(new SqliteError(error.code, error.message)) : resolve(),
-      );
+      setWitness(node, change.location, error => (error ? reject(new SqlError(error.code, error.message)) : resolve()));
     else if (change.kind === 'transfer') node.transfer(change.id, finished);
     else if (change.kind === 'remove') node.change({ kind: 'remove', id: change.id }, finished);
     else

@@ -66,7 +66,7 @@ export class Operators {
       case 'GET events':
         return this.#newItems(exchange, after => {
           // Log messages can contain SQL with user data.
-          engine.rights.check(exchange.user, '', 'admin');
+          engine.permissions.check(exchange.user, '', 'admin');
           return this.#node.events(after);
         });
       default:

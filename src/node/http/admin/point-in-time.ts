@@ -22,7 +22,7 @@ export interface PastReader {
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
 export async function answerPast(
   { user, response }: Exchange,
-  { rights }: Engine,
+  { permissions: rights }: Engine,
   past: PastReader | undefined,
   database: string,
   fields: Fields,

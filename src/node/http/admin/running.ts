@@ -7,12 +7,17 @@ import { text, type Fields } from '../shape.ts';
 
 const CAUSE = 'an operator canceled it';
 
-export function answerRunning(exchange: Exchange, { rights }: Engine, activities: Activities): void {
+export function answerRunning(exchange: Exchange, { permissions: rights }: Engine, activities: Activities): void {
   rights.check(exchange.user, '', 'admin');
   sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
 }
 
-export function endRunning(exchange: Exchange, { rights }: Engine, activities: Activities, fields: Fields): void {
+export function endRunning(
+  exchange: Exchange,
+  { permissions: rights }: Engine,
+  activities: Activities,
+  fields: Fields,
+): void {
   rights.check(exchange.user, '', 'admin');
   const outcome = activities.end(text(fields, 'end'), CAUSE);
   if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);

@@ -12,7 +12,7 @@ import {
   FrameParser,
   MessageTooLargeError,
   protocolVersion,
-  type Request,
+  type WireRequest,
 } from '../../../protocol/wire/index.ts';
 import { ConnectionStream } from './connection-stream.ts';
 import { NoHttp } from '../failure.ts';
@@ -28,8 +28,8 @@ export class Unreachable extends Error {}
 const CONNECT_MS = 3000;
 const MAX_FREE_CONNECTIONS = 64;
 const MAX_WELCOME_BYTES = 64 * 1024;
-const HELLO: Request = { kind: 'client', id: EXTENSION_ID, features: feature.storedValues };
-const HTTP: Request = { kind: 'http' };
+const HELLO: WireRequest = { kind: 'client', id: EXTENSION_ID, features: feature.storedValues };
+const HTTP: WireRequest = { kind: 'http' };
 
 /** An HTTP connection pool whose hosts are cluster members. */
 export class MemberAgent extends http.Agent {
@@ -81,7 +81,7 @@ function begin(stream: ConnectionStream, connection: Connection, greeting: Uint8
   stream.write(greeting);
 }
 
-function encoded(request: Request, isFirst: boolean): Uint8Array {
+function encoded(request: WireRequest, isFirst: boolean): Uint8Array {
   const writer = new Writer();
   if (isFirst) writer.uint64(protocolVersion.current);
   encodeRequest(writer, request);

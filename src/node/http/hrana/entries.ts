@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import { decodeUtf8, Writer } from '../../../base/lib/bytes.ts';
-import type { UnreadAnswer } from '../../../core/engine/index.ts';
+import type { UnreadResponse } from '../../../core/engine/index.ts';
 import { Failure } from '../failure.ts';
 import type { Output } from '../statement.ts';
 
@@ -28,11 +28,11 @@ export class Entries {
   #wakeWriter: () => void = () => {};
   #isClosed = false;
 
-  readonly #unread: UnreadAnswer;
+  readonly #unread: UnreadResponse;
   readonly #clock: Clock;
 
   /** `unread` counts the entries that are held. */
-  constructor(unread: UnreadAnswer, clock: Clock) {
+  constructor(unread: UnreadResponse, clock: Clock) {
     this.#unread = unread;
     this.#clock = clock;
     this.output = { writer: new Writer(), flush: () => this.#flush() };

@@ -1,7 +1,7 @@
 /** Hrana over HTTP: a pipeline answers several requests at once, and a cursor streams the results of a batch. */
 
 import { Writer } from '../../../base/lib/bytes.ts';
-import { UnreadAnswer, type UnreadAnswers } from '../../../core/engine/index.ts';
+import { UnreadResponse, type UnreadResponses } from '../../../core/engine/index.ts';
 import { Failure } from '../failure.ts';
 import { reported, type HranaStream } from './requests.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
@@ -23,7 +23,7 @@ export interface StreamKeeper {
   readonly baseUrl: string | undefined;
   readonly turns: Turns;
   /** Tracks the memory of responses that clients have not read. */
-  readonly unread: UnreadAnswers;
+  readonly unread: UnreadResponses;
 }
 
 const CLOSED_WITHIN =
@@ -99,7 +99,7 @@ export async function cursor(
   const batch = object(fields['batch'], 'batch');
   keeper.admit();
   const writer = new Writer(1024);
-  const unread = new UnreadAnswer(keeper.unread, () => response.destroy());
+  const unread = new UnreadResponse(keeper.unread, () => response.destroy());
   let isComplete = false;
   let hasBegun = false;
   const gone = (): void => stream.endResult();

@@ -7,12 +7,12 @@ import type { Clock } from '../../../base/host/types.ts';
 import {
   headOf,
   noDatabase,
-  SqliteError,
+  SqlError,
   type Engine,
   type Parameters,
   type RowStyle,
   type Session,
-  type SqlValue,
+  type BoundValue,
 } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
@@ -201,7 +201,7 @@ export class HranaStream {
   async #whileRead(taken: Promise<void> | void): Promise<void> {
     if (!this.ownsWriteLock) return taken;
     const cause = `the client did not read any rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
-    const error = new SqliteError(SQLITE_ABORT_ROLLBACK, cause);
+    const error = new SqlError(SQLITE_ABORT_ROLLBACK, cause);
     const timer = this.#options.clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
     try {
       return await taken;
@@ -409,7 +409,7 @@ function parametersOf(statement: Fields): Parameters {
   return { positional, named: values };
 }
 
-function valueOf(value: Fields): SqlValue {
+function valueOf(value: Fields): BoundValue {
   switch (value['type']) {
     case 'null':
       return null;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { WebSocket } from 'ws';
-import { noDatabase, UnreadAnswers, type Answer, type Engine } from '../../../core/engine/index.ts';
+import { noDatabase, UnreadResponses, type ResponseSink, type Engine } from '../../../core/engine/index.ts';
 import { nodeHost, silentLogger } from '../../../base/host/index.ts';
 import { HranaSocket } from './socket.ts';
 import { HttpMemory } from '../memory.ts';
@@ -10,19 +10,19 @@ const MIB = 1024 * 1024;
 
 test('batches queued behind the first cursor count as pending requests until they finish', async () => {
   const { clock } = nodeHost();
-  const running: Answer[] = [];
+  const running: ResponseSink[] = [];
   let isGone = false;
   const session = {
     counters: {},
     text: (sql: Uint8Array) => ({ sql }),
-    execute: (_request: unknown, answer: Answer) => (isGone ? answer.failed(noDatabase()) : running.push(answer)),
+    execute: (_request: unknown, answer: ResponseSink) => (isGone ? answer.failed(noDatabase()) : running.push(answer)),
     disconnected: () => {
       isGone = true;
       for (const answer of running) answer.failed(noDatabase());
     },
     forget: () => {},
   };
-  const unread = new UnreadAnswers(MIB, clock, silentLogger);
+  const unread = new UnreadResponses(MIB, clock, silentLogger);
   const engine = { unread, refusal: () => undefined, open: () => session } as unknown as Engine;
   const memory = new HttpMemory(clock);
   const turn = (): Promise<void> => new Promise(resolve => clock.defer(resolve));
@@ -58,7 +58,7 @@ test('batches queued behind the first cursor count as pending requests until the
 
 test('pending requests are limited per WebSocket and in total', () => {
   const { clock } = nodeHost();
-  const engine = { unread: new UnreadAnswers(MIB, clock, silentLogger) } as Engine;
+  const engine = { unread: new UnreadResponses(MIB, clock, silentLogger) } as Engine;
   const memory = new HttpMemory(clock);
   const open = (): { received: () => void; events: unknown[]; closed: () => void } => {
     const events: unknown[] = [];

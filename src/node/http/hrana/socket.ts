@@ -4,7 +4,7 @@
  */
 
 import type { Timer } from '../../../base/host/types.ts';
-import { UnreadAnswer } from '../../../core/engine/index.ts';
+import { UnreadResponse } from '../../../core/engine/index.ts';
 import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
 import { Buffered } from '../buffered.ts';
 import { Entries } from './entries.ts';
@@ -241,7 +241,7 @@ export class HranaSocket {
       throw new Failure('LIMIT', `too many open cursors: the limit is ${MAX_CURSORS}`);
     const stream = this.#streamOf(request);
     const batch = object(request['batch'], 'batch');
-    const unread = new UnreadAnswer(this.#host.engine.unread, () => this.#socket.terminate());
+    const unread = new UnreadResponse(this.#host.engine.unread, () => this.#socket.terminate());
     const entries = new Entries(unread, this.#host.clock);
     let isRunning = false;
     const run = (): Promise<void> => {

@@ -4,14 +4,14 @@ import http from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { WebSocket } from 'ws';
-import { UnreadAnswers, type Engine } from '../../../core/engine/index.ts';
+import { UnreadResponses, type Engine } from '../../../core/engine/index.ts';
 import { nodeHost, silentLogger, type Net } from '../../../base/host/index.ts';
 import { HttpMemory } from '../memory.ts';
 import { Sockets } from './sockets.ts';
 
 test('an unsolicited pong is harmless while the leader is unresponsive', async t => {
   const { clock } = nodeHost();
-  const engine = { unread: new UnreadAnswers(1000, clock, silentLogger) } as Engine;
+  const engine = { unread: new UnreadResponses(1000, clock, silentLogger) } as Engine;
   let connecting = (): void => {};
   const isConnecting = new Promise<void>(resolve => (connecting = resolve));
   const connect = (): Promise<never> => {

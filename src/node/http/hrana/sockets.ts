@@ -3,7 +3,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { WebSocket, WebSocketServer } from 'ws';
-import { UnreadAnswer } from '../../../core/engine/index.ts';
+import { UnreadResponse } from '../../../core/engine/index.ts';
 import type { Net } from '../../../base/host/types.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from '../access.ts';
 import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
@@ -185,7 +185,7 @@ export class Sockets {
       });
     });
     let isGreeted = false;
-    const unread = new UnreadAnswer(this.#node.engine.unread, () => client.terminate());
+    const unread = new UnreadResponse(this.#node.engine.unread, () => client.terminate());
     const countUnread = (): void => unread.set(client.bufferedAmount);
     leader.on('message', (data, isBinary) => {
       if (isGreeted) {

@@ -1,6 +1,6 @@
 /** The SQL strings that a Hrana client stores by id, so that it need not resend them. */
 
-import { ALWAYS_FREE } from '../../../core/server/index.ts';
+import { GUARANTEED_SHARES } from '../../../core/server/index.ts';
 import { Failure } from '../failure.ts';
 import type { HttpMemory } from '../memory.ts';
 import { integer, text, type Fields } from '../shape.ts';
@@ -38,7 +38,7 @@ export class StoredTexts {
       );
     }
     const isFull = this.#memory.storedSqlLength + sql.length > MAX_TOTAL_LENGTH;
-    if (isFull && this.#length + sql.length > MAX_TOTAL_LENGTH / ALWAYS_FREE) {
+    if (isFull && this.#length + sql.length > MAX_TOTAL_LENGTH / GUARANTEED_SHARES) {
       throw new Failure('LIMIT', 'stored SQL strings on this node exceed the memory limit', 503);
     }
     this.#memory.storedSqlLength += sql.length;

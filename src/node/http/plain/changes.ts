@@ -1,6 +1,6 @@
 /** Sends a change feed as server-sent events. */
 
-import { SqliteError, UnreadAnswer, type Engine } from '../../../core/engine/index.ts';
+import { SqlError, UnreadResponse, type Engine } from '../../../core/engine/index.ts';
 import type { Feeds, FeedSink } from '../../../core/feed/index.ts';
 import { realClock } from '../../../base/host/index.ts';
 import { feedOptionsDefect, type FeedOptions } from '../../../protocol/feed-position.ts';
@@ -23,10 +23,10 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
   const { request, response, user } = exchange;
   const options = optionsOf(exchange);
   const key = databaseKey(database);
-  engine.rights.check(user, key, 'read');
+  engine.permissions.check(user, key, 'read');
   if (request.method === 'HEAD') return void response.writeHead(200, HEADERS).end();
   const begin = (): void => void response.writeHead(200, STREAM_HEADERS).write(`retry: ${RETRY_MS}\n\n`);
-  const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+  const unread = new UnreadResponse(engine.unread, () => response.destroy());
   /** The rest of the event that is being written. */
   let rest: Iterator<Uint8Array> | undefined;
   let restBytes = 0;
@@ -67,7 +67,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
     unread.set(0);
     subscription.close();
   } catch (error) {
-    if (!(error instanceof SqliteError) || error.code !== SQLITE_IOERR_NOT_LEADER) throw error;
+    if (!(error instanceof SqlError) || error.code !== SQLITE_IOERR_NOT_LEADER) throw error;
     // EventSource gives up after any other status than 200, but reconnects when a stream ends.
     begin();
     sink.end(error);
@@ -88,7 +88,7 @@ function writePieces(response: Exchange['response'], pieces: Iterator<Uint8Array
   }
 }
 
-const reportOf = (error: SqliteError): object =>
+const reportOf = (error: SqlError): object =>
   error.code === SQLITE_IOERR_NOT_LEADER ? { message: error.message, code: 'NOT_READY' } : failureOf(error).report;
 
 /** Throws Failure. */

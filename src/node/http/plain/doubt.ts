@@ -3,7 +3,7 @@
  * OUTCOME_UNKNOWN, because any other error implies that nothing was written.
  */
 
-import { SqliteError } from '../../../core/engine/index.ts';
+import { SqlError } from '../../../core/engine/index.ts';
 import { Failure, failureOf, outcomeUnknown } from '../failure.ts';
 
 const UNKNOWN = outcomeUnknown('the leader changed');
@@ -39,4 +39,4 @@ export class Doubt {
   }
 }
 
-const isExpected = (error: unknown): boolean => error instanceof Failure || error instanceof SqliteError;
+const isExpected = (error: unknown): boolean => error instanceof Failure || error instanceof SqlError;

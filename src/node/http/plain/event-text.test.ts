@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Table } from '../../../core/feed/index.ts';
+import type { DiffTable } from '../../../core/feed/index.ts';
 import { encoded, expanded } from './event-text.ts';
 
 test('large values are encoded in bounded slices that form the same JSON', () => {
-  const table = { name: 't', columns: [{ name: 'text' }, { name: 'blob' }] } as unknown as Table;
+  const table = { name: 't', columns: [{ name: 'text' }, { name: 'blob' }] } as unknown as DiffTable;
   const text = `"${'😀'.repeat(500_000)}\n`;
   const blob = Buffer.alloc(1_000_001, 'abcdefg');
   const changes = [{ kind: 'insert' as const, key: [1n], before: undefined, after: [text, blob] }];

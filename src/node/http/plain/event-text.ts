@@ -2,11 +2,11 @@
 
 import {
   LargeValue,
-  oncePer,
+  memoize,
   slicesOfValue,
   type FeedEvent,
   type FeedValue,
-  type Table,
+  type DiffTable,
   type TableChanges,
 } from '../../../core/feed/index.ts';
 import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
@@ -37,7 +37,7 @@ class EventText {
   }
 }
 
-export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = oncePer(
+export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = memoize(
   ({ tables, ...event }: FeedEvent) => {
     const text = new EventText();
     ascii(text.writer, `id: ${event.position}\ndata: `);
@@ -66,7 +66,7 @@ const textOf = (slice: string | Uint8Array): Uint8Array =>
 const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>
   Buffer.from(buffer, byteOffset, length).toString('base64');
 
-const tablePieces = oncePer(({ before, after, changes }: TableChanges) => {
+const tablePieces = memoize(({ before, after, changes }: TableChanges) => {
   const text = new EventText();
   for (const [i, change] of changes.entries()) {
     ascii(text.writer, i === 0 ? '{"table":' : ',{"table":');
@@ -85,7 +85,7 @@ const tablePieces = oncePer(({ before, after, changes }: TableChanges) => {
   return text.finish().pieces;
 });
 
-function writeRow(text: EventText, { columns }: Table, values: readonly FeedValue[] | undefined): void {
+function writeRow(text: EventText, { columns }: DiffTable, values: readonly FeedValue[] | undefined): void {
   if (values === undefined) return ascii(text.writer, 'null');
   for (const [column, value] of values.entries()) {
     ascii(text.writer, column === 0 ? '{' : ',');

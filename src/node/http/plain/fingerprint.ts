@@ -4,7 +4,7 @@
  */
 
 import { createHash } from 'node:crypto';
-import type { SqlValue } from '../../../core/engine/index.ts';
+import type { BoundValue } from '../../../core/engine/index.ts';
 import { parametersOf, statementOf } from './requests.ts';
 import { list, text, type Fields } from '../shape.ts';
 import type { Turns } from '../turns.ts';
@@ -14,7 +14,7 @@ export type Endpoint = 'query' | 'execute' | 'batch';
 /** `json`: the raw request body. Rejects with Failure if it is malformed. */
 export async function fingerprintOf(endpoint: Endpoint, fields: Fields, json: string, turns: Turns): Promise<string> {
   const hash = createHash('sha256').update(endpoint);
-  const add = (value: SqlValue): void => {
+  const add = (value: BoundValue): void => {
     const bytes = value instanceof Uint8Array ? value : Buffer.from(String(value));
     hash.update(` ${value === null ? 'null' : typeof value} ${bytes.length} `).update(bytes);
   };

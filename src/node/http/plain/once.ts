@@ -4,7 +4,7 @@
  */
 
 import type { IncomingMessage } from 'node:http';
-import { SqliteError } from '../../../core/engine/index.ts';
+import { SqlError } from '../../../core/engine/index.ts';
 import { KEEP_SECONDS, missingRight, ONCE } from '../../../client/coordination/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
@@ -83,12 +83,12 @@ async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
-    if (!(error instanceof SqliteError) || !error.message.includes(`no such table: ${ONCE.table}`)) throw error;
+    if (!(error instanceof SqlError) || !error.message.includes(`no such table: ${ONCE.table}`)) throw error;
   }
   try {
     await sql.execute({ sql: ONCE.definition }, { writer: new Writer(), flush() {} });
   } catch (error) {
-    if (!(error instanceof SqliteError) || error.code !== SQLITE_PERM) throw error;
+    if (!(error instanceof SqlError) || error.code !== SQLITE_PERM) throw error;
     const { message, hint } = missingRight(ONCE.table, ONCE.definition);
     throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
   }

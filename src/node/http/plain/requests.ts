@@ -9,7 +9,7 @@ import {
   type Parameters,
   type RowStyle,
   type Session,
-  type SqlValue,
+  type BoundValue,
 } from '../../../core/engine/index.ts';
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { ascii } from '../../../base/lib/json-text.ts';
@@ -146,7 +146,7 @@ export function parametersOf(fields: Fields, json: string): Parameters {
   return { positional: [], named: new Map(named) };
 }
 
-function valueOf(value: unknown, json: string): SqlValue {
+function valueOf(value: unknown, json: string): BoundValue {
   if (value === null) return value;
   if (typeof value === 'string') return wellFormed(value);
   if (typeof value === 'boolean') return value ? 1n : 0n;

@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
-import { noDatabase, UnreadAnswer, type Engine, type RowStyle } from '../../../core/engine/index.ts';
+import { noDatabase, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
 import { sendPiece, type Exchange } from '../exchange.ts';
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
@@ -49,7 +49,7 @@ export async function streamRows(
   const gone = (): void => session.disconnected();
   response.once('close', gone);
   const writer = new Writer(1024);
-  const unread = new UnreadAnswer(engine.unread, () => response.destroy());
+  const unread = new UnreadResponse(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });

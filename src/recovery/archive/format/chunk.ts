@@ -2,14 +2,14 @@
 
 import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
 import { isFork } from '../../../core/disk-format/index.ts';
-import type { Entry, EntryType, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, RaftEntryType, Index, Term } from '../../../core/raft/index.ts';
 
 const FORMAT = 1;
 /** The same layout. Version 0.4.0 would merge a fork as an entry without effect, so it must not read such a chunk. */
 const FORMAT_WITH_FORKS = 3;
 /** Readers rely on this limit to find the chunk that contains an entry. */
 export const MAX_CHUNK_ENTRIES = 2048;
-export const ENTRY_TYPES: readonly EntryType[] = ['command', 'barrier', 'change'];
+export const ENTRY_TYPES: readonly RaftEntryType[] = ['command', 'barrier', 'change'];
 
 /** From this entry on, up to the next moment, entries were committed at this time. */
 export interface Moment {
@@ -22,7 +22,7 @@ export interface Chunk {
   readonly previousTerm: Term;
   /** Times ascend. The first moment is that of the first entry. */
   readonly moments: readonly Moment[];
-  readonly entries: readonly Entry[];
+  readonly entries: readonly RaftEntry[];
 }
 
 /** The result has its own buffer, which can be transferred to another thread. */
@@ -58,7 +58,7 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
   for (let i = 0; i < momentCount; i++) {
     moments.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
   }
-  const entries: Entry[] = [];
+  const entries: RaftEntry[] = [];
   for (let i = 0; i < entryCount; i++) {
     const term = reader.safeUint64('term');
     const type = ENTRY_TYPES[reader.safeUint64('type')];

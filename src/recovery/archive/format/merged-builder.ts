@@ -4,7 +4,7 @@ import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';
 import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { decodeCommand, framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
-import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, type Moment } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
@@ -103,7 +103,7 @@ export class MergedBuilder {
   }
 
   /** Keeps no reference to the entry's data. */
-  add(entry: Entry, ms: number, isLate: boolean): void {
+  add(entry: RaftEntry, ms: number, isLate: boolean): void {
     const index = this.last + 1;
     if (entry.term !== this.term) {
       this.#terms.starts.push(index);
@@ -208,7 +208,7 @@ export class MergedBuilder {
 }
 
 /** Returns undefined if the entry is not a FRAMES command, or if this version cannot decode it. */
-export function framesOf({ type, data }: Entry): FramesCommand | undefined {
+export function framesOf({ type, data }: RaftEntry): FramesCommand | undefined {
   if (type !== 'command') return undefined;
   try {
     const command = decodeCommand(data);

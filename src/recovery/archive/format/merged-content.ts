@@ -3,7 +3,7 @@
 import { DecodeError, Reader } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { framesSize, writeFrames } from '../../../core/disk-format/index.ts';
-import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { ENTRY_TYPES } from './chunk.ts';
 import { applyDelta } from './delta.ts';
 import {
@@ -34,7 +34,7 @@ interface DatabaseState {
 
 /** An entry that has not been applied to the page cursors yet. The consumer must call `advance` or `entryOf`. */
 type Step = { readonly index: Index; readonly term: Term } & (
-  | { readonly database: undefined; readonly entry: Entry }
+  | { readonly database: undefined; readonly entry: RaftEntry }
   | { readonly database: DatabaseState; readonly pages: readonly number[] }
 );
 
@@ -76,7 +76,7 @@ export class MergedContent {
     if (sum !== this.index.sum) throw new DecodeError('the entries differ from those that were merged', 0);
   }
 
-  *entries(first: Index, last: Index): Generator<Entry> {
+  *entries(first: Index, last: Index): Generator<RaftEntry> {
     for (const step of this.#steps(first, last)) yield entryOf(step);
   }
 
@@ -84,7 +84,7 @@ export class MergedContent {
    * Returns commands that have the same effect on the databases as the entries from `first` to `last`. Overwritten page
    * versions are skipped, so restore time depends on the amount of changed data, not on the number of commits.
    */
-  *combined(first: Index, last: Index): Generator<Entry> {
+  *combined(first: Index, last: Index): Generator<RaftEntry> {
     const changed = new Map<DatabaseState, Set<number>>();
     let term = 0;
     for (const step of this.#steps(first, last)) {
@@ -180,7 +180,7 @@ function advance(step: Step): void {
   if (step.database !== undefined) for (const page of step.pages) cursorOf(step.database, page).advance(step.index);
 }
 
-function entryOf(step: Step): Entry {
+function entryOf(step: Step): RaftEntry {
   if (step.database === undefined) return step.entry;
   const { index, term, database, pages } = step;
   const headerSize = framesSize(database.name, 0);
@@ -199,7 +199,7 @@ function entryOf(step: Step): Entry {
 }
 
 /** Pages are in ascending order, so page 1 sets the database size before later commands write the other pages. */
-function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<Entry> {
+function* newestVersions(database: DatabaseState, changed: Iterable<number>, term: Term): Generator<RaftEntry> {
   const all = [...changed].toSorted((a, b) => a - b);
   for (let start = 0; start < all.length; start += COMBINED_PAGES) {
     const pages = all.slice(start, start + COMBINED_PAGES);

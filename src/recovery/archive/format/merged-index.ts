@@ -5,7 +5,7 @@
 
 import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../core/disk-format/index.ts';
-import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { ENTRY_TYPES, type Moment } from './chunk.ts';
 import {
   readBytes,
@@ -96,7 +96,7 @@ export function* commandsOf(
   }
 }
 
-export function entrySum({ term, type, data }: Entry, previous = 0): number {
+export function entrySum({ term, type, data }: RaftEntry, previous = 0): number {
   const header = new Writer(16);
   header.safeUint64(term);
   header.safeUint64(ENTRY_TYPES.indexOf(type));

@@ -8,7 +8,7 @@ import { DecodeError } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SeededRandom } from '../../../base/lib/random.ts';
 import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
-import type { Entry } from '../../../core/raft/index.ts';
+import type { RaftEntry } from '../../../core/raft/index.ts';
 import { replay } from '../../index.ts';
 import { Jobs } from '../jobs.ts';
 import { encodeChunk } from './chunk.ts';
@@ -19,7 +19,7 @@ import { decodeBlock } from './page-block.ts';
 
 const KEY = new Uint8Array(32).fill(7);
 
-function merged(entries: readonly Entry[], first = 1, key?: Uint8Array): { name: MergedName; bytes: Uint8Array } {
+function merged(entries: readonly RaftEntry[], first = 1, key?: Uint8Array): { name: MergedName; bytes: Uint8Array } {
   const builder = new MergedBuilder(first, 0);
   for (const [i, entry] of entries.entries()) builder.add(entry, 1000 + (i >> 1), false);
   const { name, bytes } = builder.finish(key);
@@ -30,14 +30,14 @@ function contentOf({ name, bytes }: ReturnType<typeof merged>): MergedContent {
   return MergedContent.whole(name, bytes, packed => unpack(packed, 'merged', [KEY]));
 }
 
-function randomLog(random: SeededRandom, length: number): Entry[] {
+function randomLog(random: SeededRandom, length: number): RaftEntry[] {
   const workload = new Workload(random, 0.4);
   let term = 1;
   return Array.from({ length }, () => workload.next(random.chance(0.05) ? ++term : term));
 }
 
 /** Returns the databases that the engine makes of the entries. */
-async function applied(entries: readonly Entry[]): Promise<Model> {
+async function applied(entries: readonly RaftEntry[]): Promise<Model> {
   const engine = await replay(nodeHost(), {
     ...{ snapshot: undefined, lastIndex: entries.length, bytesAfter: () => 0 },
     readSnapshot: async () => {},
@@ -61,12 +61,12 @@ test('a merged object keeps every byte of every entry', () => {
   ]);
   // C dqlite leaves garbage in unused fields.
   const garbage = { ...twice, data: new Uint8Array([...twice.data.with(3, 0xaa), 1, 2, 3, 4, 5, 6, 7, 8]) };
-  const unknown: Entry = { term: 1, type: 'command', data: Uint8Array.of(9, 9, 9) };
-  const change: Entry = { term: 1, type: 'change', data: twice.data };
+  const unknown: RaftEntry = { term: 1, type: 'command', data: Uint8Array.of(9, 9, 9) };
+  const change: RaftEntry = { term: 1, type: 'change', data: twice.data };
   const entries = [...randomLog(random, 300), twice, garbage, unknown, change, twice];
   const content = contentOf(merged(entries, 41, KEY));
   content.verify();
-  const plain = (all: Iterable<Entry>): unknown[] =>
+  const plain = (all: Iterable<RaftEntry>): unknown[] =>
     [...all].map(entry => ({ ...entry, data: Buffer.from(entry.data) }));
   assert.deepEqual(plain(content.entries(41, 40 + entries.length)), plain(entries));
   assert.deepEqual(plain(content.entries(141, 150)), plain(entries.slice(100, 110)));
@@ -171,7 +171,7 @@ test('the entries of one database are decoded without those of the others', t =>
   let end = object.name.indexSize + index.commitsSize;
   const all = index.blockSizes.map(size => decodeBlock(unpack(object.bytes.subarray(end, (end += size)), 'block', [])));
   for (const [only, { name }] of index.databases.entries()) {
-    const own = (some: Iterable<Entry>): (Buffer | undefined)[] =>
+    const own = (some: Iterable<RaftEntry>): (Buffer | undefined)[] =>
       [...some].map(entry => (String(framesOf(entry)?.name) === String(name) ? Buffer.from(entry.data) : undefined));
     const wanted = entries.slice(150, 160);
     const written = wanted

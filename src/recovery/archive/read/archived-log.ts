@@ -6,7 +6,7 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { SnapshotSink } from '../../../core/disk-format/index.ts';
-import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import type { Packed, Replayed } from '../jobs.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import { chainOf, clipped, gapsIn, type Gap, type Slice } from './chain.ts';
@@ -135,7 +135,7 @@ export class ArchivedLog {
   /** Passes the snapshot to `sink`, if there is one, and then the entries to `apply`. Rejects with DqliteError. */
   async replay(
     sink: () => SnapshotSink,
-    apply: (entry: Entry) => Promise<void> | void,
+    apply: (entry: RaftEntry) => Promise<void> | void,
     onProgress: OnProgress,
   ): Promise<void> {
     const { snapshot, lastIndex } = this;

@@ -2,7 +2,7 @@
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
-import { PAGE_SIZE, restate, statedSize } from '../../../core/pages/index.ts';
+import { PAGE_SIZE, setValidSize, statedSize } from '../../../core/pages/index.ts';
 import type { PageRun, PageSink } from './page-lookup.ts';
 import type { VersionPages } from './page-overlay.ts';
 import type { PageReader } from './page-reader.ts';
@@ -107,7 +107,7 @@ export class ArchivePageCache {
     const state = states.get(page);
     if (state === ZEROS) target.fill(0);
     else this.#spool.read(state - FIRST_SLOT, target);
-    if (page === 1 && statedSize(target) !== size) restate(target, size);
+    if (page === 1 && statedSize(target) !== size) setValidSize(target, size);
     return true;
   }
 

@@ -3,7 +3,7 @@
 import { unpack } from '../../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
-import type { Entry, Index, Term } from '../../../core/raft/index.ts';
+import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { commitTimes, type Moment } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
 import { MergedContent } from '../format/merged-content.ts';
@@ -321,7 +321,7 @@ function entriesIn(
   fetched: Fetched,
   { object, first, last }: Slice,
   isCombined: boolean,
-): { moments: readonly Moment[]; entries: Iterable<Entry> } {
+): { moments: readonly Moment[]; entries: Iterable<RaftEntry> } {
   const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
     moments: content.commits.moments,
     entries: content[isCombined ? 'combined' : 'entries'](first, last),

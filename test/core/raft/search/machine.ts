@@ -10,15 +10,15 @@ import {
   Raft,
   type Configuration,
   type Index,
-  type Input,
-  type Output,
-  type Peer,
+  type RaftInput,
+  type RaftOutput,
+  type RaftPeer,
   type Term,
 } from '../../../../src/core/raft/index.ts';
 import { SafetyError } from '../checker.ts';
 import { Disk, type Write } from '../disk.ts';
 
-export type Message = Extract<Output, { kind: 'send' }>['message'];
+export type Message = Extract<RaftOutput, { kind: 'send' }>['message'];
 
 /** A request outside the Raft protocol. It may take effect at any later time, even after its sender has crashed. */
 export type Call =
@@ -28,7 +28,7 @@ export type Call =
 export type DiskQueue = 'term' | 'log';
 
 export type Event =
-  | { readonly kind: 'input'; readonly input: Input }
+  | { readonly kind: 'input'; readonly input: RaftInput }
   | { readonly kind: 'timeout' | 'crash' | 'loseEntry' | 'startArming' }
   | { readonly kind: 'read'; readonly isStale: boolean }
   | { readonly kind: 'sync'; readonly queue: DiskQueue }
@@ -47,7 +47,7 @@ export interface MachineOptions {
   readonly leases: boolean;
 }
 
-export const peerOf = (node: number): Peer => ({ id: BigInt(node), address: `n${node}` });
+export const peerOf = (node: number): RaftPeer => ({ id: BigInt(node), address: `n${node}` });
 
 /**
  * Time passes only in a `timeout` event, by more than any timer of the core. So a time is either now or long ago, and
@@ -62,7 +62,7 @@ const STALE_READ = 2;
 export class Machine {
   raft!: Raft;
   readonly disk: Disk = new Disk();
-  termWrites: Extract<Output, { kind: 'storeTerm' }>[] = [];
+  termWrites: Extract<RaftOutput, { kind: 'storeTerm' }>[] = [];
   logWrites: Write[] = [];
   hasStaleRead = false;
   readonly #options: MachineOptions;
@@ -165,18 +165,18 @@ export class Machine {
     this.#step(write.kind === 'append' ? { kind: 'stored', index: this.disk.lastIndex } : { kind: 'truncated' });
   }
 
-  #step(input: Input): void {
+  #step(input: RaftInput): void {
     const { raft } = this;
     const ledTerm = raft.role === 'leader' ? raft.term : undefined;
     const outputs = raft.step(input, this.#nowMs);
     if (raft.role === 'leader' && raft.term === ledTerm && outputs.some(({ kind }) => kind === 'truncate')) {
       throw new SafetyError(`leader append-only: ${raft.id} removes entries from its log`);
     }
-    for (const answer of outputs.flatMap(output => this.#carryOut(output) ?? [])) this.#step(answer);
+    for (const answer of outputs.flatMap(output => this.#execute(output) ?? [])) this.#step(answer);
   }
 
   /** Returns the inputs that answer the output at once. */
-  #carryOut(output: Output): Input[] | undefined {
+  #execute(output: RaftOutput): RaftInput[] | undefined {
     const { node } = this.#options;
     switch (output.kind) {
       case 'storeTerm':
@@ -208,8 +208,8 @@ export class Machine {
     }
   }
 
-  #apply(commitIndex: Index): Input[] {
-    const inputs: Input[] = [];
+  #apply(commitIndex: Index): RaftInput[] {
+    const inputs: RaftInput[] = [];
     while (this.#applied < commitIndex) {
       const entry = this.disk.entries[this.#applied++];
       const server = entry?.type === 'barrier' ? decodeDemotion(entry.data) : undefined;

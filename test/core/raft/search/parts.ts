@@ -4,7 +4,7 @@
  */
 
 import { createHash } from 'node:crypto';
-import type { Decision, Index, Term } from '../../../../src/core/raft/index.ts';
+import type { WitnessDecision, Index, Term } from '../../../../src/core/raft/index.ts';
 import { SafetyError } from '../checker.ts';
 import {
   describe,
@@ -125,7 +125,7 @@ export class Link {
 /** The witness's records by configuration index, and the calls that have not taken effect yet. */
 export class Store {
   readonly id: number;
-  readonly records: ReadonlyMap<Index, Decision | undefined>;
+  readonly records: ReadonlyMap<Index, WitnessDecision | undefined>;
   readonly calls: ReadonlyMap<string, Call>;
   readonly #all: Map<string, Store>;
   readonly #with = new Map<Call, Store>();

@@ -5,7 +5,7 @@
  */
 
 import { messageOf } from '../../../../src/base/lib/errors.ts';
-import type { Change, Input, Role } from '../../../../src/core/raft/index.ts';
+import type { MembershipChange, RaftInput, ServerRole } from '../../../../src/core/raft/index.ts';
 import { describe, peerOf, type Call, type DiskQueue, type Event, type Message } from './machine.ts';
 import { cached, checkLogMatching, History, Link, NodeState, Store, type NamedEvent } from './parts.ts';
 
@@ -33,13 +33,13 @@ export type Budget = Partial<Record<(typeof BUDGETS)[number], number>>;
 
 export interface Scenario {
   /** The roles of up to three nodes in the first log entry. */
-  readonly roles: readonly Role[];
+  readonly roles: readonly ServerRole[];
   /** With leases, all nodes share one clock. Otherwise each has its own. */
   readonly leases?: boolean;
   /** The steps that prepare the first state, by name. `settle` runs free steps until the cluster is idle. */
   readonly setup: readonly string[];
   /** What a leader may be asked to do with `changes`. */
-  readonly changes?: readonly (readonly [node: number, role: Role] | 'renew')[];
+  readonly changes?: readonly (readonly [node: number, role: ServerRole] | 'renew')[];
   readonly budget: Budget;
 }
 
@@ -87,7 +87,7 @@ const changed = (state: State, links: State['links'], store = state.store, budge
 });
 const spend = (state: State, name: keyof Budget): State =>
   changed(state, state.links, state.store, state.budget - UNITS[name]);
-const input = (value: Input): Event => ({ kind: 'input', input: value });
+const input = (value: RaftInput): Event => ({ kind: 'input', input: value });
 
 const TIMEOUT: NamedEvent = { name: 'times out', event: { kind: 'timeout' } };
 const CRASH: NamedEvent = { name: 'crashes', event: { kind: 'crash' } };
@@ -118,7 +118,7 @@ const TRANSFERS = IDS.map(target => ({
 
 function changeEvent(wanted: NonNullable<Scenario['changes']>[number]): NamedEvent {
   if (wanted === 'renew') return { name: 'renews', event: input({ kind: 'renew', request: 1 }) };
-  const change: Change = { kind: 'assign', id: BigInt(wanted[0]), role: wanted[1] };
+  const change: MembershipChange = { kind: 'assign', id: BigInt(wanted[0]), role: wanted[1] };
   return { name: `makes ${wanted[0]} a ${wanted[1]}`, event: input({ kind: 'change', request: 1, change }) };
 }
 

@@ -2,22 +2,22 @@
 
 import { encodeUtf8 } from '../../../../base/lib/bytes.ts';
 import { SQLITE_OK, SQLITE_RANGE } from '../../../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Statement } from '../../../sqlite/index.ts';
+import { SqlError, type SqlStatement } from '../../../sqlite/index.ts';
 
 /** A bigint becomes an INTEGER, a number becomes a REAL. */
-export type SqlValue = null | bigint | number | string | Uint8Array;
+export type BoundValue = null | bigint | number | string | Uint8Array;
 
 export interface Parameters {
-  readonly positional: readonly SqlValue[];
+  readonly positional: readonly BoundValue[];
   /** The parameter prefix (`:`, `@` or `$`) is optional in these names. */
-  readonly named: ReadonlyMap<string, SqlValue>;
+  readonly named: ReadonlyMap<string, BoundValue>;
 }
 
 const MAX_INT32 = 2n ** 31n;
 const MAX_INT64 = 2n ** 63n;
 
-/** Binds all parameters. Throws SqliteError if a parameter has no value, or if a value has no parameter. */
-export function bindAll(statement: Statement, { positional, named }: Parameters): void {
+/** Binds all parameters. Throws SqlError if a parameter has no value, or if a value has no parameter. */
+export function bindAll(statement: SqlStatement, { positional, named }: Parameters): void {
   const { parameterCount } = statement;
   const unused = new Set(named.keys());
   for (let index = 1; index <= parameterCount; index++) {
@@ -35,9 +35,9 @@ export function bindAll(statement: Statement, { positional, named }: Parameters)
   for (const name of unused) throw invalid(`the statement has no parameter ${name}`);
 }
 
-const invalid = (message: string): SqliteError => new SqliteError(SQLITE_RANGE, message);
+const invalid = (message: string): SqlError => new SqlError(SQLITE_RANGE, message);
 
-function bind(statement: Statement, index: number, value: SqlValue): number {
+function bind(statement: SqlStatement, index: number, value: BoundValue): number {
   const { pointer, connection } = statement;
   const { exports } = connection.sqlite;
   if (value === null) return exports.sqlite3_bind_null(pointer, index);

@@ -3,11 +3,11 @@
 import { decodeUtf8, encodeUtf8, type Writer } from '../../../../base/lib/bytes.ts';
 import { ascii, digits, real, short, textLiteral } from '../../../../base/lib/json-text.ts';
 import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../../base/lib/sqlite-codes.ts';
-import { SqliteError, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
-import type { Sqlite, Statement } from '../../../sqlite/index.ts';
+import { SqlError, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
+import type { Sqlite, SqlStatement } from '../../../sqlite/index.ts';
 import type { RowWriter } from '../row-encoder.ts';
 
-export interface Column {
+export interface ResultColumn {
   readonly name: string;
   readonly decltype: string | null;
 }
@@ -34,7 +34,7 @@ export const frame = (before: string, after: string): Frame => [encodeUtf8(befor
 
 /** A list with one item per column: either its full description or a single field. */
 export interface ColumnList {
-  readonly columns: 'all' | keyof Column;
+  readonly columns: 'all' | keyof ResultColumn;
 }
 
 /** The JSON around the rows of a result. It must be plain data, because it is sent to runners. */
@@ -52,7 +52,7 @@ export interface RowStyle {
 
 const COMMA = encodeUtf8(',');
 
-export function columnsOf(statement: Statement): Column[] {
+export function columnsOf(statement: SqlStatement): ResultColumn[] {
   return Array.from({ length: statement.columnCount }, (_, column) => ({
     name: decodeUtf8(statement.columnName(column)),
     decltype: statement.columnDeclaredType(column) ?? null,
@@ -60,7 +60,7 @@ export function columnsOf(statement: Statement): Column[] {
 }
 
 /** Returns the JSON before the first row. */
-export function headOf({ head }: Pick<RowStyle, 'head'>, columns: readonly Column[]): string {
+export function headOf({ head }: Pick<RowStyle, 'head'>, columns: readonly ResultColumn[]): string {
   return head
     .map(part => {
       if (typeof part === 'string') return part;
@@ -72,14 +72,14 @@ export function headOf({ head }: Pick<RowStyle, 'head'>, columns: readonly Colum
 
 export class JsonRows implements RowWriter {
   columnCount = 0;
-  readonly #statement: Statement;
+  readonly #statement: SqlStatement;
   readonly #sqlite: Sqlite;
   readonly #maxRowBytes: number;
   readonly #style: RowStyle;
   #hasBegun = false;
   #hasRows = false;
 
-  constructor(statement: Statement, maxRowBytes: number, style: RowStyle) {
+  constructor(statement: SqlStatement, maxRowBytes: number, style: RowStyle) {
     this.#statement = statement;
     this.#sqlite = statement.connection.sqlite;
     this.#maxRowBytes = maxRowBytes;
@@ -114,7 +114,7 @@ export class JsonRows implements RowWriter {
       if (column > 0) short(writer, COMMA);
       this.#writeValue(writer, column);
       if (writer.offset - start > this.#maxRowBytes) {
-        throw new SqliteError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
+        throw new SqlError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
       }
     }
     short(writer, afterRow);

@@ -1,15 +1,14 @@
 /**
- * Warns of peers whose messages are refused. A peer repeats them at every heartbeat, so each peer gets one line a
- * minute.
+ * Logs peers whose messages are rejected. A peer repeats them at every heartbeat, so each peer gets one line a minute.
  */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 
 const INTERVAL_MS = 60_000;
-/** Limits the memory for names: anybody can connect under any name. */
+/** Limits memory, because a peer can claim any name. */
 const MAX_PEERS = 1000;
 
-export class Complaints {
+export class PeerWarnings {
   readonly #clock: Clock;
   readonly #logger: Logger;
   /** When the last warning was logged. */

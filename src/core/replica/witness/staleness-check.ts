@@ -5,8 +5,8 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { problemOf, Task, type Context } from './context.ts';
-import type { Exchange } from './exchange.ts';
+import { problemOf, BackgroundTask, type WitnessContext } from './context.ts';
+import type { WitnessExchange } from './exchange.ts';
 import type { Milestones } from './milestones.ts';
 import { RECOVERED } from './notes.ts';
 
@@ -15,11 +15,11 @@ const BACKOFF = { firstMs: 500, maxMs: 5000 };
 /** Undefined if there is no evidence. */
 type Verdict = 'current' | 'old' | undefined;
 
-export class CopyCheck {
-  readonly #context: Context;
-  readonly #exchange: Exchange;
+export class StalenessCheck {
+  readonly #context: WitnessContext;
+  readonly #exchange: WitnessExchange;
   readonly #milestones: Milestones;
-  readonly #task: Task;
+  readonly #task: BackgroundTask;
   #ended: () => void = () => {};
   /** Resolves when the first attempt has ended. */
   readonly attempted: Promise<void> = new Promise(resolve => (this.#ended = resolve));
@@ -27,11 +27,11 @@ export class CopyCheck {
   /** The version of the setting under which the store has shown a later configuration. */
   #supersededVersion: number | undefined = undefined;
 
-  constructor(context: Context, exchange: Exchange, milestones: Milestones) {
+  constructor(context: WitnessContext, exchange: WitnessExchange, milestones: Milestones) {
     this.#context = context;
     this.#exchange = exchange;
     this.#milestones = milestones;
-    this.#task = new Task(context.node, BACKOFF);
+    this.#task = new BackgroundTask(context.node, BACKOFF);
   }
 
   /** Whether the directory is known to be an old copy. A newer setting has other records, so the store is asked again. */

@@ -1,26 +1,26 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DeltaTrial } from './delta-trial.ts';
+import { DeltaSampler } from './delta-sampler.ts';
 
 const MIB = 1024 * 1024;
 
 /** Sends messages of 1 MiB whose deltas have this share of their size. Returns how many were sent as deltas. */
-function deltasAmong(trial: DeltaTrial, messages: number, share: number): number {
+function deltasAmong(sampler: DeltaSampler, messages: number, share: number): number {
   let count = 0;
   for (let i = 0; i < messages; i++) {
-    if (!trial.admits(MIB)) continue;
-    trial.sent(MIB, share * MIB);
+    if (!sampler.admits(MIB)) continue;
+    sampler.sent(MIB, share * MIB);
     count++;
   }
   return count;
 }
 
 test('keeps sending deltas while they save enough bytes', () => {
-  assert.equal(deltasAmong(new DeltaTrial(), 500, 0.7), 500);
+  assert.equal(deltasAmong(new DeltaSampler(), 500, 0.7), 500);
 });
 
 test('pauses deltas that save too little, and resumes when the workload changes', () => {
-  const trial = new DeltaTrial();
-  assert.equal(deltasAmong(trial, 264, 0.9), 8);
-  assert.equal(deltasAmong(trial, 100, 0.1), 100);
+  const sampler = new DeltaSampler();
+  assert.equal(deltasAmong(sampler, 264, 0.9), 8);
+  assert.equal(deltasAmong(sampler, 100, 0.1), 100);
 });

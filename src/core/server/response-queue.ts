@@ -1,21 +1,21 @@
 /**
- * What one client gets: its answers in the order of the requests, and no more than it reads. Answers to reads that wait
- * for the proof that this node led after them are held here, so that the next reads can run meanwhile.
+ * Sends one client's responses in request order, with backpressure. Responses to reads wait here until leadership is
+ * confirmed, so that the next reads can run meanwhile.
  */
 
-import { UnreadAnswer, type Engine, type SqliteError } from '../engine/index.ts';
+import { UnreadResponse, type Engine, type SqlError } from '../engine/index.ts';
 import { Writer } from '../../base/lib/bytes.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { writeFailure } from '../../protocol/wire/index.ts';
 import type { ClientStream } from './stream.ts';
 
-export interface HeldAnswer {
+export interface HeldResponse {
   /** Complete messages. */
   bytes: Uint8Array;
-  mayLeave: boolean;
+  isReady: boolean;
 }
 
-/** Limits of what is held for one client. */
+/** Limits for the held responses of one client. */
 const MAX_HELD = 256;
 const MAX_HELD_BYTES = 64 * 1024;
 /** A response buffer that has grown beyond this size is released. */
@@ -26,19 +26,19 @@ const MAX_KEPT_BUFFER = 1024 * 1024;
  */
 const MAX_PENDING_BYTES = 64 * 1024;
 
-export class Outlet {
+export class ResponseQueue {
   readonly #stream: ClientStream;
   readonly #engine: Engine;
-  /** Where answers are written. It belongs to all connections. */
+  /** The output buffer that all connections share. */
   readonly #writer: Writer;
-  /** Called when no answer is held any more. */
+  /** Called when no response is held any more. */
   readonly #released: () => void;
-  readonly #held = new Queue<HeldAnswer>();
+  readonly #held = new Queue<HeldResponse>();
   #heldBytes = 0;
-  /** Whether to wait for `drained`, or for held answers, before anything more is produced. */
+  /** Whether to wait for `drained`, or for held responses, before anything more is produced. */
   isCongested = false;
-  /** Counts the bytes that the client has not read. Made when it first reads more slowly than this node answers. */
-  #unread: UnreadAnswer | undefined = undefined;
+  /** Counts the bytes that the client has not read. Created when the client first falls behind. */
+  #unread: UnreadResponse | undefined = undefined;
 
   constructor(stream: ClientStream, engine: Engine, writer: Writer, released: () => void) {
     this.#stream = stream;
@@ -47,7 +47,7 @@ export class Outlet {
     this.#released = released;
   }
 
-  /** Sends what is in the writer, behind the answers that are held. */
+  /** Sends what is in the writer, behind the responses that are held. */
   send(): void {
     const writer = this.#writer;
     if (this.#held.length === 0) this.#stream.send(writer);
@@ -56,9 +56,9 @@ export class Outlet {
     else writer.clear();
   }
 
-  // --- Answers that may not leave yet ---------------------------------------------------------------------------
+  // --- Held responses -------------------------------------------------------------------------------------------
 
-  get holdsAnswers(): boolean {
+  get holdsResponses(): boolean {
     return this.#held.length > 0;
   }
 
@@ -66,27 +66,27 @@ export class Outlet {
     return this.#held.length < MAX_HELD && this.#heldBytes < MAX_HELD_BYTES;
   }
 
-  /** Holds an answer behind the others. */
-  hold(bytes: Uint8Array, mayLeave: boolean): HeldAnswer {
-    const answer = { bytes, mayLeave };
-    this.#held.push(answer);
+  /** Holds a response behind the others. */
+  hold(bytes: Uint8Array, isReady: boolean): HeldResponse {
+    const response = { bytes, isReady };
+    this.#held.push(response);
     this.#heldBytes += bytes.length;
-    return answer;
+    return response;
   }
 
-  /** Lets an answer leave, or the error in its place. Does nothing if the client has gone. */
-  release(answer: HeldAnswer, error: SqliteError | undefined): void {
+  /** Releases a held response, or replaces it with the error. Does nothing if the client has disconnected. */
+  release(response: HeldResponse, error: SqlError | undefined): void {
     if (error !== undefined) {
       const failure = new Writer();
       writeFailure(failure, error.code, error.message);
-      this.#heldBytes += failure.offset - answer.bytes.length;
-      answer.bytes = failure.copy();
+      this.#heldBytes += failure.offset - response.bytes.length;
+      response.bytes = failure.copy();
     }
-    answer.mayLeave = true;
+    response.isReady = true;
     const first = this.#held.peek();
-    if (first !== answer) return;
+    if (first !== response) return;
     const writer = this.#writer;
-    for (let next = first; next?.mayLeave === true; next = this.#held.peek()!) {
+    for (let next = first; next?.isReady === true; next = this.#held.peek()!) {
       this.#held.shift();
       this.#heldBytes -= next.bytes.length;
       writer.raw(next.bytes);
@@ -97,19 +97,17 @@ export class Outlet {
 
   // --- Clients that read slowly ---------------------------------------------------------------------------------
 
-  /**
-   * Whether the client reads more slowly than this node answers. Then the next piece or request waits for `drained`.
-   */
+  /** Whether the client has fallen behind. Then the next chunk or request waits for `drained`. */
   mustWait(): boolean {
     const { pendingBytes } = this.#stream;
     if (pendingBytes < MAX_PENDING_BYTES) return false;
     this.isCongested = true;
     this.countUnread(pendingBytes);
-    this.#stream.waitsForReader();
+    this.#stream.blockedOnReader();
     return true;
   }
 
-  /** Throws SqliteError, and empties the writer, if clients have too much to read already. */
+  /** Throws SqlError, and empties the writer, if clients have too much to read already. */
   admit(): void {
     try {
       this.#engine.unread.admit(this.#writer.offset);
@@ -121,11 +119,11 @@ export class Outlet {
 
   countUnread(size: number): void {
     if (size === 0 && this.#unread === undefined) return;
-    this.#unread ??= new UnreadAnswer(this.#engine.unread, () => this.#stream.drop());
+    this.#unread ??= new UnreadResponse(this.#engine.unread, () => this.#stream.drop());
     this.#unread.set(size);
   }
 
-  /** The client has gone: nothing leaves any more. */
+  /** Discards everything, because the client has disconnected. */
   close(): void {
     this.countUnread(0);
     this.#held.drain();

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { inPartOrder } from './pieces.ts';
+import { inPartOrder } from './batch-slice.ts';
 
 test('a multi-part transaction sends its pages in order, with page 1 last', () => {
   const pageNumbers = fc.uniqueArray(fc.integer({ min: 1, max: 2 ** 31 - 1 }), { minLength: 1 });

@@ -1,5 +1,5 @@
 /** Cuts a stream, which arrives in chunks of any size, into the pieces that its decoder asks for. */
-export class PieceCutter {
+export class StreamSplitter {
   readonly #take: (piece: Uint8Array) => void;
   /** The beginning of a piece that did not arrive as a whole. */
   #buffer: Uint8Array;

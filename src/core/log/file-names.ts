@@ -23,11 +23,11 @@ export function isLogFile(name: string): boolean {
 export const DAMAGED_PREFIX = 'damaged-';
 export const UNEXPECTED_PREFIX = 'unexpected-';
 
-/** The folder that receives all files of a node that joins its cluster again is named after the time. */
-const DAMAGED_FOLDER = /^damaged-\d+$/;
+/** When a node rejoins its cluster, its files move to a directory that is named after the current time. */
+const DAMAGED_DIRECTORY = /^damaged-\d+$/;
 
 export function isSetAside(name: string): boolean {
-  if (DAMAGED_FOLDER.test(name)) return true;
+  if (DAMAGED_DIRECTORY.test(name)) return true;
   return [DAMAGED_PREFIX, UNEXPECTED_PREFIX].some(
     prefix => name.startsWith(prefix) && isLogFile(name.slice(prefix.length)),
   );
@@ -38,5 +38,5 @@ export function isNodeFile(name: string): boolean {
   return isDirectoryFile(name) || isSetAside(name) || name.startsWith('dqlite-node-');
 }
 
-/** A file that is there while a directory is being restored. What is written so far looks like an empty cluster. */
+/** Exists while a directory is being restored, because a partly written one looks like an empty cluster. */
 export const UNFINISHED = 'dqlite-node-unfinished';

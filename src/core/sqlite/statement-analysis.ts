@@ -1,12 +1,12 @@
 /** What the authorizer finds out about a statement while it is compiled. */
 
 import {
-  FACT_KEY_ACTION,
-  FACT_ONLY_TEMPORARY,
-  FACT_SESSION,
+  STMT_KEY_ACTION,
+  STMT_ONLY_TEMPORARY,
+  STMT_SESSION,
   isChange,
   writesDatabase,
-  type Verdict,
+  type Authorization,
 } from './authorizer.ts';
 import { ACTION_DELETE, ACTION_INSERT, ACTION_SELECT, ACTION_UPDATE, AUTHORIZER_DENY } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
@@ -23,12 +23,12 @@ const MAX_NESTED_BYTES = 1000 * MAX_CHAIN;
 /** SQLite also reports several rows of VALUES as a SELECT. */
 const DATA_ACTIONS = (1 << ACTION_INSERT) | (1 << ACTION_SELECT) | (1 << ACTION_UPDATE) | (1 << ACTION_DELETE);
 
-export class Findings {
+export class StatementAnalysis {
   readonly #sqlite: Sqlite;
   readonly #virtualTables: VirtualTables;
-  /** Whether statements that use or change the state of a connection are refused. */
+  /** Whether statements that use or change the state of a connection are rejected. */
   readonly #isShared: boolean;
-  #facts = 0;
+  #sqlFlags = 0;
   /** The statement may write outside temporary tables. */
   #writesDatabase = false;
   /** The number of changes to tables, with those of triggers and foreign keys. */
@@ -46,9 +46,9 @@ export class Findings {
     this.#isShared = isShared;
   }
 
-  /** FACT_* */
-  get facts(): number {
-    return this.#writesDatabase ? this.#facts & ~FACT_ONLY_TEMPORARY : this.#facts;
+  /** STMT_* */
+  get sqlFlags(): number {
+    return this.#writesDatabase ? this.#sqlFlags & ~STMT_ONLY_TEMPORARY : this.#sqlFlags;
   }
 
   get insertsOneRow(): boolean {
@@ -57,7 +57,7 @@ export class Findings {
 
   /** Resets the findings for the next statement. */
   clear(): void {
-    this.#facts = 0;
+    this.#sqlFlags = 0;
     this.#writesDatabase = false;
     this.#actions = 0;
     this.#changeCount = 0;
@@ -66,19 +66,19 @@ export class Findings {
   }
 
   /** Records the statement's next action. Returns the authorizer's decision. */
-  add(verdict: Verdict, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
-    this.#facts |= verdict.facts;
+  add(verdict: Authorization, action: number, first: Pointer, schema: Pointer, trigger: Pointer): number {
+    this.#sqlFlags |= verdict.sqlFlags;
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
     if (isChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
       if (trigger === 0) this.#noteChange(first);
     }
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
-    return this.#isShared && (verdict.facts & FACT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.answer;
+    return this.#isShared && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.answer;
   }
 
-  addFact(fact: number): void {
-    this.#facts |= fact;
+  addFlag(flag: number): void {
+    this.#sqlFlags |= flag;
   }
 
   /**
@@ -89,7 +89,7 @@ export class Findings {
     if (table === this.#changedTable) return;
     const name = this.#sqlite.heap.string(table);
     if (name === undefined || name.startsWith('sqlite_') || this.#virtualTables.isShadow(name)) return;
-    if (this.#changedTable !== 0) this.#facts |= FACT_KEY_ACTION;
+    if (this.#changedTable !== 0) this.#sqlFlags |= STMT_KEY_ACTION;
     this.#changedTable = table;
   }
 

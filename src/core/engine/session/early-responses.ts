@@ -1,19 +1,19 @@
 /**
  * Lets a lock holder's response leave before the previous holders are committed, if a committed version has the same
- * response (design rules, "Early answers"). Every statement still runs on the newest version. This file only decides
+ * response (design rules, "Early responses"). Every statement still runs on the newest version. This file only decides
  * whether its response waits.
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { FACT_KEY_ACTION, FACT_RANDOM, type ClientCounters, type Statement } from '../../sqlite/index.ts';
+import { STMT_KEY_ACTION, STMT_RANDOM, type ClientCounters, type SqlStatement } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { sameRows, type ShadowClient, type ShadowWrite } from '../database/shadow.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
 
-/** A statement with any other flag can depend on page 1 or on the connection, or can take long. */
-const PLAIN_FACTS = FACT_RANDOM | FACT_KEY_ACTION;
+/** A statement with any other flag can depend on page 1 or on the connection, or can take a long time. */
+const PLAIN_FLAGS = STMT_RANDOM | STMT_KEY_ACTION;
 /** Limits the writes that the row test repeats, and the size of each one. */
 const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
@@ -30,7 +30,7 @@ interface Client extends ShadowClient {
 }
 
 /** Lasts as long as one transaction holds the lock. */
-export class EarlyAnswers {
+export class EarlyResponses {
   readonly #client: Client;
   /** The client's counters before the first of `#writes`. */
   readonly #before: ClientCounters;
@@ -50,14 +50,14 @@ export class EarlyAnswers {
   }
 
   /** Returns whether a statement can be answered early at all. */
-  admits({ facts, isReadOnly, columnCount }: Statement, kind: StatementKind): boolean {
+  admits({ sqlFlags, isReadOnly, columnCount }: SqlStatement, kind: StatementKind): boolean {
     const { database } = this.#client;
-    const isPlain = (facts & ~PLAIN_FACTS) === 0 && (isReadOnly ? columnCount > 0 : kind === 'change');
+    const isPlain = (sqlFlags & ~PLAIN_FLAGS) === 0 && (isReadOnly ? columnCount > 0 : kind === 'change');
     return isPlain && !database.hasBacklog && database.hasCommittedSchema(database.store.newest);
   }
 
   /** Returns whether the rows of a read may be sent now. */
-  allowsRead(statement: Statement, request: ExecutionRequest, rows: Writer): boolean {
+  allowsRead(statement: SqlStatement, request: ExecutionRequest, rows: Writer): boolean {
     if (this.#passesPageTest(statement)) return true;
     const client = this.#client;
     if (this.#hasDiverged || !this.#catchUp(this.#writes.length)) return false;
@@ -65,7 +65,7 @@ export class EarlyAnswers {
   }
 
   /** Returns whether the response to a successful write may be sent now. The client's counters must be up to date. */
-  allowsWrite(statement: Statement, request: ExecutionRequest, rows: Writer | undefined): boolean {
+  allowsWrite(statement: SqlStatement, request: ExecutionRequest, rows: Writer | undefined): boolean {
     this.#record(request);
     if (this.#passesPageTest(statement)) return true;
     if (!this.#catchUp(this.#writes.length - 1)) return false;
@@ -80,7 +80,7 @@ export class EarlyAnswers {
     return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
   }
 
-  #passesPageTest({ connection }: Statement): boolean {
+  #passesPageTest({ connection }: SqlStatement): boolean {
     return connection.file.newestSeen <= this.#client.database.store.committed;
   }
 

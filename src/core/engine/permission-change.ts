@@ -1,29 +1,32 @@
-/** Changes the grants, in one transaction of their database (`rights.ts`). */
+/** Changes the grants, in one transaction of their database (`permissions.ts`). */
 
 import { quoteText } from '../../base/sql/quote.ts';
 import type { Engine } from './engine.ts';
-import type { Callback } from './interfaces.ts';
-import { RIGHTS_DATABASE, type Grant } from './rights.ts';
+import type { DoneCallback } from './interfaces.ts';
+import { PERMISSIONS_DATABASE, type PermissionGrant } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
 
-export type RightsChange =
-  | ({ readonly kind: 'grant' } & Grant)
-  /** Without `database`, takes back all grants of the client. */
+export type PermissionChange =
+  | ({ readonly kind: 'grant' } & PermissionGrant)
+  /** Without `database`, revokes all grants of the client. */
   | { readonly kind: 'revoke'; readonly client: string; readonly database: string | undefined }
   | { readonly kind: 'enforce'; readonly isOn: boolean };
 
-export const RIGHTS_TABLES: string = `
+export const PERMISSION_TABLES: string = `
   CREATE TABLE IF NOT EXISTS grants (
     client TEXT NOT NULL, database TEXT NOT NULL, level TEXT NOT NULL, name TEXT NOT NULL, PRIMARY KEY (client, database)
   ) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS enforced (yes INTEGER PRIMARY KEY);`;
 
-/** `finished` is called when the change is committed and in force on this node, or with an error. Texts must have no NUL. */
-export function changeRights(engine: Engine, change: RightsChange, finished: Callback): void {
-  writeAsNode(engine, RIGHTS_DATABASE, `${RIGHTS_TABLES} ${statementOf(change)}`, finished);
+/**
+ * `finished` is called when the change is committed and in force on this node, or with an error. Names must not contain
+ * NUL.
+ */
+export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
+  writeAsNode(engine, PERMISSIONS_DATABASE, `${PERMISSION_TABLES} ${statementOf(change)}`, finished);
 }
 
-function statementOf(change: RightsChange): string {
+function statementOf(change: PermissionChange): string {
   switch (change.kind) {
     case 'grant': {
       const { client, database, right, name } = change;

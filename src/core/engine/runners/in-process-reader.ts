@@ -5,13 +5,13 @@
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
-import { FACT_CHECK, FACT_LONG, SqliteError, type Connection, type Statement } from '../../sqlite/index.ts';
+import { STMT_CHECK, STMT_LONG, SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
-import { maxValueOf, readAtOnce } from '../rows/quick-read.ts';
+import { RowCursor } from '../rows/cursor.ts';
+import { maxValueOf, tryFastRead } from '../rows/fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { compile } from '../text/compile.ts';
-import { hasStatement, sqlText, type SqlText } from '../text/sql-text.ts';
+import { hasStatement, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
 
 /** Slower reads run on the node. */
@@ -27,17 +27,17 @@ interface Replica extends ReadableReplica {
   close(): void;
 }
 
-interface Known {
-  readonly connection: Connection;
-  readonly statement: Statement | undefined;
+interface CachedRead {
+  readonly connection: SqlConnection;
+  readonly statement: SqlStatement | undefined;
   /** Undefined if only the node can run the SQL, because it is not a short read or does not compile. */
   readonly read?: { readonly encoder: RowEncoder; readonly maxValueBytes: number };
 }
 
-export class LocalReader {
+export class InProcessReader {
   readonly #replica: Replica;
   readonly #writer = new Writer();
-  readonly #statements: LocalStatementCache<Known>;
+  readonly #statements: LocalStatementCache<CachedRead>;
 
   constructor(replica: Replica) {
     this.#replica = replica;
@@ -62,13 +62,13 @@ export class LocalReader {
       return outcome === 'done' ? this.#writer.written() : undefined;
     } catch (error) {
       // The node will hit the same error and report it in the usual way.
-      if (error instanceof SqliteError) return undefined;
+      if (error instanceof SqlError) return undefined;
       throw error;
     }
   }
 
-  /** Encodes the rows of a statement, if it is cached. Throws SqliteError. */
-  #run(connection: Connection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
+  /** Encodes the rows of a statement, if it is cached. Throws SqlError. */
+  #run(connection: SqlConnection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
     const known = this.#statements.get(key, connection.file.schemaCookie);
     if (known === undefined) return 'new';
     const { statement, read } = known;
@@ -79,8 +79,8 @@ export class LocalReader {
     writer.clear();
     try {
       bindParameters(statement, { parameters, form: undefined, mode: 'query' });
-      const cursor = new Cursor(statement, encoder, MAX_STEP_MS, true);
-      return readAtOnce(cursor, writer, { maxMs: MAX_MS, maxValueBytes }) ? 'done' : 'elsewhere';
+      const cursor = new RowCursor(statement, encoder, MAX_STEP_MS, true);
+      return tryFastRead(cursor, writer, { maxMs: MAX_MS, maxValueBytes }) ? 'done' : 'elsewhere';
     } finally {
       if (connection.sqlite.broken === undefined) statement.finish(true);
     }
@@ -91,8 +91,8 @@ export class LocalReader {
   }
 }
 
-function examine(connection: Connection, text: SqlText): Known {
-  let statement: Statement | undefined;
+function examine(connection: SqlConnection, text: SqlSource): CachedRead {
+  let statement: SqlStatement | undefined;
   try {
     const compiled = compile(connection, text, 0, true);
     ({ statement } = compiled);
@@ -102,11 +102,11 @@ function examine(connection: Connection, text: SqlText): Known {
       return { connection, statement, read };
     }
   } catch (error) {
-    if (!(error instanceof SqliteError)) throw error;
+    if (!(error instanceof SqlError)) throw error;
   }
   statement?.finalize();
   return { connection, statement: undefined };
 }
 
-const isShortRead = ({ isReadOnly, facts, columnCount }: Statement): boolean =>
-  isReadOnly && (facts & (FACT_LONG | FACT_CHECK)) === 0 && columnCount > 0;
+const isShortRead = ({ isReadOnly, sqlFlags, columnCount }: SqlStatement): boolean =>
+  isReadOnly && (sqlFlags & (STMT_LONG | STMT_CHECK)) === 0 && columnCount > 0;

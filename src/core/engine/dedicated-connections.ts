@@ -1,13 +1,13 @@
 /** Tracks and limits the clients' dedicated SQLite connections, for statements that cannot run on shared ones. */
 
-import type { PageStore } from '../../pages/index.ts';
-import { Connection } from '../../sqlite/index.ts';
-import type { ConnectionHolder, Connections, SessionEngine } from '../interfaces.ts';
+import type { PageStore } from '../pages/index.ts';
+import { SqlConnection } from '../sqlite/index.ts';
+import type { ConnectionHolder, ConnectionSource, SessionEngine } from './interfaces.ts';
 
 /** Once this many connections are open, opening another closes the oldest stateless one, if any. */
 const MAX_IDLE_CONNECTIONS = 256;
 
-export class DedicatedConnections implements Connections {
+export class DedicatedConnections implements ConnectionSource {
   readonly #engine: Pick<SessionEngine, 'sqlite' | 'guard'>;
   /** The sessions that have opened a connection, the oldest first. */
   readonly #holders = new Set<ConnectionHolder>();
@@ -20,9 +20,9 @@ export class DedicatedConnections implements Connections {
     return this.#holders;
   }
 
-  open(holder: ConnectionHolder, store: PageStore): Connection {
+  open(holder: ConnectionHolder, store: PageStore): SqlConnection {
     if (this.#holders.size >= MAX_IDLE_CONNECTIONS) this.#disposeOldest();
-    const connection = new Connection(this.#engine.sqlite, store, 'session');
+    const connection = new SqlConnection(this.#engine.sqlite, store, 'session');
     try {
       connection.useJournalFiles();
     } catch (error) {
@@ -33,7 +33,7 @@ export class DedicatedConnections implements Connections {
     return connection;
   }
 
-  close(connection: Connection): void {
+  close(connection: SqlConnection): void {
     if (connection.sqlite.broken === undefined) this.#engine.guard(() => connection.close());
   }
 

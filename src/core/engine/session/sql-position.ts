@@ -6,7 +6,7 @@ import { parametersAfter } from '../rows/bind.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import { hasStatement } from '../text/sql-text.ts';
 
-export class TextPosition {
+export class SqlPosition {
   readonly #request: ExecutionRequest;
   readonly #meter: StatementMeter;
   /** Where the current statement begins. */

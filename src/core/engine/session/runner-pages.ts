@@ -1,8 +1,8 @@
 /** The version that a write runner starts from, and the way back for the pages that it changes. */
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { freePages, unpackPages, type Claim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
-import { databasesFull, SqliteError } from '../../sqlite/index.ts';
+import { freePages, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
+import { databasesFull, SqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrink } from '../failure.ts';
@@ -11,23 +11,23 @@ import type { PagesStart, WriteResult } from '../runners/write-messages.ts';
 import { isQuerying, newMeter, readMeter, setQuerying, type WriteReport } from '../runners/write-meter.ts';
 
 /** The client that a runner writes for. */
-export interface Lender {
+export interface RunnerClient {
   readonly engine: SessionEngine;
   readonly database: ReplicatedDatabase;
   readonly level: number;
 }
 
-export class LentPages {
-  readonly #client: Lender;
+export class RunnerPages {
+  readonly #client: RunnerClient;
   /** The client's permission level when the write began. */
   readonly #level: number;
   /** Pins the version that the write starts from, for as long as a thread reads it. */
   #image: DatabaseImage | undefined = undefined;
   /** Protects the slots of the page file that the thread writes, until they are published or the thread has stopped. */
-  #claim: Claim | undefined = undefined;
+  #claim: SlotClaim | undefined = undefined;
   #meter: Uint32Array | undefined = undefined;
 
-  constructor(client: Lender) {
+  constructor(client: RunnerClient) {
     this.#client = client;
     this.#level = client.level;
   }
@@ -66,7 +66,7 @@ export class LentPages {
   }
 
   /** Makes the runner's changes the newest version, or returns why that is not possible. Needs the write lock. */
-  publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqliteError | undefined {
+  publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqlError | undefined {
     const refusal = this.#refusal('stored' in changed ? changed.stored.size : changed.size, rows);
     if (refusal === undefined)
       this.#client.database.changes.publish('stored' in changed ? changed : this.#setOf(changed));
@@ -82,14 +82,14 @@ export class LentPages {
   }
 
   /** Conditions may have changed since the write began. */
-  #refusal(size: number, rows: Uint8Array | undefined): SqliteError | undefined {
+  #refusal(size: number, rows: Uint8Array | undefined): SqlError | undefined {
     const { database, engine, level } = this.#client;
     const { store } = database;
     const refusal = engine.writeRefusal();
     if (refusal !== undefined) return refusal;
-    if (level < this.#level) return engine.rights.denial(database.key, 'write');
+    if (level < this.#level) return engine.permissions.denial(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrink();
-    if (!store.mayHave(size)) return new SqliteError(SQLITE_FULL, databasesFull(store));
+    if (!store.mayHave(size)) return new SqlError(SQLITE_FULL, databasesFull(store));
     return admissionRefusal(this.#client, rows);
   }
 
@@ -103,12 +103,12 @@ export class LentPages {
 }
 
 /** Returns an error if the rows of a write would exceed the memory limit for unread responses. */
-export function admissionRefusal({ engine }: Lender, rows: Uint8Array | undefined): SqliteError | undefined {
+export function admissionRefusal({ engine }: RunnerClient, rows: Uint8Array | undefined): SqlError | undefined {
   try {
     if (rows !== undefined) engine.unread.admit(rows.length);
     return undefined;
   } catch (error) {
-    if (error instanceof SqliteError) return error;
+    if (error instanceof SqlError) return error;
     throw error;
   }
 }

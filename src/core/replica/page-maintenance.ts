@@ -24,7 +24,7 @@ const SCRUB_MS = 86_400_000;
 /** The most tables that one tick verifies, for example after the clock has jumped. */
 const SCRUB_TABLES = 8;
 const FAILURE_PAUSE_MS = 10_000;
-/** The least time between two checks whether damage has gone away. */
+/** The minimum interval between checks whether a damaged slot is readable again. */
 const RECHECK_MS = 10_000;
 /** The minimum time between handovers because of damage, in case the other voters are damaged too. */
 const HANDOVER_PAUSE_MS = 60_000;
@@ -43,17 +43,17 @@ const DETACHED = 'the node writes whole snapshots instead of root files. Restart
 
 type Table = readonly [version: StoredVersion, number: number];
 
-export interface PageUpkeepEvents {
+export interface PageMaintenanceEvents {
   /** Both root files on disk should be replaced, so that their slots become free. */
   snapshotsWanted(): void;
   /** Another voter should lead. */
   handoverWanted(): void;
 }
 
-export class PageUpkeep {
+export class PageMaintenance {
   readonly #loop: CoreLoop;
   readonly #pages: PageStorage;
-  readonly #events: PageUpkeepEvents;
+  readonly #events: PageMaintenanceEvents;
   /** The running task. Never rejects. */
   #running: Promise<void> | undefined = undefined;
   /** Why this node's pages cannot be trusted. */
@@ -79,7 +79,7 @@ export class PageUpkeep {
     tables: [],
   };
 
-  constructor(loop: CoreLoop, pages: PageStorage, events: PageUpkeepEvents) {
+  constructor(loop: CoreLoop, pages: PageStorage, events: PageMaintenanceEvents) {
     this.#loop = loop;
     this.#pages = pages;
     this.#events = events;
@@ -110,7 +110,7 @@ export class PageUpkeep {
   async stop(hasFailed: boolean): Promise<void> {
     await this.#running;
     try {
-      await this.#checkPlace();
+      await this.#isAtPath();
       await this.#verifySuspect();
       if (hasFailed && this.damage !== undefined && !this.#isIndispensable) await this.#loop.log.markPagesSuspect();
     } catch (error) {
@@ -133,9 +133,9 @@ export class PageUpkeep {
     this.#events.snapshotsWanted();
   }
 
-  /** See `PageStorage.giveUpTable`. */
-  giveUpTable(slot: number): Promise<boolean> {
-    return this.#pages.giveUpTable(slot, this.#versions);
+  /** See `PageStorage.markTableLost`. */
+  markTableLost(slot: number): Promise<boolean> {
+    return this.#pages.markTableLost(slot, this.#versions);
   }
 
   /** The versions that the node continues with. Damage in older ones disappears by itself. */
@@ -151,11 +151,11 @@ export class PageUpkeep {
     const suspect = this.#pages.file.takeSuspect();
     if (suspect === 0) return;
     if (this.damage === undefined) await this.#verify(() => this.#pages.verifySlot(suspect, this.#versions));
-    if (this.damage !== undefined) await this.giveUpTable(suspect);
+    if (this.damage !== undefined) await this.markTableLost(suspect);
   }
 
-  async #checkPlace(): Promise<void> {
-    if ((await this.#pages.checkPlace()) || this.#isDetachmentLogged) return;
+  async #isAtPath(): Promise<void> {
+    if ((await this.#pages.isAtPath()) || this.#isDetachmentLogged) return;
     this.#isDetachmentLogged = true;
     this.#loop.logger.warn({ hint: DETACHED }, 'the page file was removed or replaced');
   }
@@ -169,7 +169,7 @@ export class PageUpkeep {
 
   async #work(): Promise<void> {
     const { slots } = this.#pages.file;
-    await this.#checkPlace();
+    await this.#isAtPath();
     // Large transactions write without syncing. Left to the next snapshot, that would be one long sync.
     if (slots.takenCount !== this.#syncedCount) {
       this.#syncedCount = slots.takenCount;
@@ -239,7 +239,10 @@ export class PageUpkeep {
     this.#events.snapshotsWanted();
   }
 
-  /** Verifies the tables of the newest snapshot in turn. The time of day gives the position, so restarts lose nothing. */
+  /**
+   * Verifies the tables of the newest snapshot in turn. The position is derived from the time of day, so a restart does
+   * not reset it.
+   */
   async #scrub(): Promise<void> {
     const { clock, log } = this.#loop;
     const tables = this.#tablesOf(log.storedDatabases);

@@ -4,20 +4,20 @@
  */
 
 import { DamagedSlot, PAGE_SIZE, type PagePool, type StoredChange, type StoredDatabase } from '../../pages/index.ts';
-import type { StoredVersion, VersionPages } from '../../pages/index.ts';
+import type { StoredVersion, PageMapping } from '../../pages/index.ts';
 import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
 import type { FramesCommand } from '../../disk-format/index.ts';
-import { pageFileError, SqliteError } from '../../sqlite/index.ts';
-import type { DividedDatabase, Obstacle } from '../interfaces.ts';
+import { pageFileError, SqlError } from '../../sqlite/index.ts';
+import type { SplitDatabase, ObstacleKind } from '../interfaces.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { DormantWrite } from './dormant-write.ts';
-import { obstacleOf } from './pieces.ts';
+import { obstacleOf } from './batch-slice.ts';
 
-interface Dormant extends StoredDatabase {
+interface DormantDatabase extends StoredDatabase {
   changedIndex: number;
   /** The transaction that `applyDormant` is collecting. */
-  pending?: DividedDatabase & { readonly write: DormantWrite };
+  pending?: SplitDatabase & { readonly write: DormantWrite };
 }
 
 export interface DatabaseSize {
@@ -27,13 +27,13 @@ export interface DatabaseSize {
   readonly bytes: number;
 }
 
-export class Databases {
+export class Catalog {
   readonly #pool: PagePool;
   readonly #create: (key: string) => ReplicatedDatabase;
   /** Whether a database must never be dormant. */
   readonly #isEssential: (key: string) => boolean;
   readonly #active = new Map<string, ReplicatedDatabase>();
-  readonly #dormant = new Map<string, Dormant>();
+  readonly #dormant = new Map<string, DormantDatabase>();
 
   constructor(pool: PagePool, create: (key: string) => ReplicatedDatabase, isEssential: (key: string) => boolean) {
     this.#pool = pool;
@@ -80,13 +80,13 @@ export class Databases {
   }
 
   /** Returns where the committed pages of a database are, without waking it; undefined if there is no database. */
-  pagesOf(key: string): VersionPages | undefined {
+  pagesOf(key: string): PageMapping | undefined {
     const store = this.#active.get(key)?.store;
     const stored = this.#dormant.get(key)?.stored;
     return store?.pagesAt(store.committed) ?? (stored && { size: stored.size, images: new Map(), stored });
   }
 
-  /** Returns a database, or undefined if it does not exist. Throws SqliteError if the page file cannot be read. */
+  /** Returns a database, or undefined if it does not exist. Throws SqlError if the page file cannot be read. */
   find(key: string): ReplicatedDatabase | undefined {
     return this.#active.get(key) ?? (this.#dormant.has(key) ? this.open(key) : undefined);
   }
@@ -96,8 +96,7 @@ export class Databases {
     let database = this.#active.get(key);
     if (database !== undefined) return database;
     const dormant = this.#dormant.get(key);
-    if (dormant?.pending !== undefined)
-      throw new SqliteError(SQLITE_IOERR_READ, 'page 1 of the database is unreadable');
+    if (dormant?.pending !== undefined) throw new SqlError(SQLITE_IOERR_READ, 'page 1 of the database is unreadable');
     let content: StoredChange | undefined;
     try {
       content = dormant && this.#changeTo(dormant.stored, Int32Array.of(1));
@@ -118,13 +117,13 @@ export class Databases {
     try {
       return this.open(key);
     } catch (error) {
-      if (error instanceof SqliteError) return undefined;
+      if (error instanceof SqlError) return undefined;
       throw error;
     }
   }
 
   /** Like `ReplicatedDatabase.apply`, for a database that `tryOpen` cannot open. Throws like `DormantWrite.add`. */
-  applyDormant(index: number, command: FramesCommand, unfinished: Set<DividedDatabase>): Obstacle | undefined {
+  applyDormant(index: number, command: FramesCommand, unfinished: Set<SplitDatabase>): ObstacleKind | undefined {
     const key = bytesKey(command.name);
     const dormant = this.#dormant.get(key)!;
     if ((command.part?.pagesBefore ?? 0) === 0) dormant.pending?.dropParts();
@@ -172,7 +171,7 @@ export class Databases {
   }
 
   /** Makes a database dormant if nothing uses it, and all its pages are in the page file. */
-  putToSleep(database: ReplicatedDatabase): boolean {
+  makeDormant(database: ReplicatedDatabase): boolean {
     const { key, name, store, changedIndex } = database;
     const stored = store.storedAt(store.committed);
     if (stored === undefined || !database.isIdle || !this.#mayBeDormant(key, stored)) return false;

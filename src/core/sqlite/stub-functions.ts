@@ -6,7 +6,7 @@
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { FUNCTION_FLAGS } from './constants.ts';
-import type { Instance } from './internals/instance.ts';
+import type { WasmInstance } from './internals/instance.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
@@ -16,10 +16,10 @@ const MISSING = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
 
 /**
  * Runs `work`. Whenever it fails on a missing function, defines that function as `call` and runs `work` again. `work`
- * throws SqliteError, or DqliteError with that cause.
+ * throws SqlError, or DqliteError with that cause.
  */
-export function withStandIns<Result>(
-  { exports, heap }: Pick<Instance, 'exports' | 'heap'>,
+export function withStubFunctions<Result>(
+  { exports, heap }: Pick<WasmInstance, 'exports' | 'heap'>,
   db: Pointer,
   call: Pointer,
   work: () => Result,

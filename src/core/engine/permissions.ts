@@ -4,22 +4,22 @@
  *
  * The same database lists the frozen databases, which no client may change (design rules, "Frozen databases").
  *
- * Sessions cache their level, so requests need no lookup (`Session.rightsChanged`).
+ * Sessions cache their level, so requests need no lookup (`Session.permissionsChanged`).
  */
 
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
-import { SqliteError, type Sqlite } from '../sqlite/index.ts';
+import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
 import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
 import { bytesKey, keyBytes } from './text/sql-text.ts';
 
-/** The name of the database with the grants. Administrators can read it. Only `changeRights` writes to it. */
-export const RIGHTS_DATABASE = 'dqlite-node-rights';
+/** The name of the database with the grants. Administrators can read it. Only `changePermissions` writes to it. */
+export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
 
 /** Whether only the node writes to a database. Administrators can read it. */
-export const isSystemDatabase = (key: string): boolean => key === RIGHTS_DATABASE || key === EPOCHS_DATABASE;
+export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
 
 /** The databases of `run --replicate-files` begin with this. They contain an application's keys, so only owners have access. */
 const FILES_PREFIX = 'dqlite-node-files-';
@@ -31,50 +31,50 @@ export const EVERYBODY = 'everybody';
 /** This node itself, when it changes the grants or an epoch. */
 export const NODE = 'node';
 
-export const RIGHTS = ['read', 'write', 'owner', 'admin'] as const;
-export type Right = (typeof RIGHTS)[number];
+export const PERMISSIONS = ['read', 'write', 'owner', 'admin'] as const;
+export type Permission = (typeof PERMISSIONS)[number];
 
 /** Numeric permission levels. Each level includes the lower ones. */
 export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
 /** What the client tries to do, for the error message. */
-const ACTIONS: Readonly<Record<Right, string>> = {
+const ACTIONS: Readonly<Record<Permission, string>> = {
   read: 'read',
   write: 'write to',
   owner: 'change the schema of',
   admin: 'administer',
 };
 
-export interface Grant {
+export interface PermissionGrant {
   /** The client: `key:` or `token:` with the SHA-256 of its public key or token, `shared`, or `everybody`. */
   readonly client: string;
   /** The name that an administrator gave the client, or an empty string. */
   readonly name: string;
   /** An empty string means all databases. */
   readonly database: string;
-  readonly right: Right;
+  readonly right: Permission;
 }
 
-export interface RightsState {
+export interface PermissionState {
   /** Whether clients may only do what is granted. Otherwise everybody may do everything. */
   readonly isOn: boolean;
-  readonly grants: readonly Grant[];
+  readonly grants: readonly PermissionGrant[];
 }
 
-/** The part of the engine that `Rights` uses. */
-export interface RightsEngine {
+/** The part of the engine that `Permissions` uses. */
+export interface PermissionEngine {
   readonly sqlite: Sqlite;
   readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
   guard(work: () => void): void;
-  defect(what: string, error: unknown): void;
+  logError(what: string, error: unknown): void;
 }
 
-const OFF: RightsState = { isOn: false, grants: [] };
+const OFF: PermissionState = { isOn: false, grants: [] };
 /** If the grants cannot be read, only members may do anything. */
-const UNREADABLE: RightsState = { isOn: true, grants: [] };
+const UNREADABLE: PermissionState = { isOn: true, grants: [] };
 
-export class Rights {
-  readonly #engine: RightsEngine;
+export class Permissions {
+  readonly #engine: PermissionEngine;
   #state = OFF;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
@@ -82,11 +82,11 @@ export class Rights {
   /** The keys of the frozen databases. */
   #frozen: ReadonlySet<string> = new Set();
 
-  constructor(engine: RightsEngine) {
+  constructor(engine: PermissionEngine) {
     this.#engine = engine;
   }
 
-  get state(): RightsState {
+  get state(): PermissionState {
     return this.#state;
   }
 
@@ -106,14 +106,14 @@ export class Rights {
   }
 
   /** Returns the error for a session whose level is too low for a write. */
-  denial(key: string, right: 'write' | 'owner'): SqliteError {
-    if (!this.isFrozen(key)) return lacksRight(key, right);
+  denial(key: string, right: 'write' | 'owner'): SqlError {
+    if (!this.isFrozen(key)) return accessDenied(key, right);
     const name = JSON.stringify(decodeUtf8(keyBytes(key)));
-    return new SqliteError(SQLITE_READONLY_FROZEN, `the database ${name} is frozen, and rejects all writes`);
+    return new SqlError(SQLITE_READONLY_FROZEN, `the database ${name} is frozen, and rejects all writes`);
   }
 
   /** Returns the error for a client that may not replace the contents of a database, or undefined. */
-  replacementRefusal(client: string, key: string): SqliteError | undefined {
+  replacementRefusal(client: string, key: string): SqlError | undefined {
     return this.refusal(client, key, 'owner') ?? (this.isFrozen(key) ? this.denial(key, 'owner') : undefined);
   }
 
@@ -133,12 +133,12 @@ export class Rights {
   }
 
   /** Returns the error for a client that lacks a permission on a database, or undefined. */
-  refusal(client: string, key: string, right: Right): SqliteError | undefined {
-    return this.levelOf(client, key) >= LEVEL[right] ? undefined : lacksRight(key, right);
+  refusal(client: string, key: string, right: Permission): SqlError | undefined {
+    return this.levelOf(client, key) >= LEVEL[right] ? undefined : accessDenied(key, right);
   }
 
-  /** Throws SqliteError if the client lacks a permission on a database. */
-  check(client: string, key: string, right: Right): void {
+  /** Throws SqlError if the client lacks a permission on a database. */
+  check(client: string, key: string, right: Permission): void {
     const refusal = this.refusal(client, key, right);
     if (refusal !== undefined) throw refusal;
   }
@@ -147,7 +147,7 @@ export class Rights {
    * Returns the error for a client without an open database. If the client may no longer read the one that it opened
    * last, that is why the server has closed it.
    */
-  whyClosed(client: string, lastOpened: string | undefined): SqliteError {
+  whyClosed(client: string, lastOpened: string | undefined): SqlError {
     return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabase();
   }
 
@@ -168,7 +168,7 @@ export class Rights {
 
   /** Reads the grants again, and updates all sessions. Must be called after each commit of the database with the grants. */
   renew(): void {
-    const database = this.#engine.databases.get(RIGHTS_DATABASE);
+    const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
       this.#frozen = new Set();
       if (this.#state !== OFF) this.#set(OFF);
@@ -179,14 +179,14 @@ export class Rights {
         this.#frozen = readFrozen(this.#engine.sqlite, database);
         this.#set(read(this.#engine.sqlite, database));
       } catch (error) {
-        if (!(error instanceof SqliteError)) throw error;
-        this.#engine.defect('the rights of clients cannot be read: only members may do anything', error);
+        if (!(error instanceof SqlError)) throw error;
+        this.#engine.logError('the rights of clients cannot be read: only members may do anything', error);
         this.#set(UNREADABLE);
       }
     });
   }
 
-  #set(state: RightsState): void {
+  #set(state: PermissionState): void {
     this.#state = state;
     this.#levels = new Map();
     this.#fingerprints.clear();
@@ -196,24 +196,24 @@ export class Rights {
       this.#levels.set(client, levels);
     }
     for (const { sessions } of this.#engine.databases.values()) {
-      for (const session of sessions) session.rightsChanged();
+      for (const session of sessions) session.permissionsChanged();
     }
   }
 }
 
-/** Throws SqliteError. */
-function read(sqlite: Sqlite, database: ReplicatedDatabase): RightsState {
+/** Throws SqlError. */
+function read(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
   const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
   return {
     isOn: readTexts(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,
     grants: readTexts(sqlite, database, query, 4).flatMap(([client, name, database, text]) => {
-      const right = RIGHTS.find(known => known === text);
+      const right = PERMISSIONS.find(known => known === text);
       return right === undefined ? [] : [{ client: client!, name: name!, database: database!, right }];
     }),
   };
 }
 
-/** Throws SqliteError. */
+/** Throws SqlError. */
 function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
   if (readTexts(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
     return new Set();
@@ -222,8 +222,8 @@ function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
 }
 
 /** The error for a client that lacks a permission. `key` is the database name as a byte string. */
-export function lacksRight(key: string, right: Right): SqliteError {
+export function accessDenied(key: string, right: Permission): SqlError {
   const name = decodeUtf8(keyBytes(key));
   const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
-  return new SqliteError(SQLITE_PERM, `this client has no right to ${ACTIONS[right]} ${what}`);
+  return new SqlError(SQLITE_PERM, `this client has no right to ${ACTIONS[right]} ${what}`);
 }

@@ -5,15 +5,15 @@
 
 import { DecodeError, Writer } from '../../base/lib/bytes.ts';
 import { decodeRequest, requestType, writeFailure, type Frame } from '../../protocol/wire/index.ts';
-import type { Failure, GatewayNode } from './gateway-node.ts';
+import type { RequestFailure, GatewayNode } from './gateway-node.ts';
 import type { ClientStream } from './stream.ts';
 
-export class RefusingHandler {
+export class RejectingHandler {
   readonly #inbound: ClientStream;
   readonly #node: GatewayNode;
-  readonly #reason: Failure;
+  readonly #reason: RequestFailure;
 
-  constructor(inbound: ClientStream, node: GatewayNode, reason: Failure) {
+  constructor(inbound: ClientStream, node: GatewayNode, reason: RequestFailure) {
     this.#inbound = inbound;
     this.#node = node;
     this.#reason = reason;
@@ -58,7 +58,7 @@ export class RefusingHandler {
     this.#refuse({ code: this.#reason.code, message });
   }
 
-  #refuse({ code, message }: Failure): void {
+  #refuse({ code, message }: RequestFailure): void {
     const writer = new Writer();
     writeFailure(writer, code, message);
     this.#inbound.send(writer);

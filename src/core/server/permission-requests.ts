@@ -1,15 +1,15 @@
 /**
- * Answers RIGHTS: lists and changes the permissions and the frozen databases (wire spec section 3.21; design rules,
- * "Rights" and "Frozen databases").
+ * Handles RIGHTS: lists and changes the permissions and the frozen databases (wire spec section 3.21; design rules,
+ * "Permissions" and "Frozen databases").
  */
 
-import { changeFreeze, changeRights, EVERYBODY, FREEZE_KINDS, MEMBER, nameDefect } from '../engine/index.ts';
-import { RIGHTS, RIGHTS_DATABASE } from '../engine/index.ts';
-import type { FreezeChange, Grant, RightsChange, RightsState } from '../engine/index.ts';
+import { changeFreeze, changePermissions, EVERYBODY, FREEZE_KINDS, MEMBER, nameError } from '../engine/index.ts';
+import { PERMISSIONS, PERMISSIONS_DATABASE } from '../engine/index.ts';
+import type { FreezeChange, PermissionGrant, PermissionChange, PermissionState } from '../engine/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
-import type { Failure, GatewayNode } from './gateway-node.ts';
+import type { RequestFailure, GatewayNode } from './gateway-node.ts';
 
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const MAX_NAME_LENGTH = 100;
@@ -20,18 +20,18 @@ const MAX_GRANTS = 10_000;
  * Applies the JSON change in `text`, unless `text` is empty. `finished` receives the permissions as JSON, or an error.
  * `user` must be an administrator.
  */
-export function answerRights(
+export function handlePermissions(
   text: string,
-  node: Pick<GatewayNode, 'engine' | 'rightsObstacles' | 'freezeObstacle'>,
+  node: Pick<GatewayNode, 'engine' | 'permissionObstacles' | 'freezeObstacle'>,
   user: string,
-  finished: (answer: string | Failure) => void,
+  finished: (answer: string | RequestFailure) => void,
 ): void {
   const { engine } = node;
-  const { rights } = engine;
+  const { permissions: rights } = engine;
   const list = (): void => finished(JSON.stringify({ ...rights.state, frozen: rights.frozen }));
-  const changed = (error: Failure | undefined): void => (error === undefined ? list() : finished(error));
+  const changed = (error: RequestFailure | undefined): void => (error === undefined ? list() : finished(error));
   if (text === '') return list();
-  let parsed: RightsChange | FreezeChange;
+  let parsed: PermissionChange | FreezeChange;
   try {
     const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
     parsed = freezeChangeOf(fields) ?? changeOf(fields);
@@ -43,10 +43,10 @@ export function answerRights(
   const apply = (): void => {
     const refusal = refusalOf(change, rights.state, user);
     if (refusal !== undefined) return finished(refusal);
-    return changeRights(engine, withName(change, rights.state), changed);
+    return changePermissions(engine, withName(change, rights.state), changed);
   };
   if (change.kind !== 'enforce' || !change.isOn || rights.state.isOn) return apply();
-  node.rightsObstacles().then(
+  node.permissionObstacles().then(
     ([obstacle]) => {
       if (obstacle === undefined) apply();
       else finished({ code: SQLITE_ERROR, message: `permissions would not protect the databases: ${obstacle}` });
@@ -60,13 +60,13 @@ function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange
   const known = FREEZE_KINDS.find(each => each === kind);
   if (known === undefined) return undefined;
   if (typeof frozen !== 'string' || /\0/.test(frozen)) throw new Error('invalid database name');
-  const defect = nameDefect(encodeUtf8(frozen));
-  if (defect !== undefined) throw new Error(defect);
+  const problem = nameError(encodeUtf8(frozen));
+  if (problem !== undefined) throw new Error(problem);
   return { kind: known, frozen };
 }
 
 /** Throws an Error if the value is not a valid change. */
-function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): RightsChange {
+function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): PermissionChange {
   if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
   if (typeof client !== 'string' || !CLIENT.test(client)) {
     throw new Error('the client must be "key:" or "token:" followed by 64 hexadecimal digits, "shared" or "everybody"');
@@ -77,14 +77,14 @@ function changeOf({ kind, client, name = '', database, right, isOn }: Record<str
   if (kind === 'revoke') return { kind, client, database };
   if (kind !== 'grant')
     throw new Error('the request must grant a permission, revoke one, or turn enforcement on or off');
-  const known = RIGHTS.find(each => each === right);
-  if (known === undefined) throw new Error(`the permission must be one of ${RIGHTS.join(', ')}`);
+  const known = PERMISSIONS.find(each => each === right);
+  if (known === undefined) throw new Error(`the permission must be one of ${PERMISSIONS.join(', ')}`);
   if (typeof name !== 'string' || name.length > MAX_NAME_LENGTH || /\p{Cc}/u.test(name)) {
     throw new Error(`a client name can have at most ${MAX_NAME_LENGTH} characters`);
   }
-  const defect = database === undefined || database === '' ? undefined : nameDefect(encodeUtf8(database));
-  if (defect !== undefined) throw new Error(defect);
-  if (database === RIGHTS_DATABASE)
+  const problem = database === undefined || database === '' ? undefined : nameError(encodeUtf8(database));
+  if (problem !== undefined) throw new Error(problem);
+  if (database === PERMISSIONS_DATABASE)
     throw new Error('this database stores the permissions: only administrators can access it');
   if (known === 'admin' && (database ?? '') !== '')
     throw new Error('the "admin" permission applies to the whole cluster, not to one database');
@@ -92,13 +92,17 @@ function changeOf({ kind, client, name = '', database, right, isOn }: Record<str
 }
 
 /** A grant without a name keeps the client's existing name. */
-function withName(change: RightsChange, { grants }: RightsState): RightsChange {
+function withName(change: PermissionChange, { grants }: PermissionState): PermissionChange {
   if (change.kind !== 'grant' || change.name !== '') return change;
   const named = grants.find(({ client, name }) => client === change.client && name !== '');
   return named === undefined ? change : { ...change, name: named.name };
 }
 
-function refusalOf(change: RightsChange, { isOn, grants }: RightsState, user: string): Failure | undefined {
+function refusalOf(
+  change: PermissionChange,
+  { isOn, grants }: PermissionState,
+  user: string,
+): RequestFailure | undefined {
   const next = grantsAfter(grants, change);
   if (change.kind === 'revoke' && next.length === grants.length) {
     return { code: SQLITE_ERROR, message: 'the specified client does not have that permission: nothing was changed' };
@@ -115,7 +119,7 @@ function refusalOf(change: RightsChange, { isOn, grants }: RightsState, user: st
   return { code: SQLITE_PERM, message };
 }
 
-function grantsAfter(grants: readonly Grant[], change: RightsChange): readonly Grant[] {
+function grantsAfter(grants: readonly PermissionGrant[], change: PermissionChange): readonly PermissionGrant[] {
   if (change.kind === 'enforce') return grants;
   const { client, database } = change;
   const others = grants.filter(

@@ -1,9 +1,10 @@
 /**
- * An optimistic transaction (`BEGIN CONCURRENT`; design rules, "Concurrent transactions").
+ * An optimistic transaction (`BEGIN CONCURRENT`; design rules, "Optimistic transactions").
  *
  * Its statements run on the committed version without the write lock, and change only private pages. Each statement is
- * recorded with its answer. At COMMIT the private pages are dropped and the record is replayed on the newest version,
- * under the write lock. If every answer is the same, the transaction takes effect at that point. Otherwise it conflicts.
+ * recorded with its result. At COMMIT the private pages are dropped and the record is replayed on the newest version,
+ * under the write lock. If every result is the same, the transaction takes effect at that point. Otherwise it
+ * conflicts.
  *
  * A statement that cannot be recorded triggers the same replay early. The transaction then continues with the lock, as if
  * it had begun with BEGIN IMMEDIATE.
@@ -14,37 +15,31 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, type PageStore } from '../../pages/index.ts';
 import {
-  FACT_KEY_ACTION,
-  FACT_RANDOM,
-  FACT_INTROSPECTS,
-  FACT_SESSION,
-  SqliteError,
+  STMT_KEY_ACTION,
+  STMT_RANDOM,
+  STMT_INTROSPECTS,
+  STMT_SESSION,
+  SqlError,
   type ClientCounters,
-  type Connection,
-  type Moment,
-  type Statement,
+  type SqlConnection,
+  type TimeAndSeed,
+  type SqlStatement,
 } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
-import { Cursor } from '../rows/cursor.ts';
+import { RowCursor } from '../rows/cursor.ts';
 import { rowWriter } from '../rows/row-writer.ts';
-import {
-  countersOf,
-  runRequest,
-  runStatement,
-  type Outcome as StatementOutcome,
-  type RequestClient,
-} from '../rows/run-statement.ts';
-import { MAX_CONCURRENT_BYTES, SLICE_MS } from '../options.ts';
+import { countersOf, runRequest, runStatement, type StepOutcome, type RequestClient } from '../rows/run-statement.ts';
+import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
-import { answerOf, isRepeatable } from '../runners/replay.ts';
+import { digestOf, isRepeatable } from '../runners/replay.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import type { TransactionRecord } from './transaction-record.ts';
 
 interface Compiler {
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined;
-  finish(key: string, own: CompiledSql): void;
+  finish(key: string, compiled: CompiledSql): void;
 }
 
 /** The client as its transaction sees it. */
@@ -57,7 +52,7 @@ interface Client extends ClientCounters, Compiler {
 }
 
 /** One statement of a request. */
-export interface Part {
+export interface RequestStatement {
   readonly request: ExecutionRequest;
   /** Its position in the text. */
   readonly offset: number;
@@ -68,33 +63,33 @@ export interface Part {
 
 interface Recorded {
   /** Holds a copy of the request, which outlives the message. */
-  readonly part: Part;
+  readonly part: RequestStatement;
   /** The time and the random numbers that the statement saw. */
-  readonly moment: Moment;
-  /** A digest of the answer, without the rowid. */
-  readonly answer: string;
+  readonly timeAndSeed: TimeAndSeed;
+  /** A digest of the result, without the rowid. */
+  readonly resultDigest: string;
   readonly hasFailed: boolean;
   /** `last_insert_rowid()` after the first run, and after the latest replay. */
   readonly rowid: bigint;
   replayedRowid: bigint;
 }
 
-type Outcome = StatementOutcome<Writer | undefined>;
+type Outcome = StepOutcome<Writer | undefined>;
 
 /** Statements with any other flag are not recorded. */
-const PRIVATE_FACTS = FACT_SESSION | FACT_INTROSPECTS | FACT_RANDOM | FACT_KEY_ACTION;
-const PRIVATE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
+const RECORDABLE_FLAGS = STMT_SESSION | STMT_INTROSPECTS | STMT_RANDOM | STMT_KEY_ACTION;
+const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other', 'savepoint', 'release', 'rollbackTo']);
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const RECORD_BYTES = 300;
 
-const conflict = (): SqliteError =>
-  new SqliteError(
+const conflict = (): SqlError =>
+  new SqlError(
     SQLITE_BUSY_SNAPSHOT,
     'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it',
   );
 
-export class ConcurrentTransaction {
+export class OptimisticTransaction {
   readonly #client: Client;
   /** The client's counters and settings at BEGIN. */
   readonly #before: ClientCounters;
@@ -125,25 +120,32 @@ export class ConcurrentTransaction {
   hasReadMore = false;
   hasWritten = false;
 
-  constructor(client: Client, connection: Connection) {
+  constructor(client: Client, connection: SqlConnection) {
     this.#client = client;
     this.#before = countersOf(client);
     this.#flags = connection.flags;
   }
 
   /** Runs a statement on the private version and records it. Returns undefined if it cannot be recorded. */
-  run(statement: Statement, part: Part): Outcome | undefined {
-    const { connection, facts, isReadOnly } = statement;
-    if ((facts & FACT_SESSION) !== 0) this.#needsConnection = true;
-    if (this.#tornVersion !== undefined || !PRIVATE_KINDS.has(part.kind)) return undefined;
-    if ((facts & ~PRIVATE_FACTS) !== 0) return undefined;
+  run(statement: SqlStatement, part: RequestStatement): Outcome | undefined {
+    const { connection, sqlFlags, isReadOnly } = statement;
+    if ((sqlFlags & STMT_SESSION) !== 0) this.#needsConnection = true;
+    if (this.#tornVersion !== undefined || !RECORDABLE_KINDS.has(part.kind)) return undefined;
+    if ((sqlFlags & ~RECORDABLE_FLAGS) !== 0) return undefined;
     const { engine } = this.#client;
     const { maxFastMs, maxFastWriteMs } = engine.options;
-    if (engine.concurrentBytes >= MAX_CONCURRENT_BYTES) return undefined;
-    const moment = engine.sqlite.moment();
+    if (engine.optimisticBytes >= MAX_OPTIMISTIC_BYTES) return undefined;
+    const timeAndSeed = engine.sqlite.timeAndSeed();
     const { version } = connection.file;
     const startMs = engine.clock.monotonicMs();
-    const outcome = this.#execute(statement, part, this.#client, moment, isReadOnly ? maxFastMs : maxFastWriteMs, true);
+    const outcome = this.#execute(
+      statement,
+      part,
+      this.#client,
+      timeAndSeed,
+      isReadOnly ? maxFastMs : maxFastWriteMs,
+      true,
+    );
     this.#computedMs += engine.clock.monotonicMs() - startMs;
     if (outcome === undefined) {
       if (!isReadOnly || connection.autocommit) this.#tear(connection, version);
@@ -151,14 +153,14 @@ export class ConcurrentTransaction {
     }
     this.hasWritten ||= !isReadOnly;
     this.#client.takeCounters(connection);
-    this.#record(part, moment, outcome);
+    this.#record(part, timeAndSeed, outcome);
     const pageBytes = (connection.file.set?.pageCount ?? 0) * PAGE_SIZE;
     this.#count(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
     return outcome;
   }
 
-  #tear(connection: Connection, version: number): void {
+  #tear(connection: SqlConnection, version: number): void {
     this.#tornVersion = version;
     this.hasWritten = true;
     // If the lock is not granted, the client continues its transaction, so the connection needs an open one.
@@ -166,11 +168,11 @@ export class ConcurrentTransaction {
   }
 
   /** Records that a statement could not be compiled. */
-  refused(part: Part, error: SqliteError): void {
-    this.#record(part, this.#client.engine.sqlite.moment(), { result: undefined, error });
+  refused(part: RequestStatement, error: SqlError): void {
+    this.#record(part, this.#client.engine.sqlite.timeAndSeed(), { result: undefined, error });
   }
 
-  /** Notes that the last recorded statement ends a request whose answer is RESULT. */
+  /** Records that the last recorded statement ends a request whose response is RESULT. */
   resultSent(): void {
     this.#results.push(this.#recorded.length);
   }
@@ -193,16 +195,16 @@ export class ConcurrentTransaction {
 
   /** Releases the memory of the record, because the transaction has ended or holds the lock now. */
   end(): void {
-    this.#client.engine.concurrentBytes -= this.#bytes;
+    this.#client.engine.optimisticBytes -= this.#bytes;
     this.#bytes = 0;
   }
 
   /**
    * Converts this to a locked transaction on the newest version. The client must hold the write lock. Returns false if
-   * it yielded to other clients and must be called again. Throws SqliteError if a replayed statement returns a
+   * it yielded to other clients and must be called again. Throws SqlError if a replayed statement returns a
    * different result.
    */
-  takeOver(connection: Connection): boolean {
+  takeOver(connection: SqlConnection): boolean {
     const { engine, database } = this.#client;
     const { file } = connection;
     if (this.#position === undefined) {
@@ -211,13 +213,13 @@ export class ConcurrentTransaction {
       const mayStay = isNewest && connection.isWriting && this.#tornVersion === undefined;
       if (!mayStay && !connection.autocommit) connection.rollBack();
       file.isPrivate = false;
-      file.ticket = true;
+      file.hasWritePermit = true;
       if (mayStay) {
         // A replay in a write group that was rolled back may have assigned other rowids.
         for (const recorded of this.#recorded) recorded.replayedRowid = recorded.rowid;
         return true;
       }
-      connection.lookAt('newest');
+      connection.selectView('newest');
       connection.execute('BEGIN IMMEDIATE');
       // The rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flags;
@@ -236,12 +238,19 @@ export class ConcurrentTransaction {
 
   /** Copies the record after `takeOver`, so that the locked transaction can still move to a runner. */
   copyTo(record: TransactionRecord): void {
-    for (const [position, { part, moment, answer, hasFailed, replayedRowid }] of this.#recorded.entries()) {
+    for (const [position, { part, timeAndSeed, resultDigest, hasFailed, replayedRowid }] of this.#recorded.entries()) {
       const { request, offset, usedParameters } = part;
       const counters = position === 0 ? this.#before : undefined;
       const rowid = hasFailed ? undefined : replayedRowid;
-      const statement = { job: record.jobOf(request), mode: request.mode, offset, usedParameters, moment, counters };
-      record.add({ ...statement, flags: this.#flags, keepsChildren: false, answer, rowid });
+      const statement = {
+        job: record.jobOf(request),
+        mode: request.mode,
+        offset,
+        usedParameters,
+        timeAndSeed,
+        counters,
+      };
+      record.add({ ...statement, flags: this.#flags, guardsForeignKeys: false, resultDigest, rowid });
     }
   }
 
@@ -256,7 +265,7 @@ export class ConcurrentTransaction {
   }
 
   /**
-   * Replays the record in the open transaction of a group. If an answer differs, the replay is rolled back and the
+   * Replays the record in the open transaction of a group. If a result differs, the replay is rolled back and the
    * outcome has the error.
    */
   runInGroup(statements: GroupStatements): GroupOutcome {
@@ -272,27 +281,27 @@ export class ConcurrentTransaction {
     return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, conflict(), false);
   }
 
-  /** Runs a recorded statement again. Returns whether its answer is the same. */
-  #replay(connection: Connection, position: number, compiler: Compiler = this.#client): boolean {
+  /** Runs a recorded statement again. Returns whether its result is the same. */
+  #replay(connection: SqlConnection, position: number, compiler: Compiler = this.#client): boolean {
     const recorded = this.#recorded[position]!;
-    const { part, moment, answer, hasFailed } = recorded;
+    const { part, timeAndSeed, resultDigest, hasFailed } = recorded;
     const { request, offset } = part;
-    let own: CompiledSql | undefined;
+    let compiled: CompiledSql | undefined;
     try {
-      own = compiler.compile(request, offset);
+      compiled = compiler.compile(request, offset);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
-      return answerOf({ result: undefined, error }, connection) === answer;
+      if (!(error instanceof SqlError)) throw error;
+      return digestOf({ result: undefined, error }, connection) === resultDigest;
     }
-    if (own === undefined) return false;
+    if (compiled === undefined) return false;
     const { engine, storedValues } = this.#client;
     const { lastInsertId, changes, totalChanges } = connection;
     const client = { lastInsertId, changes, totalChanges, storedValues };
     // A statement that succeeded needs no savepoint: if it fails now, the whole replay is rolled back.
-    const outcome = this.#execute(own.statement, part, client, moment, engine.options.maxStepMs, hasFailed);
-    const isSame = outcome !== undefined && answerOf(outcome, connection) === answer;
+    const outcome = this.#execute(compiled.statement, part, client, timeAndSeed, engine.options.maxStepMs, hasFailed);
+    const isSame = outcome !== undefined && digestOf(outcome, connection) === resultDigest;
     recorded.replayedRowid = connection.lastInsertId;
-    compiler.finish(request.key, own);
+    compiler.finish(request.key, compiled);
     return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatements);
   }
 
@@ -306,10 +315,10 @@ export class ConcurrentTransaction {
    * `isAtomic`, a failed write leaves no changes, as in a locked transaction.
    */
   #execute(
-    statement: Statement,
-    part: Part,
+    statement: SqlStatement,
+    part: RequestStatement,
     client: RequestClient,
-    moment: Moment,
+    timeAndSeed: TimeAndSeed,
     grantedMs: number,
     isAtomic: boolean,
   ): Outcome | undefined {
@@ -319,29 +328,29 @@ export class ConcurrentTransaction {
     const parameters = parametersAfter(request.parameters, usedParameters);
     const rules = { kind, inTransaction: isAtomic, maxSpoolBytes, maxStepMs, grantedMs };
     const isRead = request.mode === 'query' && statement.isReadOnly && statement.columnCount > 0;
-    const outcome = sqlite.at(moment, () => {
+    const outcome = sqlite.at(timeAndSeed, () => {
       if (!isRead) return runRequest(statement, request, parameters, client, rules);
       const encoder = rowWriter(statement, maxRowBytes, request.form);
-      const cursor = new Cursor(statement, encoder, maxStepMs, client.storedValues);
+      const cursor = new RowCursor(statement, encoder, maxStepMs, client.storedValues);
       const rows = new Writer(512);
       const bind = (): void => bindParameters(statement, request, parameters);
-      const read = (): Writer | undefined => (cursor.fillAtOnce(rows, grantedMs, true) ? rows : undefined);
+      const read = (): Writer | undefined => (cursor.tryFillAll(rows, grantedMs, true) ? rows : undefined);
       return runStatement(statement, client, rules, bind, read);
     });
-    if (sqlite.wasLate) return undefined;
+    if (sqlite.timedOut) return undefined;
     const { result, error } = outcome;
     const isRecordable = error === undefined ? !isRead || result !== undefined : isRepeatable(error);
     return isRecordable ? outcome : undefined;
   }
 
-  #record(part: Part, moment: Moment, outcome: Outcome): void {
+  #record(part: RequestStatement, timeAndSeed: TimeAndSeed, outcome: Outcome): void {
     const { offset, usedParameters, kind } = part;
     const rowid = this.#client.lastInsertId;
     this.#count(RECORD_BYTES);
     this.#recorded.push({
       part: { request: this.#copyOf(part.request), offset, usedParameters, kind },
-      moment,
-      answer: answerOf(outcome, this.#client),
+      timeAndSeed,
+      resultDigest: digestOf(outcome, this.#client),
       hasFailed: outcome.error !== undefined,
       rowid,
       replayedRowid: rowid,
@@ -360,12 +369,12 @@ export class ConcurrentTransaction {
 
   #count(bytes: number): void {
     this.#bytes += bytes;
-    this.#client.engine.concurrentBytes += bytes;
+    this.#client.engine.optimisticBytes += bytes;
   }
 }
 
 const outcomeOf = (
   { lastInsertId, changes, totalChanges }: ClientCounters,
-  error: SqliteError | undefined,
-  isDoubtful: boolean,
-): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isDoubtful });
+  error: SqlError | undefined,
+  isUncertain: boolean,
+): GroupOutcome => ({ error, lastInsertId, changes, totalChanges, isUncertain });

@@ -1,20 +1,20 @@
-/** The marked versions of a database. `page-store.ts` explains what they protect. */
+/** The pinned versions of a database. `page-store.ts` explains what they protect. */
 
-import { NONE, type Nodes } from './nodes.ts';
+import { NONE, type ImageNodes } from './nodes.ts';
 
 /**
- * A version that must stay readable. It has a list of the page images that only it and older marks still need. The list
+ * A version that must stay readable. It has a list of the page images that only it and older pins still need. The list
  * is doubly linked through the `retained` fields of the nodes.
  */
-export class Mark {
-  readonly #nodes: Nodes;
-  /** The number by which nodes refer to this mark. */
+export class VersionPin {
+  readonly #nodes: ImageNodes;
+  /** The number by which nodes refer to this pin. */
   readonly number: number;
   version = 0;
   references = 0;
   #first = NONE;
 
-  constructor(nodes: Nodes, number: number) {
+  constructor(nodes: ImageNodes, number: number) {
     this.#nodes = nodes;
     this.number = number;
   }

@@ -8,32 +8,32 @@
  * `response.ts` decides when the response may be sent.
  */
 
-import { SqliteError } from '../../sqlite/index.ts';
+import { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
-import { clientLeft, databaseLocked, emptyStatement, needsLeader, statementTail } from '../failure.ts';
+import { clientClosed, databaseLocked, emptyStatement, needsLeader, statementTail } from '../failure.ts';
 import { GroupWrite } from './group-write.ts';
-import { mayCompileElsewhere } from './long-write.ts';
+import { mayCompileOnRunner } from './long-write.ts';
 import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';
-import { needsRows, refuseTail, type Answer, type ExecutionRequest } from '../request.ts';
-import { Response } from './response.ts';
+import { needsRows, rejectTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
+import { PendingResponse } from './response.ts';
 import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
 import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait for a pause to end. Shorter ones compile fast enough to run during it. */
 const LONG_TEXT_BYTES = 4096;
 
-export class Execution {
+export class RequestRouter {
   readonly #client: ClientState;
   readonly #request: ExecutionRequest;
-  readonly response: Response;
+  readonly response: PendingResponse;
   /** Runs statements on the client's dedicated connection. Created when the first statement needs that connection. */
-  #own: DedicatedStatements | undefined = undefined;
+  #dedicated: DedicatedStatements | undefined = undefined;
 
-  constructor(client: ClientState, request: ExecutionRequest, answer: Answer) {
+  constructor(client: ClientState, request: ExecutionRequest, sink: ResponseSink) {
     this.#client = client;
     this.#request = request;
-    this.response = new Response(client, request, answer);
+    this.response = new PendingResponse(client, request, sink);
   }
 
   start(): void {
@@ -42,7 +42,7 @@ export class Execution {
         this.#run();
       } catch (error) {
         const isBegin = concurrentBegin(this.#request.sql, 0) !== undefined;
-        if (isBegin && error instanceof SqliteError) this.#client.refuseUntilRollback(error.message);
+        if (isBegin && error instanceof SqlError) this.#client.refuseUntilRollback(error.message);
         throw error;
       }
     });
@@ -52,24 +52,24 @@ export class Execution {
     const { form, mode } = this.#request;
     // HTTP requests (`form`) use shared connections only for queries.
     const hasOtherForm = form !== undefined && mode !== 'query';
-    if (hasOtherForm || this.#client.needsOwnConnection || this.#own?.hasBegun === true) this.#runOwn();
+    if (hasOtherForm || this.#client.needsDedicated || this.#dedicated?.hasBegun === true) this.#runDedicated();
     else this.#runShared();
   }
 
-  #runOwn(): void {
+  #runDedicated(): void {
     if (this.#client.isLocal) throw needsLeader();
-    this.#own ??= new DedicatedStatements(this.#client, this.#request, this.response, () => this.start());
-    this.#own.run();
+    this.#dedicated ??= new DedicatedStatements(this.#client, this.#request, this.response, () => this.start());
+    this.#dedicated.run();
   }
 
-  /** Compiles the SQL on the committed version, and routes it by its kind. Throws SqliteError. */
+  /** Compiles the SQL on the committed version, and routes it by its kind. Throws SqlError. */
   #runShared(): void {
     const { database, engine } = this.#client;
     const request = this.#request;
     const { mode } = request;
     const response = this.response;
     const isLongText = request.sql.length > LONG_TEXT_BYTES;
-    if (isLongText && mayCompileElsewhere(this.#client, request, 0)) return this.#runOwn();
+    if (isLongText && mayCompileOnRunner(this.#client, request, 0)) return this.#runDedicated();
     if (isLongText && engine.pause.isOn) return response.retryAfterPause(() => this.start());
     const startMs = isLongText ? engine.clock.monotonicMs() : undefined;
     const compiled = database.readers(engine.sqlite).compile(request);
@@ -80,16 +80,16 @@ export class Execution {
         this.#runRead(compiled.read);
         return;
       case 'write':
-        refuseTail(request, compiled.tail);
+        rejectTail(request, compiled.tail);
         if (mode === 'prepare') {
           response.seesOnlyCommitted();
           response.prepared(compiled.parameterCount, compiled.tail);
         } else if (needsRows(request) || !compiled.mayJoin || !this.#joinGroup()) {
-          this.#runOwn();
+          this.#runDedicated();
         }
         return;
       case 'session':
-        this.#runOwn();
+        this.#runDedicated();
         return;
       case 'empty':
         if (mode !== 'script') throw emptyStatement();
@@ -112,7 +112,7 @@ export class Execution {
     if (hasStatement(request.sql, read.tail) && !request.mayHaveTail) {
       read.reader.abandon(read);
       if (mode !== 'script') throw statementTail();
-      this.#runOwn();
+      this.#runDedicated();
     } else if (mode === 'prepare') {
       const { parameterCount } = read.statement;
       read.reader.abandon(read);
@@ -130,7 +130,7 @@ export class Execution {
   }
 
   #joinGroup(): boolean {
-    return new GroupWrite(this.#client, this.#request, this.response, () => this.#runOwn()).join();
+    return new GroupWrite(this.#client, this.#request, this.response, () => this.#runDedicated()).join();
   }
 
   // --- From the session -----------------------------------------------------------------------------------------
@@ -141,7 +141,7 @@ export class Execution {
    */
   interrupt(): 'stopped' | 'executed' {
     if (!this.cancelsNow()) return 'executed';
-    if (this.#isStoppable) this.#own!.stop();
+    if (this.#isStoppable) this.#dedicated!.stop();
     else if (this.response.state !== 'waitingToRetry') return 'executed';
     this.response.meter.fail();
     this.response.end();
@@ -150,7 +150,7 @@ export class Execution {
 
   /** Returns false if a moved transaction's write gets time to finish. It is canceled later if it does not. */
   cancelsNow(): boolean {
-    return !this.isInLongWrite || this.#own!.interrupt();
+    return !this.isInLongWrite || this.#dedicated!.interrupt();
   }
 
   /**
@@ -161,13 +161,13 @@ export class Execution {
     // Most statements of a moved transaction are short. `Session.endResult` stops the others.
     if (!this.#isStoppable || (this.#client.long !== undefined && !this.#client.isGone)) return;
     const isWaiting = this.response.state === 'waitingForLock';
-    this.#own!.stop();
+    this.#dedicated!.stop();
     if (isWaiting) this.response.fail(databaseLocked());
-    else this.response.failNow(clientLeft());
+    else this.response.failNow(clientClosed());
   }
 
   /** Fails a write that runs on another thread. It has changed nothing. */
-  endLongWrite(error: SqliteError): void {
+  endLongWrite(error: SqlError): void {
     if (this.isInLongWrite) this.refuse(error);
   }
 
@@ -180,7 +180,7 @@ export class Execution {
   }
 
   /** Fails a write that waits for the lock or runs on another thread, or ends the result of a read. */
-  endWork(error: SqliteError): void {
+  endWork(error: SqlError): void {
     if (this.#isStoppable) this.refuse(error);
     else this.response.endStream(error);
   }
@@ -192,11 +192,11 @@ export class Execution {
 
   /**
    * Fails the request if it is still running, because the session ends. If it has already run, the client gets the
-   * answer when its outcome is known.
+   * response when its outcome is known.
    */
-  refuse(error: SqliteError): void {
+  refuse(error: SqlError): void {
     const { state } = this.response;
-    if (this.#isStoppable) this.#own!.stop();
+    if (this.#isStoppable) this.#dedicated!.stop();
     else if (state !== 'running' && state !== 'waitingToRetry') return;
     this.response.failNow(error);
   }

@@ -4,15 +4,15 @@
  * the most memory.
  */
 
-import type { Logger } from '../../../base/host/types.ts';
-import type { HeapEngine, OldReader } from '../interfaces.ts';
+import type { Logger } from '../../base/host/types.ts';
+import type { HeapEngine, OldReader } from './interfaces.ts';
 
 /** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
 const FULL = 3 / 4;
 /** If an attempt frees too little, the next one waits until the heap has grown by this fraction of the limit. */
 const STEP = 1 / 64;
 
-export class HeapRoom {
+export class HeapLimiter {
   readonly #engine: HeapEngine;
   readonly #logger: Logger;
   readonly #fullBytes: number;

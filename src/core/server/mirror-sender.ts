@@ -8,8 +8,8 @@
 import {
   bytesKey,
   DatabaseImage,
-  nameDefect,
-  SqliteError,
+  nameError,
+  SqlError,
   type ReplicatedDatabase,
   type Engine,
   type Session,
@@ -17,32 +17,38 @@ import {
 import type { Connection } from '../../base/host/types.ts';
 import { uint32At, Writer } from '../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
-import { packPages, PAGE_SIZE, type Batch } from '../pages/index.ts';
-import { copyOption, encodeResponse, FETCH_FLAG, FOLLOW_PARTIAL, type Request } from '../../protocol/wire/index.ts';
+import { packPages, PAGE_SIZE, type PageBatch } from '../pages/index.ts';
+import {
+  mirrorOption,
+  encodeResponse,
+  FETCH_FLAG,
+  FOLLOW_PARTIAL,
+  type WireRequest,
+} from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
-import type { Successor } from './stream.ts';
+import type { ProtocolHandler } from './stream.ts';
 
 /** Pages in one message. */
-const PIECE_PAGES = 64;
+const CHUNK_PAGES = 64;
 /** If more pages change between two updates, a partial mirror discards its cache. */
 const MAX_CHANGED = 16_384;
 /** Yield to other clients after this many messages. */
-const PIECES_AT_ONCE = 4;
+const CHUNKS_PER_TURN = 4;
 /** Sending pauses while more than this many bytes are pending. */
 const MAX_PENDING_BYTES = 2 ** 20;
 /** The session runs no statements, so its dialect does not matter. */
 const DIALECT = { storedValues: false, strictNames: false, isLocal: true };
 
 /** One state of the database, while its pages are being sent. */
-interface Sending {
+interface MirrorUpdate {
   readonly image: DatabaseImage;
   readonly index: number;
   readonly pages: readonly number[];
-  readonly forgets: boolean;
+  readonly hasNewSchema: boolean;
   position: number;
 }
 
-export class CopySender implements Successor {
+export class MirrorSender implements ProtocolHandler {
   readonly #connection: Connection;
   readonly #node: GatewayNode;
   /** Keeps the database open, and is closed when the client loses read permission. */
@@ -62,24 +68,24 @@ export class CopySender implements Successor {
   readonly #word = new Uint8Array(8);
   #wordBytes = 0;
   /** SQLite must parse the schema again, although its cookie may be the same. */
-  #forgets = false;
-  #sending: Sending | undefined = undefined;
+  #hasNewSchema = false;
+  #sending: MirrorUpdate | undefined = undefined;
   /** The log index that the client is waiting for. */
   #wanted = 0;
   #isScheduled = false;
   #isClosed = false;
   readonly #ends: (() => void)[] = [];
 
-  /** Returns a function that starts sending. Throws SqliteError if the client cannot have a mirror. */
+  /** Returns a function that starts sending. Throws SqlError if the client cannot have a mirror. */
   static prepare(
     node: GatewayNode,
     { user, peer }: Requester,
-    { name, maxBytes }: Extract<Request, { kind: 'follow' }>,
-  ): (connection: Connection) => CopySender {
-    const defect = nameDefect(name);
-    if (defect !== undefined) throw new SqliteError(SQLITE_CANTOPEN, defect);
-    if (!node.getsData(node.id))
-      throw new SqliteError(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
+    { name, maxBytes }: Extract<WireRequest, { kind: 'follow' }>,
+  ): (connection: Connection) => MirrorSender {
+    const problem = nameError(name);
+    if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
+    if (!node.receivesLog(node.id))
+      throw new SqlError(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
     const key = bytesKey(name);
     const { engine } = node;
     const session = engine.open(key, DIALECT, user, peer);
@@ -87,10 +93,10 @@ export class CopySender implements Successor {
     const acceptsPartial = maxBytes % 2 === FOLLOW_PARTIAL;
     const maxPages = acceptsPartial ? Math.floor(maxBytes / PAGE_SIZE) : Infinity;
     if (acceptsPartial || committedBytes <= maxBytes) {
-      return connection => new CopySender(connection, node, key, session, maxPages);
+      return connection => new MirrorSender(connection, node, key, session, maxPages);
     }
-    session.forget(new SqliteError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
-    throw new SqliteError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
+    session.forget(new SqlError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
+    throw new SqlError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
   }
 
   private constructor(connection: Connection, node: GatewayNode, key: string, session: Session, maxPages: number) {
@@ -103,28 +109,28 @@ export class CopySender implements Successor {
     const size = store.sizeAt(store.committed);
     this.#track({ size, pages: size > maxPages ? [] : Array.from({ length: size }, (_, i) => i + 1) });
     const listener = {
-      committed: ({ batch }: { readonly batch: Batch }) => {
+      committed: ({ batch }: { readonly batch: PageBatch }) => {
         this.#track(batch);
-        this.#later();
+        this.#schedule();
       },
-      schemaForgotten: () => (this.#forgets = true),
+      schemaForgotten: () => (this.#hasNewSchema = true),
     };
     changes.listen(listener);
     const applied = (): void => {
-      if (this.#wanted > 0) this.#later();
+      if (this.#wanted > 0) this.#schedule();
     };
-    this.#ends.push(() => changes.ignore(listener), node.readerCame(), node.whenApplied(applied));
-    this.#later();
+    this.#ends.push(() => changes.ignore(listener), node.addLocalReader(), node.whenApplied(applied));
+    this.#schedule();
   }
 
-  #track({ size, pages }: Pick<Batch, 'size' | 'pages'>): void {
+  #track({ size, pages }: Pick<PageBatch, 'size' | 'pages'>): void {
     if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#hasAllChanged = true;
     if (this.#isPartial && this.#changed.size + pages.length > MAX_CHANGED) this.#hasAllChanged = true;
     if (this.#hasAllChanged) this.#changed.clear();
     else for (const page of pages) this.#changed.add(page);
   }
 
-  get #hasNews(): boolean {
+  get #hasUpdates(): boolean {
     return this.#changed.size > 0 || this.#hasAllChanged || this.#fetch !== undefined;
   }
 
@@ -136,13 +142,13 @@ export class CopySender implements Successor {
       this.#wordBytes = 0;
       const [low, high] = [uint32At(this.#word, 0), uint32At(this.#word, 4)];
       if (high < FETCH_FLAG) this.#wanted = high * 2 ** 32 + low;
-      else if (this.#isPartial) this.#fetch = { first: low, count: Math.min(high - FETCH_FLAG, PIECE_PAGES) };
+      else if (this.#isPartial) this.#fetch = { first: low, count: Math.min(high - FETCH_FLAG, CHUNK_PAGES) };
     }
-    this.#later();
+    this.#schedule();
   }
 
   /** Sends the changes after the current event loop turn has applied its entries. */
-  #later(): void {
+  #schedule(): void {
     if (this.#isScheduled || this.#sending !== undefined) return;
     this.#isScheduled = true;
     this.#node.clock.defer(() => {
@@ -155,16 +161,16 @@ export class CopySender implements Successor {
     if (this.#session.isClosed) return this.#connection.destroy();
     const index = this.#node.appliedIndex();
     const isReached = this.#wanted > 0 && this.#wanted <= index;
-    if (!this.#hasNews && !isReached) return;
+    if (!this.#hasUpdates && !isReached) return;
     // `drained` resumes sending.
     if (this.#isPartial && this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
     if (isReached) this.#wanted = 0;
     const image = new DatabaseImage(this.#database, this.#node.engine);
     if (this.#isPartial) return this.#sendPartial(image, index);
     const pages = [...this.#changed].filter(page => page <= image.pageCount);
-    this.#sending = { image, index, pages, forgets: this.#forgets, position: 0 };
+    this.#sending = { image, index, pages, hasNewSchema: this.#hasNewSchema, position: 0 };
     this.#changed.clear();
-    this.#forgets = false;
+    this.#hasNewSchema = false;
     this.#send();
   }
 
@@ -176,12 +182,12 @@ export class CopySender implements Successor {
     // The page that the client is blocked on comes last, so that the others cannot displace it from the cache.
     const fetched = Array.from({ length: count }, (_, i) => first + count - 1 - i).filter(exists);
     const listed = this.#hasAllChanged ? [0] : changed;
-    const options = copyOption.partial | copyOption.last | (this.#forgets ? copyOption.newSchema : 0);
+    const options = mirrorOption.partial | mirrorOption.last | (this.#hasNewSchema ? mirrorOption.newSchema : 0);
     this.#changed.clear();
-    this.#hasAllChanged = this.#forgets = false;
+    this.#hasAllChanged = this.#hasNewSchema = false;
     this.#fetch = undefined;
     try {
-      const pages = packPages([...(changed.length <= PIECE_PAGES ? changed : []), ...fetched], page =>
+      const pages = packPages([...(changed.length <= CHUNK_PAGES ? changed : []), ...fetched], page =>
         image.page(page),
       );
       const bytes = new Uint8Array(8 + 8 * listed.length + pages.length);
@@ -190,7 +196,7 @@ export class CopySender implements Successor {
       bytes.set(pages, bytes.length - pages.length);
       this.#write(index, image.pageCount, options, bytes);
     } catch (error) {
-      if (!(error instanceof SqliteError)) throw error;
+      if (!(error instanceof SqlError)) throw error;
       // A page is unreadable.
       this.#connection.destroy();
     } finally {
@@ -205,13 +211,13 @@ export class CopySender implements Successor {
   }
 
   #send(): void {
-    for (let pieces = 0; this.#sending !== undefined && pieces < PIECES_AT_ONCE; pieces++) {
+    for (let chunks = 0; this.#sending !== undefined && chunks < CHUNKS_PER_TURN; chunks++) {
       // `drained` resumes sending.
       if (this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
       try {
-        this.#sendPiece(this.#sending);
+        this.#sendChunk(this.#sending);
       } catch (error) {
-        if (!(error instanceof SqliteError)) throw error;
+        if (!(error instanceof SqlError)) throw error;
         // The client lost read permission, or read so slowly that the old version used too much memory.
         return this.#connection.destroy();
       }
@@ -219,27 +225,27 @@ export class CopySender implements Successor {
     if (this.#sending !== undefined) this.#node.clock.defer(() => this.#send());
   }
 
-  #sendPiece(sending: Sending): void {
-    const { image, index, pages, position, forgets } = sending;
-    const piece = pages.slice(position, position + PIECE_PAGES);
-    sending.position += piece.length;
+  #sendChunk(sending: MirrorUpdate): void {
+    const { image, index, pages, position, hasNewSchema } = sending;
+    const chunk = pages.slice(position, position + CHUNK_PAGES);
+    sending.position += chunk.length;
     const isLast = sending.position === pages.length;
-    const options = (isLast ? copyOption.last : 0) | (forgets ? copyOption.newSchema : 0);
+    const options = (isLast ? mirrorOption.last : 0) | (hasNewSchema ? mirrorOption.newSchema : 0);
     this.#write(
       index,
       image.pageCount,
       options,
-      packPages(piece, page => image.page(page)),
+      packPages(chunk, page => image.page(page)),
     );
     if (!isLast) return;
     image.release();
     this.#sending = undefined;
-    if (this.#hasNews || this.#wanted > 0) this.#later();
+    if (this.#hasUpdates || this.#wanted > 0) this.#schedule();
   }
 
   drained(): void {
     if (this.#isClosed) return;
-    if (this.#sending === undefined) this.#later();
+    if (this.#sending === undefined) this.#schedule();
     else this.#send();
   }
 
@@ -249,7 +255,7 @@ export class CopySender implements Successor {
     for (const end of this.#ends) end();
     this.#sending?.image.release();
     this.#sending = undefined;
-    this.#session.forget(new SqliteError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
+    this.#session.forget(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
     this.#connection.destroy();
   }
 }

@@ -1,0 +1,63 @@
+/**
+ * Reads on the main thread must finish quickly, but SQLite checks the clock only once in many instructions, and cannot
+ * be stopped in between. The work in between is at most about the number of these instructions times the size of the
+ * values that they touch. So the size of values is limited (design rules, "Long statements").
+ */
+
+import type { Writer } from '../../../base/lib/bytes.ts';
+import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
+import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import type { RowCursor } from './cursor.ts';
+import type { ReadMove } from './move.ts';
+
+/**
+ * Limit for the instructions between two clock checks times the bytes of a value. The slowest ones, comparisons that
+ * ignore case, then take 60 ms.
+ */
+const MAX_WORK = 64 * 1024 * 1024;
+/** The limit for most statements: SQLite checks the clock every 1,000 instructions. */
+const SMALL_VALUE = MAX_WORK / 1000;
+
+/** Returns the size limit for values in the first attempt to run a statement, in bytes. */
+export function maxValueOf({ programSize }: SqlStatement): number {
+  return Math.floor(Math.min(SMALL_VALUE, MAX_WORK / programSize));
+}
+
+/**
+ * Writes a whole result, if that takes less than `maxMs` and no value is too large. Otherwise writes nothing and returns
+ * false: the statement must start again on a runner. Throws SqlError or InstanceBroken.
+ */
+export function tryFastRead(
+  cursor: RowCursor,
+  writer: Writer,
+  { maxMs, maxValueBytes, keepsTransaction = false }: Omit<ReadMove, 'run'>,
+): boolean {
+  if (maxMs === 0) return false;
+  const { statement } = cursor;
+  const { connection } = statement;
+  const start = writer.offset;
+  const attempt = (maxBytes: number): boolean | undefined => {
+    connection.limitValues(maxBytes);
+    try {
+      return cursor.tryFillAll(writer, maxMs, keepsTransaction);
+    } catch (error) {
+      if (!(error instanceof SqlError) || error.code !== SQLITE_TOOBIG) throw error;
+      writer.offset = start;
+      return undefined;
+    } finally {
+      if (connection.sqlite.broken === undefined) connection.limitValues(undefined);
+    }
+  };
+  const isComplete = attempt(maxValueBytes);
+  if (isComplete !== undefined) return isComplete;
+  // A short program, such as a point read of a large value, may touch larger values if SQLite checks the clock more
+  // often.
+  cursor.restart();
+  const { programSize } = statement;
+  connection.checkClockEvery(programSize);
+  try {
+    return attempt(Math.floor(MAX_WORK / programSize)) ?? false;
+  } finally {
+    if (connection.sqlite.broken === undefined) connection.checkClockEvery(undefined);
+  }
+}

@@ -1,0 +1,32 @@
+/**
+ * Decides whether page deltas are worthwhile on a connection. They cost CPU time at both ends, and save little if
+ * writes are spread over more pages than the bases hold.
+ */
+
+/** Deltas are evaluated after this much entry data, which is the size of all bases. */
+const SAMPLE_BYTES = 4 * 1024 * 1024;
+/** They are worthwhile if they reduce the data to at most this fraction. */
+const MAX_RATIO = 0.75;
+/** Otherwise this much entry data is sent in full before the next sample. */
+const PAUSE_BYTES = 32 * SAMPLE_BYTES;
+
+export class DeltaSampler {
+  #fullBytes = 0;
+  #sentBytes = 0;
+  #pauseBytes = 0;
+
+  /** Returns whether to send a message with this much entry data as deltas. If so, the caller must call `sent`. */
+  admits(fullBytes: number): boolean {
+    if (this.#pauseBytes <= 0) return true;
+    this.#pauseBytes -= fullBytes;
+    return false;
+  }
+
+  sent(fullBytes: number, sentBytes: number): void {
+    this.#fullBytes += fullBytes;
+    this.#sentBytes += sentBytes;
+    if (this.#fullBytes < SAMPLE_BYTES) return;
+    if (this.#sentBytes > MAX_RATIO * this.#fullBytes) this.#pauseBytes = PAUSE_BYTES;
+    this.#fullBytes = this.#sentBytes = 0;
+  }
+}
