@@ -217,8 +217,10 @@ function inOrder(declarations: readonly Declaration[]): Declaration[] {
   return declarations.toSorted((a, b) => rank(a) - rank(b));
 }
 
-/** The whole reference, in Markdown. */
-export function apiReference(dist: string): string {
+const DEPRECATED_MEMBER = /^ {2}\/\*\* @deprecated .*\n.*\n/gm;
+
+/** The whole reference, in Markdown. Deprecated names still work, but are listed only on request. */
+export function apiReference(dist: string, { includesDeprecated = false } = {}): string {
   const parts = [
     '# API reference',
     'This page is generated from the doc comments by `npm run rewrite`. For an overview, see [Choosing an API](../guides/choosing-an-api.md).',
@@ -233,9 +235,10 @@ export function apiReference(dist: string): string {
       return !seen.has(key) && seen.add(key);
     });
     for (const { name, doc, code } of inOrder(names.map(exported => declarationOf(dist, exported)))) {
+      if (doc.startsWith('@deprecated') && !includesDeprecated) continue;
       parts.push(`### ${name}`);
       if (doc !== '') parts.push(doc);
-      parts.push(`\`\`\`ts\n${code}\n\`\`\``);
+      parts.push(`\`\`\`ts\n${includesDeprecated ? code : code.replaceAll(DEPRECATED_MEMBER, '')}\n\`\`\``);
     }
   }
   return `${parts.join('\n\n')}\n`;

@@ -31,7 +31,7 @@ const near = await node.connect('theatre.db', { ...patience, reads: 'local' });
 
 // --- The start: all instances do this, and each migration is applied once --------------------------------------------
 
-await db.cluster.found(); // does nothing if the cluster exists
+await db.cluster.bootstrap(); // does nothing if the cluster exists
 await db.migrate(fileURLToPath(new URL('migrations', import.meta.url)));
 
 // --- What users do ---------------------------------------------------------------------------------------------------

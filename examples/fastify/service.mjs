@@ -40,7 +40,7 @@ const node = await Node.start({
 });
 // Writes wait for up to a minute while another instance creates an index.
 const db = await node.connect('notes.db', { acquireTimeoutMs: 60_000, busyTimeoutMs: 60_000 });
-await db.cluster.found(); // does nothing if the cluster exists
+await db.cluster.bootstrap(); // does nothing if the cluster exists
 // Not in a transaction: there an index on a large table would take too long, and all clients would wait for it.
 for (const sql of migrations) await db.exec(sql);
 isReady = true;

@@ -13,7 +13,7 @@ const { ADDRESS: address, CLUSTER: cluster, PORT: port = '8080' } = process.env;
 
 const node = await Node.start({ address, directory: `data-${port}`, join: cluster.split(',') });
 const db = await node.connect('todo.db', { acquireTimeoutMs: 60_000 });
-await db.cluster.found(); // does nothing if the cluster exists
+await db.cluster.bootstrap(); // does nothing if the cluster exists
 await db.exec('CREATE TABLE IF NOT EXISTS todo (id TEXT PRIMARY KEY, text TEXT NOT NULL, done BOOLEAN NOT NULL)');
 
 const PAGE = `<!doctype html>

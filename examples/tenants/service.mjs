@@ -29,7 +29,7 @@ const ticket = sqliteTable('ticket', {
 const options = { address, directory: `data-${PORT}`, join: CLUSTER.split(',') };
 const node = await Node.start(CONSOLE === undefined ? options : { ...options, http: { address: CONSOLE } });
 const tenants = await node.connectMany({ create: false, acquireTimeoutMs: 60_000 });
-await tenants.cluster.found(); // does nothing if the cluster exists
+await tenants.cluster.bootstrap(); // does nothing if the cluster exists
 await tenants.migrate(MIGRATIONS, { match: 'tenant-*' }).catch(error => {
   // One tenant that cannot be migrated must not keep the others offline.
   if (!(error instanceof DatabasesError) || error.remaining.length > 0) throw error;

@@ -1,6 +1,6 @@
 /** `dqlite-node cluster`: shows or changes the cluster configuration, one operation per invocation. */
 
-import type { ClusterRights } from '../client/index.ts';
+import type { ClusterPermissions } from '../client/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { toJson } from '../base/lib/json.ts';
@@ -17,7 +17,7 @@ import {
 import { Output } from './shell/io.ts';
 import { formatter, type Mode } from './shell/modes.ts';
 import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { clientNamed, rightNamed, rightsTable, rightsText } from './rights.ts';
+import { clientNamed, permissionNamed, permissionsTable, enforcementText } from './permissions.ts';
 import { asUsage, closestOf, readArguments, UsageError } from './usage.ts';
 import { runWitness } from './witness.ts';
 
@@ -36,8 +36,8 @@ Commands:
   freeze DATABASE          make a database reject all writes, for example to move it to another cluster
   unfreeze DATABASE        make it accept writes again
   frozen                   list the frozen databases
-  rights [on|off]          list client permissions, or turn their enforcement on or off
-  grant CLIENT RIGHT [DATABASE]
+  permissions [on|off]     list client permissions, or turn their enforcement on or off
+  grant CLIENT PERMISSION [DATABASE]
                            grant read, write or owner on a database (default: on all), or admin on the cluster
   revoke CLIENT [DATABASE] revoke a client's permission on a database, or all of its permissions
 
@@ -46,8 +46,8 @@ Options:
 ${CONNECTION_USAGE}
 
 SERVER is a member's id or address, as "list" prints it. CLIENT is a file that contains the client's credentials,
-certificate or HTTP token. It can also be a key or name from the output of "rights", "shared" for all clients that use
-the shared key, or "everybody" for all clients.
+certificate or HTTP token. It can also be a key or name from the output of "permissions", "shared" for all clients that
+use the shared key, or "everybody" for all clients.
 The cluster secret always gives full access (docs/operations/security.md).`;
 
 const OPTIONS = {
@@ -68,8 +68,8 @@ const COMMANDS: Readonly<Record<string, string>> = {
   freeze: 'DATABASE',
   unfreeze: 'DATABASE',
   frozen: '',
-  rights: '[on|off]',
-  grant: 'CLIENT RIGHT [DATABASE]',
+  permissions: '[on|off]',
+  grant: 'CLIENT PERMISSION [DATABASE]',
   revoke: 'CLIENT [DATABASE]',
 };
 
@@ -84,7 +84,9 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Returns the command and its arguments. Throws UsageError if there are too few or too many. */
-function checkedWords([command, ...rest]: readonly string[]): string[] {
+function checkedWords([given, ...rest]: readonly string[]): string[] {
+  // `rights` is the deprecated name.
+  const command = given === 'rights' ? 'permissions' : given;
   if (command === undefined) throw new UsageError('a command is required');
   const words = Object.hasOwn(COMMANDS, command) ? COMMANDS[command] : undefined;
   if (words === undefined) {
@@ -151,37 +153,40 @@ async function runStep(
     case 'frozen':
       await print(mode, { columns: ['name'], rows: (await cluster.frozen()).map(name => [name]) });
       break;
-    case 'rights': {
+    case 'permissions': {
       if (first !== undefined && first !== 'on' && first !== 'off') {
-        throw new UsageError(`cluster rights: expected on or off, not "${first}"`);
+        throw new UsageError(`cluster permissions: expected on or off, not "${first}"`);
       }
-      await printRights(mode, await (first === undefined ? cluster.rights() : cluster.enforceRights(first === 'on')));
+      await printPermissions(
+        mode,
+        await (first === undefined ? cluster.permissions() : cluster.enforcePermissions(first === 'on')),
+      );
       break;
     }
     case 'grant': {
-      const right = asUsage(() => rightNamed(second!));
+      const right = asUsage(() => permissionNamed(second!));
       const client = await clientNamed(first!, cluster);
       const isMissing = third !== undefined && (await cluster.databases()).every(({ name }) => name !== third);
-      await printRights(mode, await cluster.grant({ ...client, right, database: third }));
+      await printPermissions(mode, await cluster.grant({ ...client, right, database: third }));
       if (isMissing)
         console.error(`database "${third}" does not exist yet: the permission will apply once it is created`);
       break;
     }
     case 'revoke': {
       const { client } = await clientNamed(first!, cluster);
-      await printRights(mode, await cluster.revoke({ client, database: second }));
+      await printPermissions(mode, await cluster.revoke({ client, database: second }));
       break;
     }
   }
 }
 
-async function printRights(mode: Mode, rights: ClusterRights): Promise<void> {
+async function printPermissions(mode: Mode, permissions: ClusterPermissions): Promise<void> {
   if (mode === 'json') {
-    console.log(toJson(rights));
+    console.log(toJson(permissions));
     return;
   }
-  if (rights.grants.length > 0) await print(mode, rightsTable(rights));
-  console.log(rightsText(rights));
+  if (permissions.grants.length > 0) await print(mode, permissionsTable(permissions));
+  console.log(enforcementText(permissions));
 }
 
 async function print(mode: Mode, { columns, rows }: Table): Promise<void> {

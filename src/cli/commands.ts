@@ -10,7 +10,7 @@ const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
 Run a cluster:
   dqlite-node demo       try it out: run three nodes with sample data, and show a failover
   dqlite-node serve      run a node
-  dqlite-node bootstrap  bootstrap a new cluster (same as "found")
+  dqlite-node bootstrap  bootstrap a new cluster
   dqlite-node status     check the health of a cluster
   dqlite-node cluster    manage members, roles, leadership and permissions
   dqlite-node secret     generate a cluster secret or client credentials
@@ -47,16 +47,12 @@ interface Command {
   readonly run: (args: string[]) => Promise<number>;
 }
 
-async function bootstrapAs(name: string): Promise<Command> {
-  const { usageOf, run } = await import('./found.ts');
-  return { USAGE: usageOf(name), run };
-}
-
 /** Commands are loaded on demand, so that the shell starts without loading the server. */
 const COMMANDS: Readonly<Record<string, () => Promise<Command>>> = {
   serve: () => import('./serve.ts'),
-  bootstrap: () => bootstrapAs('bootstrap'),
-  found: () => bootstrapAs('found'),
+  bootstrap: () => import('./bootstrap.ts'),
+  // The deprecated name of `bootstrap`.
+  found: () => import('./bootstrap.ts'),
   run: () => import('./run.ts'),
   move: () => import('./move.ts'),
   exec: () => import('./exec.ts'),

@@ -30,7 +30,7 @@ export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Pro
   if (node === undefined) return async () => {};
   try {
     const client = await node.connect('dqlite-node-sync', { acquireTimeoutMs: WAIT_MS });
-    if (!isAlone) await client.cluster.found();
+    if (!isAlone) await client.cluster.bootstrap();
     await client.close();
   } catch (error) {
     await node.close();

@@ -180,7 +180,7 @@ async function joinCluster(
   let isNew = false;
   while (node.role === undefined && !signal.aborted) {
     try {
-      if ((await cluster?.found({ signal })) === true) isNew = true;
+      if ((await cluster?.bootstrap({ signal })) === true) isNew = true;
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code === 'CONFIGURATION') throw error;
       const reason = [messageOf(error), error.hint].filter(Boolean).join(': ');

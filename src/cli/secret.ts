@@ -11,7 +11,7 @@ The first form generates a cluster secret of 256 random bits. Pass the file to e
 nodes then encrypt all connections and reject clients without credentials.
 
 The second form generates client credentials, for connect({ secret }) and for --secret-file in other commands. Clients
-cannot impersonate a node, but they have full access until you enforce permissions ("dqlite-node cluster rights on").
+cannot impersonate a node, but they have full access until you enforce permissions ("dqlite-node cluster permissions on").
 
   --client                 generate client credentials from the cluster secret
   --name NAME              give this client its own key, so that it can have its own permissions ("dqlite-node cluster

@@ -15,7 +15,7 @@ export async function run(args: string[]): Promise<number> {
   const values = readOptions(args, CONNECTION_OPTIONS);
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
-  const { entry, defect } = await cluster.proveArchive();
+  const { entry, defect } = await cluster.verifyArchive();
   console.log(
     defect === undefined
       ? `the archive matches the databases up to entry ${entry}`

@@ -44,7 +44,7 @@ export {
   Cluster,
   type DatabaseFile,
   type DatabaseSummary,
-  type FoundOptions,
+  type BootstrapOptions,
   type MemberOptions,
   type ServerDescription,
   type StatisticsOptions,
@@ -54,6 +54,7 @@ export type { DatabaseChangesOptions } from './databases/changes.ts';
 export { Databases, type ConnectManyOptions, type MigrateManyOptions } from './databases/databases.ts';
 export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
+export type { ArchiveProof, ClusterRights, FoundOptions, Right } from './deprecated.ts';
 export type { QueryTag } from './query/executor.ts';
 export { Fragment, sql, type SqlBuilder, type SqlHelpers, type TemplateValue } from './values/fragment.ts';
 export { Subscription, type ListenOptions, type Notification } from './live/subscription.ts';
@@ -61,7 +62,7 @@ export type { PoolState } from './pool/pool.ts';
 export { Query } from './query/query.ts';
 export { real, type Real } from './values/real.ts';
 export { Reserved } from './pool/reserved.ts';
-export type { ClusterRights, Grant, Right } from './admin/rights.ts';
+export type { ClusterPermissions, Grant, Permission } from './admin/rights.ts';
 export { Statement } from './query/statement.ts';
 export type { Trace } from './tracing/trace.ts';
 export { Transaction } from './transactions/transaction.ts';
@@ -134,4 +135,4 @@ export function administer({
   const finder = new LeaderFinder(host, addresses, connectTimeoutMs, clientChannels());
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
-export type { ArchiveProof, Server, ServerRole } from '../protocol/report.ts';
+export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';

@@ -22,7 +22,7 @@ export type {
   MemberStatus,
   NodeMetrics,
   StorageMetrics,
-  RightsStatus,
+  PermissionsStatus,
   RoleOptions,
   ServerStatus,
   WitnessStatus,
@@ -34,4 +34,5 @@ export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';
 export type { OwnClientOptions, OwnDatabasesOptions } from './own-clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';
-export { FOUNDER_IDS } from '../core/replica/id-file.ts';
+export { BOOTSTRAP_IDS } from '../core/replica/id-file.ts';
+export { FOUNDER_IDS, type RightsStatus } from './deprecated.ts';

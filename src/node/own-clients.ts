@@ -133,7 +133,7 @@ export class OwnClients {
   #access(): { readonly servers: string[]; readonly host: Host & { nearest: string; sameThread: string | undefined } } {
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');
     const { self, state } = this.#node;
-    // The order of `join` matters for `cluster.found`.
+    // The order of `join` matters for `cluster.bootstrap`.
     const members = state.configuration.servers.map(({ address }) => address);
     const servers = [...new Set([...(this.#options.join ?? []), self.address, ...members])];
     const sameThread = this.#options.thread === false ? self.address : undefined;

@@ -37,7 +37,7 @@ export interface RoleOptions {
 }
 
 /** The result of verifying the archive against a server's databases. */
-export interface ArchiveProof {
+export interface ArchiveVerification {
   /** The log index at which the states were compared. */
   readonly entry: number;
   /** The time of the verification, in ISO 8601 format. */
@@ -112,7 +112,7 @@ export interface ArchiveReport {
   /** The newest entries that are missing, because the log had dropped them before they could be archived. */
   readonly gap?: { readonly first: number; readonly last: number } | undefined;
   /** When this node has last compared the archive with its databases; undefined: not since its start. */
-  readonly proof?: ArchiveProof | undefined;
+  readonly proof?: ArchiveVerification | undefined;
 }
 
 /** The part of the replica's `WitnessState` that other nodes read. */

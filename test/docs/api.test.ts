@@ -15,9 +15,11 @@ const FILE = path.join(ROOT, 'docs/reference/api.md');
 
 test('the API reference is up to date', () => {
   const reference = apiReference(path.join(ROOT, 'dist/src'));
+  const complete = apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true });
+  assert.doesNotMatch(reference, /@deprecated/);
   const names = [client, node, past, sync].flatMap(module => Object.keys(module));
   for (const name of names.map(key => (key === 'default' || key === 'module.exports' ? 'Database' : key))) {
-    assert.ok(reference.includes(`\n### ${name}\n`), `${name} is in it`);
+    assert.ok(complete.includes(`\n### ${name}\n`), `${name} is in it`);
   }
   if (process.env['REWRITE'] !== undefined) writeFileSync(FILE, reference);
   const lines = (text: string): string[] => text.split('\n'); // so that a difference is shown, not two documents

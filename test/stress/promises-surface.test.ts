@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, test } from 'node:test';
+import { apiReference } from '../../scripts/api.ts';
 import { run } from '../support/child.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
 import { mainOf, releaseFolder, RELEASES } from '../support/builds/earlier-versions.ts';
@@ -19,10 +20,14 @@ interface Declared {
 /** Removed on purpose: it only threw an error, where `JSON.stringify` of a query had worked in version 0.1.0. */
 const CORRECTED: ReadonlySet<string> = new Set(['Query.toJSON']);
 
-/** The declarations in the API reference, by name. Up to version 0.3.0 it is directly in `docs`. */
-function declarations(root: string): ReadonlyMap<string, Declared> {
+/** Returns the API reference of a release. Up to version 0.3.0 it is directly in `docs`. */
+function referenceIn(root: string): string {
   const file = ['docs/reference/api.md', 'docs/api.md'].map(name => path.join(root, name)).find(existsSync)!;
-  const text = readFileSync(file, 'utf8');
+  return readFileSync(file, 'utf8');
+}
+
+/** The declarations in an API reference, by name. */
+function declarations(text: string): ReadonlyMap<string, Declared> {
   const found = new Map<string, Declared>();
   for (const [, code] of text.matchAll(/^```ts\n([^]*?)^```$/gm)) {
     const [head = '', ...lines] = code!.split('\n');
@@ -50,9 +55,9 @@ for (const release of RELEASES) {
   const { version } = release;
 
   test(`every API declaration of version ${version} still exists`, () => {
-    const now = declarations(ROOT);
+    const now = declarations(apiReference(path.join(ROOT, 'dist/src'), { includesDeprecated: true }));
     const gone: string[] = [];
-    const before = declarations(releaseFolder(release));
+    const before = declarations(referenceIn(releaseFolder(release)));
     assert.ok(before.size > 20, `${before.size} declarations were found`);
     for (const [name, { members }] of before) {
       if (!now.has(name)) gone.push(name);

@@ -12,15 +12,15 @@ import { Dump } from './dump.ts';
 import { allServersAt, sleep, type ClientHost } from '../host.ts';
 import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
 import { answersReport, askReport } from './report.ts';
-import { readFrozen, readRights, type ClusterRights, type Grant } from './rights.ts';
-import type { ArchiveProof, Server, ServerRole } from '../../protocol/report.ts';
+import { readFrozen, readRights, type ClusterPermissions, type Grant } from './rights.ts';
+import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import type { CallOptions } from '../types.ts';
 
 export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;
 }
 
-export interface FoundOptions extends CallOptions {
+export interface BootstrapOptions extends CallOptions {
   /** Called with the reason before each retry. Its `sqliteName` is SQLITE_BUSY while a node restores the archive. */
   readonly onWait?: ((reason: DqliteError) => void) | undefined;
 }
@@ -52,7 +52,7 @@ export interface DatabaseFile {
 }
 
 /** The minimum delay between bootstrap attempts. Jitter is added so that two callers do not collide again. */
-const FOUND_PAUSE_MS = 200;
+const BOOTSTRAP_PAUSE_MS = 200;
 /** A verification waits up to 5 s for a follower to catch up. */
 const POLL_MS = 100;
 const MAX_POLLS = 50;
@@ -84,7 +84,7 @@ export class Cluster {
    * Rejects with CONFIGURATION if the archive holds data from an earlier cluster. With `archive.autoRestore`, it
    * instead waits for the restore without a timeout and resolves with false.
    */
-  async found(options?: FoundOptions): Promise<boolean> {
+  async bootstrap(options?: BootstrapOptions): Promise<boolean> {
     const { clock, random } = this.#host;
     const servers = await allServersAt(this.#host, this.#finder.servers);
     const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
@@ -95,7 +95,7 @@ export class Cluster {
       if (isFromDns)
         throw new DqliteError(
           'USAGE',
-          'found() requires the addresses of all nodes, and DNS may not list all of them yet',
+          'bootstrap() requires the addresses of all nodes, and DNS may not list all of them yet',
           {
             hint: 'bootstrap the cluster manually: dqlite-node bootstrap -s host:port',
           },
@@ -113,7 +113,7 @@ export class Cluster {
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
         else if (clock.monotonicMs() >= endMs) throw error;
         options?.onWait?.(error);
-        await sleep(clock, FOUND_PAUSE_MS + (random.uint32() % FOUND_PAUSE_MS));
+        await sleep(clock, BOOTSTRAP_PAUSE_MS + (random.uint32() % BOOTSTRAP_PAUSE_MS));
       }
     }
   }
@@ -237,7 +237,7 @@ export class Cluster {
    * Verifies the archive against a server's databases, which can take minutes. By default a follower does this, to keep
    * the load off the leader. The follower first catches up with the latest commit.
    */
-  async proveArchive(address?: string, options?: CallOptions): Promise<ArchiveProof> {
+  async verifyArchive(address?: string, options?: CallOptions): Promise<ArchiveVerification> {
     const proving = address ?? (await this.#followerOrLeader(options));
     // A follower learns of the latest commit only with the leader's next message.
     const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
@@ -250,9 +250,9 @@ export class Cluster {
     return proof.entry < latest && proof.defect === undefined ? this.#prove(proving, options) : proof;
   }
 
-  async #prove(address: string, options: CallOptions | undefined): Promise<ArchiveProof> {
+  async #prove(address: string, options: CallOptions | undefined): Promise<ArchiveVerification> {
     const { json } = await this.#ask(address, { kind: 'prove' }, 'report', options);
-    return JSON.parse(json) as ArchiveProof;
+    return JSON.parse(json) as ArchiveVerification;
   }
 
   /** Returns a server's last applied log index, or 0 for C dqlite. */
@@ -267,13 +267,13 @@ export class Cluster {
     return follower?.address ?? leader.address;
   }
 
-  /** Returns the permissions of all clients. This method, `grant`, `revoke` and `enforceRights` require `admin`. */
-  rights(options?: CallOptions): Promise<ClusterRights> {
+  /** Returns the permissions of all clients. This method, `grant`, `revoke` and `enforcePermissions` require `admin`. */
+  permissions(options?: CallOptions): Promise<ClusterPermissions> {
     return this.#rights(undefined, options);
   }
 
   /** Grants a permission, replacing the client's previous one for the same scope (one database, or all). */
-  async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterRights> {
+  async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterPermissions> {
     return this.#rights({ kind: 'grant', client, name, database, right }, options);
   }
 
@@ -284,12 +284,12 @@ export class Cluster {
   async revoke(
     { client, database }: { readonly client: string; readonly database?: string | undefined },
     options?: CallOptions,
-  ): Promise<ClusterRights> {
+  ): Promise<ClusterPermissions> {
     return this.#rights({ kind: 'revoke', client, database }, options);
   }
 
   /** Turns permission checks on or off. Nodes and holders of the cluster secret always have full access. */
-  enforceRights(isOn: boolean, options?: CallOptions): Promise<ClusterRights> {
+  enforcePermissions(isOn: boolean, options?: CallOptions): Promise<ClusterPermissions> {
     return this.#rights({ kind: 'enforce', isOn }, options);
   }
 
@@ -317,6 +317,26 @@ export class Cluster {
     return this.#freezing(undefined, options);
   }
 
+  /** @deprecated Use `bootstrap`. */
+  found(options?: BootstrapOptions): Promise<boolean> {
+    return this.bootstrap(options);
+  }
+
+  /** @deprecated Use `verifyArchive`. */
+  proveArchive(address?: string, options?: CallOptions): Promise<ArchiveVerification> {
+    return this.verifyArchive(address, options);
+  }
+
+  /** @deprecated Use `permissions`. */
+  rights(options?: CallOptions): Promise<ClusterPermissions> {
+    return this.permissions(options);
+  }
+
+  /** @deprecated Use `enforcePermissions`. */
+  enforceRights(isOn: boolean, options?: CallOptions): Promise<ClusterPermissions> {
+    return this.enforcePermissions(isOn, options);
+  }
+
   async #freezing(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
     const defect = 'cannot freeze databases';
     const ask = async (text: string): Promise<string[] | undefined> =>
@@ -330,7 +350,7 @@ export class Cluster {
     });
   }
 
-  async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterRights> {
+  async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {
     const text = change === undefined ? '' : JSON.stringify(change);
     return readRights(
       await this.#askForJson({ kind: 'rights', change: text }, 'does not support permissions', options),

@@ -7,7 +7,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
  * the schema, and creating and deleting the database. `admin` gives full access to all databases, membership and
  * permissions.
  */
-export type Right = 'read' | 'write' | 'owner' | 'admin';
+export type Permission = 'read' | 'write' | 'owner' | 'admin';
 
 export interface Grant {
   /**
@@ -22,19 +22,19 @@ export interface Grant {
   readonly name?: string | undefined;
   /** Undefined means all databases. `admin` always applies to all databases. */
   readonly database?: string | undefined;
-  readonly right: Right;
+  readonly right: Permission;
 }
 
-export interface ClusterRights {
+export interface ClusterPermissions {
   /** Whether permissions are enforced. If not, every client has full access. */
   readonly isOn: boolean;
   readonly grants: readonly Grant[];
 }
 
 /** Parses the response to RIGHTS. Throws DqliteError PROTOCOL. */
-export function readRights(json: string): ClusterRights {
+export function readRights(json: string): ClusterPermissions {
   try {
-    const { isOn, grants } = JSON.parse(json) as ClusterRights;
+    const { isOn, grants } = JSON.parse(json) as ClusterPermissions;
     return {
       isOn,
       grants: grants.map(({ client, name, database, right }) => ({

@@ -2,7 +2,7 @@ export type { BootstrapArchive } from './bootstrap.ts';
 export { askWitness, commitIndexAt, haveLeader, membersAt } from './dial.ts';
 export { runsAt, survey } from './survey.ts';
 export { clusterStatus } from './status.ts';
-export type { ClusterStatus, MemberStatus, RightsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
+export type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 export type {
   ArchiveReport,
   EncryptionReport,

@@ -35,7 +35,7 @@ export interface ClusterStatus {
   /** Undefined if the cluster has no witness. */
   readonly witness?: WitnessStatus | undefined;
   /** Whether permissions are enforced and effective. */
-  readonly rights: RightsStatus;
+  readonly rights: PermissionsStatus;
   /** The applications that `dqlite-node run` supervises. Undefined if there are none, or if there is no leader. */
   readonly applications?: readonly ApplicationStatus[] | undefined;
   readonly members: readonly MemberStatus[];
@@ -58,7 +58,7 @@ export interface WitnessStatus {
   readonly reason?: string | undefined;
 }
 
-export interface RightsStatus {
+export interface PermissionsStatus {
   /** Whether permissions are enforced. If not, every client has full access. */
   readonly isOn: boolean;
   /**

@@ -3,7 +3,7 @@
 import type { ClientHost } from '../internal.ts';
 import { healthOf } from './health.ts';
 import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/report.ts';
-import type { ClusterStatus, MemberStatus, RightsStatus, ServerStatus } from './status-report.ts';
+import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus } from './status-report.ts';
 import { survey, type Answer } from './survey.ts';
 import { witnessStatusOf } from './witness-status.ts';
 
@@ -95,7 +95,7 @@ function archiveOf(answers: readonly Answer[], leading: Answer | undefined): Arc
   );
 }
 
-function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]): RightsStatus {
+function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]): PermissionsStatus {
   const reports = members.map(({ id }) => answers.find(({ report }) => report?.id === id)?.report);
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];

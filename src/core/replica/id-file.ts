@@ -19,7 +19,7 @@ export const RESTORING = 'restoring';
  * A node with one of these ids and an empty directory bootstraps a cluster, unless `join` or `new` is set. C dqlite
  * uses the same ids (raft and disk spec section 5.5).
  */
-export const FOUNDER_IDS: readonly ServerId[] = [1n, 0x2dc171858c3155ben];
+export const BOOTSTRAP_IDS: readonly ServerId[] = [1n, 0x2dc171858c3155ben];
 
 export interface Identity {
   readonly id: ServerId;

@@ -13,7 +13,7 @@ import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration, ServerId } from '../../core/raft/index.ts';
 import { witnessLocationOf } from '../../core/replica/index.ts';
-import { FOUNDER_IDS, RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
+import { BOOTSTRAP_IDS, RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
 import type { Info } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
@@ -54,8 +54,8 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
       hint: 'start the node with --join (join: [...]) and the addresses of the cluster members',
     });
   }
-  const own = id ?? info?.id ?? FOUNDER_IDS[0]!;
-  if (FOUNDER_IDS.includes(own)) return 'found';
+  const own = id ?? info?.id ?? BOOTSTRAP_IDS[0]!;
+  if (BOOTSTRAP_IDS.includes(own)) return 'found';
   // A spare of C dqlite has `info.yaml` but no log, so nothing was lost.
   if (info?.id === own) return 'wait';
   throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${own} may have lost its data`, {
@@ -72,7 +72,7 @@ export function newId(
   noted: ServerId | undefined,
   random: Random,
 ): ServerId {
-  return id ?? noted ?? (beginning === 'found' ? FOUNDER_IDS[0]! : randomId(random));
+  return id ?? noted ?? (beginning === 'found' ? BOOTSTRAP_IDS[0]! : randomId(random));
 }
 
 /** Returns a random id for a new member, so that no member ever had it. */
@@ -80,7 +80,7 @@ export function randomId(random: Random): ServerId {
   const bytes = new Uint8Array(8);
   random.fill(bytes);
   const id = (BigInt(uint32At(bytes, 0)) << 32n) | BigInt(uint32At(bytes, 4));
-  return id === 0n || FOUNDER_IDS.includes(id) ? randomId(random) : id;
+  return id === 0n || BOOTSTRAP_IDS.includes(id) ? randomId(random) : id;
 }
 
 /**
@@ -169,7 +169,7 @@ function newAddress(
  * directory.
  */
 export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {
-  const mayFound = join === undefined && (id === undefined || FOUNDER_IDS.includes(id));
+  const mayFound = join === undefined && (id === undefined || BOOTSTRAP_IDS.includes(id));
   if (!mayFound || servers.length < 2) return;
   logger.warn(
     { join: servers.map(({ address }) => address).join(',') },

@@ -14,7 +14,7 @@ import { bindingOf, newClusterId } from '../../core/replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { tryHttp } from '../http-access.ts';
-import { FOUNDER_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
+import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
 import { beginningOf, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
@@ -126,7 +126,7 @@ async function mayAwaitSnapshot({ directory, join }: NodeOptions, { files }: Hos
   // An unreadable file is reported once the directory is locked.
   const idFile = await IdFile.open(files, directory).catch(() => undefined);
   if (idFile?.self === undefined) return false;
-  return idFile.note('state') !== undefined || !FOUNDER_IDS.includes(idFile.self.id);
+  return idFile.note('state') !== undefined || !BOOTSTRAP_IDS.includes(idFile.self.id);
 }
 
 /**

@@ -7,7 +7,7 @@
  * retains them. Client writes never wait for the archive.
  */
 
-import type { ArchiveProof } from '../../client/index.ts';
+import type { ArchiveVerification } from '../../client/index.ts';
 import type { ArchiveReport } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
@@ -126,7 +126,7 @@ export class Archiver {
   }
 
   /** Compares the archive with the databases now. Rejects with DqliteError if it cannot be read. */
-  async prove(): Promise<ArchiveProof> {
+  async prove(): Promise<ArchiveVerification> {
     if (this.#problem !== undefined) {
       throw new DqliteError(
         'IO',

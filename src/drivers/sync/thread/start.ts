@@ -72,7 +72,7 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
     };
     try {
       client = await connect(Math.max(1, Math.min(leftMs, REPORT_MS)));
-      if (founder !== undefined) await client.cluster.found({ timeoutMs: Math.max(1, leftMs), onWait });
+      if (founder !== undefined) await client.cluster.bootstrap({ timeoutMs: Math.max(1, leftMs), onWait });
       await client.cluster.leader();
       return;
     } catch (error) {

@@ -3,7 +3,7 @@
  * followers, unless the leader is the only voter.
  */
 
-import type { ArchiveProof } from '../../../client/index.ts';
+import type { ArchiveVerification } from '../../../client/index.ts';
 import type { Timer } from '../../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
@@ -38,7 +38,7 @@ export class Proofs {
   readonly #links: ProofLinks;
   #packer: Packer | undefined = undefined;
   #timer: Timer | undefined = undefined;
-  #running: Promise<ArchiveProof> | undefined = undefined;
+  #running: Promise<ArchiveVerification> | undefined = undefined;
   #isSampling = false;
   #isStopped = false;
   /** The number of the next sample. It begins with the date, so that it also advances on a node that restarts daily. */
@@ -51,7 +51,7 @@ export class Proofs {
   #base: string | undefined = undefined;
   /** Set while scheduled verifications cannot run. */
   #failure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
-  last: ArchiveProof | undefined = undefined;
+  last: ArchiveVerification | undefined = undefined;
 
   constructor(options: ArchiverOptions, links: ProofLinks) {
     this.#options = options;
@@ -89,7 +89,7 @@ export class Proofs {
    * Verifies every page. Rejects with DqliteError if the archive cannot be reached. A damaged or undecryptable archive
    * is reported in the result.
    */
-  async prove(): Promise<ArchiveProof> {
+  async prove(): Promise<ArchiveVerification> {
     while (this.#running !== undefined && this.#isSampling) await this.#running.catch(() => {});
     return this.#begin(undefined);
   }
@@ -98,7 +98,7 @@ export class Proofs {
     return this.last?.defect !== undefined;
   }
 
-  #begin(sample: number | undefined): Promise<ArchiveProof> {
+  #begin(sample: number | undefined): Promise<ArchiveVerification> {
     if (this.#running !== undefined) return this.#running;
     this.#isSampling = sample !== undefined;
     return (this.#running = this.#prove(sample).finally(() => {
@@ -148,7 +148,7 @@ export class Proofs {
     return (await timeline.snapshotsUpTo(Infinity).next()).value?.path;
   }
 
-  async #prove(sample: number | undefined): Promise<ArchiveProof> {
+  async #prove(sample: number | undefined): Promise<ArchiveVerification> {
     const { objects, clock, logger, node, secrets, threads } = this.#options;
     const { isOnTimeline, onMissing, onUnreadable } = this.#links;
     const cluster = node.clusterId ?? node.provisionalId;

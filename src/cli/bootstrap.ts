@@ -1,13 +1,13 @@
-/** `dqlite-node found`: bootstraps a cluster. All its nodes must have been started with the same `--join` list. */
+/** `dqlite-node bootstrap`: bootstraps a cluster. All its nodes must have been started with the same `--join` list. */
 
 import { LeaderAccess } from '../client/internal.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
 import { readOptions } from './usage.ts';
 
-export const usageOf = (name: string): string => `dqlite-node ${name} -s <host:port,...>
+export const USAGE: string = `dqlite-node bootstrap -s <host:port,...>
 
-Bootstraps a new cluster. "bootstrap" and "found" are the same command.
+Bootstraps a new cluster.
 
 First start every node with the same --join list, which names all of them. Then run this command once: the first node
 in LIST becomes the first member, and the others join it. The command waits up to 60s for nodes that are still starting.
@@ -37,7 +37,7 @@ export async function run(args: string[]): Promise<number> {
     console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${WAIT_MS / 1000}s`}: ${message}`);
   };
   const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: WAIT_MS });
-  const isNew = await cluster.found({ timeoutMs: ANSWER_MS, onWait }).catch((error: unknown) => {
+  const isNew = await cluster.bootstrap({ timeoutMs: ANSWER_MS, onWait }).catch((error: unknown) => {
     if (!(error instanceof DqliteError) || error.code !== 'TIMEOUT') throw error;
     throw new DqliteError('TIMEOUT', `${servers[0]} did not respond within ${ANSWER_MS / 1000}s`, {
       hint: 'check the log of that node, make sure that it can reach the other nodes and the archive, then run this command again',

@@ -2,22 +2,22 @@
 
 import { createHash, X509Certificate } from 'node:crypto';
 import { statSync } from 'node:fs';
-import type { Cluster, ClusterRights, Right } from '../client/index.ts';
+import type { Cluster, ClusterPermissions, Permission } from '../client/index.ts';
 import { clientOfCertificate, fileText } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { Table } from './shell/cluster-admin.ts';
 
-const RIGHTS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Right[];
+const PERMISSIONS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Permission[];
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/;
 const TOKEN = /^\S{16,}$/;
 
 /** Throws DqliteError USAGE. */
-export function rightNamed(name: string): Right {
-  if (!RIGHTS.includes(name))
-    throw new DqliteError('USAGE', `invalid permission "${name}": expected one of ${RIGHTS.join(', ')}`);
-  return name as Right;
+export function permissionNamed(name: string): Permission {
+  if (!PERMISSIONS.includes(name))
+    throw new DqliteError('USAGE', `invalid permission "${name}": expected one of ${PERMISSIONS.join(', ')}`);
+  return name as Permission;
 }
 
 export interface NamedClient {
@@ -26,18 +26,18 @@ export interface NamedClient {
 }
 
 /**
- * Resolves a client from its key or name, as `cluster rights` prints them, or from a file with its key, certificate or
+ * Resolves a client from its key or name, as `cluster permissions` prints them, or from a file with its key, certificate or
  * HTTP token. Rejects with DqliteError USAGE or CONFIGURATION.
  */
-export async function clientNamed(word: string, cluster: Pick<Cluster, 'rights'>): Promise<NamedClient> {
+export async function clientNamed(word: string, cluster: Pick<Cluster, 'permissions'>): Promise<NamedClient> {
   if (CLIENT.test(word)) return { client: word };
   const inFile = statSync(word, { throwIfNoEntry: false })?.isDirectory() === false ? clientIn(word) : undefined;
-  const { grants } = await cluster.rights();
+  const { grants } = await cluster.permissions();
   const named = grants.filter(({ name }) => name === word).map(({ client }) => client);
   const [client, ...others] = new Set(inFile === undefined ? named : [inFile.client, ...named]);
   if (client === undefined) {
     throw new DqliteError('USAGE', `"${word}" is neither a known client nor a file`, {
-      hint: 'pass a credentials or certificate file, a key or name from "cluster rights", "shared" or "everybody"',
+      hint: 'pass a credentials or certificate file, a key or name from "cluster permissions", "shared" or "everybody"',
     });
   }
   if (others.length > 0) {
@@ -74,15 +74,15 @@ function tokenIn(text: string, file: string): string {
   throw new DqliteError('CONFIGURATION', `${file} contains ${what}`);
 }
 
-export function rightsTable({ grants }: ClusterRights): Table {
+export function permissionsTable({ grants }: ClusterPermissions): Table {
   return {
     columns: ['client', 'name', 'database', 'right'],
     rows: grants.map(({ client, name = '', database = '(all)', right }) => [client, name, database, right]),
   };
 }
 
-export function rightsText({ isOn }: ClusterRights): string {
+export function enforcementText({ isOn }: ClusterPermissions): string {
   return isOn
     ? 'Permissions are enforced. The cluster secret always gives full access.'
-    : 'Permissions are not enforced: all clients have full access. Run "cluster rights on" to enforce them.';
+    : 'Permissions are not enforced: all clients have full access. Run "cluster permissions on" to enforce them.';
 }
