@@ -220,7 +220,7 @@ function inOrder(declarations: readonly Declaration[]): Declaration[] {
 const DEPRECATED_MEMBER = /^ {2}\/\*\* @deprecated .*\n.*\n/gm;
 
 /** The whole reference, in Markdown. Deprecated names still work, but are listed only on request. */
-export function apiReference(dist: string, { includesDeprecated = false } = {}): string {
+export function apiReference(dist: string, { includesDeprecated }: { includesDeprecated?: boolean } = {}): string {
   const parts = [
     '# API reference',
     'This page is generated from the doc comments by `npm run rewrite`. For an overview, see [Choosing an API](../guides/choosing-an-api.md).',

@@ -1,6 +1,7 @@
 /** Earlier names of public types. */
 
-import type { ArchiveVerification, BootstrapOptions } from './admin/cluster.ts';
+import type { ArchiveVerification } from '../protocol/report.ts';
+import type { BootstrapOptions } from './admin/cluster.ts';
 import type { ClusterPermissions, Permission } from './admin/rights.ts';
 
 /** @deprecated Use `ArchiveVerification`. */

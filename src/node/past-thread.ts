@@ -3,23 +3,28 @@
  * thread exits after a minute without queries, which frees its memory.
  */
 
-import type { PlaceOptions } from '../recovery/archive/index.ts';
-import type { ReplayBatch } from '../core/feed/index.ts';
 import {
-  answerKeys,
   withoutKeySource,
-  type KeysMessage,
+  Rpc,
+  loadKeys,
   type Protection,
   type S3KeySource,
   type Thread,
   type Timer,
 } from '../base/host/index.ts';
-import type { PastReader } from './http/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import type { FeedTask } from '../core/feed/index.ts';
-import type { FromPast, PastMoment, PastProgress, PastTask, ToPast } from '../recovery/point-in-time/past-question.ts';
+import type { ReplayBatch, FeedTask } from '../core/feed/index.ts';
 import type { ClusterIdentity } from '../core/replica/index.ts';
+import type { PlaceOptions } from '../recovery/archive/index.ts';
+import type {
+  PastMoment,
+  PastProgress,
+  PastTask,
+  PastCallbacks,
+  PastMethods,
+} from '../recovery/point-in-time/past-question.ts';
 import type { Parts } from './directory/open-directory.ts';
+import type { PastReader } from './http/index.ts';
 
 /** Referenced by URL instead of imported, because that module imports the node's code. */
 const PROGRAM = {
@@ -44,23 +49,19 @@ interface PastSource extends Protection {
   readonly scratch: { readonly directory: string; readonly maxSpoolBytes: number };
 }
 
-interface Job {
-  resolve(result: string | object): void;
-  reject(error: Error): void;
-  readonly onProgress: (progress: PastProgress) => void;
-}
+type Remote = Rpc<PastMethods<PastSource>>;
+type OnProgress = (progress: PastProgress) => void;
 
 export class PastThread implements PastReader {
   readonly #parts: Parts;
   readonly #identity: ClusterIdentity;
   readonly #archive: PlaceOptions;
-  #thread: Thread | undefined = undefined;
+  #worker: { readonly thread: Thread; readonly rpc: Remote } | undefined = undefined;
   /** The restore point that the thread has loaded. */
   #moment: PastMoment | undefined = undefined;
   /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
   #alias: PastMoment | undefined = undefined;
-  #jobs = new Map<number, Job>();
-  #lastJob = 0;
+  readonly #listeners = new Set<OnProgress>();
   #idle: Timer | undefined = undefined;
 
   constructor(parts: Parts, identity: ClusterIdentity, archive: PlaceOptions) {
@@ -73,8 +74,18 @@ export class PastThread implements PastReader {
    * Resolves with the result as JSON. The thread holds one restore point at a time, so a query for a different one
    * aborts running queries. Rejects with DqliteError.
    */
-  ask(at: PastMoment | undefined, task: PastTask, onProgress: Job['onProgress']): Promise<string> {
-    return this.#run(at, task, onProgress) as Promise<string>;
+  async ask(at: PastMoment | undefined, task: PastTask, onProgress: OnProgress): Promise<string> {
+    if (at !== undefined && at !== this.#moment && at !== this.#alias) {
+      if (this.#moment !== undefined) this.#stop('another request is reading a different restore point: try again');
+      this.#checkMemory();
+      this.#moment = at;
+    }
+    return this.#run(at === undefined && task.kind !== 'changes', async (rpc, ...source) => {
+      this.#listeners.add(onProgress);
+      const result = await rpc.call('ask', task, at, ...source).finally(() => this.#listeners.delete(onProgress));
+      if (this.#worker?.rpc === rpc) this.#alias = result.at;
+      return result.json;
+    });
   }
 
   /** Stops the thread, and with it all replays, if there is no result within `timeoutMs`. Rejects with DqliteError. */
@@ -85,41 +96,29 @@ export class PastThread implements PastReader {
       this.#stop(`the archive returned no changes within ${timeoutMs} ms`);
     });
     try {
-      return (await this.#run(undefined, task, () => {})) as ReplayBatch;
+      return await this.#run(true, (rpc, ...source) => rpc.call('replay', task, ...source));
     } finally {
       timer.cancel();
     }
   }
 
-  #run(at: PastMoment | undefined, task: PastTask | FeedTask, onProgress: Job['onProgress']): Promise<string | object> {
-    if (at !== undefined && at !== this.#moment && at !== this.#alias) {
-      if (this.#moment !== undefined) this.#stop('another request is reading a different restore point: try again');
-      this.#checkMemory();
-      this.#moment = at;
-    }
-    if (this.#jobs.size >= MAX_JOBS) {
+  /** `checksMemory`: whether starting the thread for this call requires free memory. */
+  #run<T>(
+    checksMemory: boolean,
+    call: (rpc: Remote, source: PastSource, hasKeyCallback: boolean) => Promise<T>,
+  ): Promise<T> {
+    if ((this.#worker?.rpc.pendingCount ?? 0) >= MAX_JOBS) {
       throw new DqliteError('CONFIGURATION', `${MAX_JOBS} historical queries are running or waiting: try again later`);
     }
-    if (this.#thread === undefined && at === undefined && task.kind !== 'changes') this.#checkMemory();
+    if (this.#worker === undefined && checksMemory) this.#checkMemory();
     this.#idle?.cancel();
     const { encryption, raft, options } = this.#parts;
     const scratch = { directory: options.directory, maxSpoolBytes: MAX_SPOOL_BYTES };
     const servers = raft.configuration.servers.map(({ address }) => address);
     const [archive, keys] = withoutKeySource(this.#archive);
-    this.#thread ??= this.#start(keys);
-    const job = ++this.#lastJob;
-    const promise = new Promise<string | object>((resolve, reject) =>
-      this.#jobs.set(job, { resolve, reject, onProgress }),
-    );
-    const message: ToPast<PastSource> = {
-      job,
-      task,
-      at,
-      options: { ...encryption.protection, servers, archive, cluster: this.#identity.id, scratch },
-      asksForKeys: keys !== undefined,
-    };
-    this.#thread.post(message);
-    return promise.finally(() => this.#rest());
+    const source = { ...encryption.protection, servers, archive, cluster: this.#identity.id, scratch };
+    this.#worker ??= this.#start(keys);
+    return call(this.#worker.rpc, source, keys !== undefined).finally(() => this.#stopWhenIdle());
   }
 
   close(): void {
@@ -137,60 +136,33 @@ export class PastThread implements PastReader {
     });
   }
 
-  #start(keys: S3KeySource | undefined): Thread {
-    const jobs = this.#jobs;
+  #start(keys: S3KeySource | undefined): { readonly thread: Thread; readonly rpc: Remote } {
+    const rpc: Remote = new Rpc({ post: message => thread.post(message) });
     const thread: Thread = this.#parts.host.threads.start(PROGRAM, {
-      received: message => {
-        const answer = message as FromPast | KeysMessage;
-        if ('kind' in answer) return void answerKeys(keys!, answer).then(reply => thread.post(reply));
-        if (this.#thread === thread && 'json' in answer) this.#alias = answer.at;
-        received(jobs, answer);
-      },
+      received: rpc.serve<PastCallbacks>({
+        keys: () => loadKeys(keys!),
+        progress: progress => {
+          if (this.#worker?.rpc === rpc) for (const listener of this.#listeners) listener(progress);
+        },
+      }),
       ended: error => {
-        if (this.#thread === thread) this.#forget();
         const cause = error === undefined ? 'it was stopped' : messageOf(error);
-        fail(jobs, `the worker thread for historical queries exited: ${cause}`);
+        if (this.#worker?.rpc === rpc) this.#stop(`the worker thread for historical queries exited: ${cause}`);
       },
     });
-    return thread;
+    return { thread, rpc };
   }
 
-  /** Stops the thread after `IDLE_MS` without queries. */
-  #rest(): void {
-    if (this.#jobs.size > 0) return;
+  #stopWhenIdle(): void {
+    if (this.#worker?.rpc.pendingCount !== 0) return;
     this.#idle?.cancel();
     this.#idle = this.#parts.host.clock.setTimer(IDLE_MS, () => this.#stop(''));
   }
 
   #stop(reason: string): void {
-    const [thread, jobs] = [this.#thread, this.#jobs];
-    this.#forget();
-    fail(jobs, reason);
-    thread?.stop();
-  }
-
-  #forget(): void {
     this.#idle?.cancel();
-    this.#thread = undefined;
-    this.#moment = undefined;
-    this.#alias = undefined;
-    this.#jobs = new Map();
+    this.#worker?.rpc.rejectAll(new DqliteError('CLOSED', reason));
+    this.#worker?.thread.stop();
+    this.#worker = this.#moment = this.#alias = undefined;
   }
-}
-
-function received(jobs: Map<number, Job>, message: FromPast): void {
-  if (!('job' in message)) {
-    for (const { onProgress } of jobs.values()) onProgress(message);
-    return;
-  }
-  const job = jobs.get(message.job);
-  jobs.delete(message.job);
-  if ('json' in message) job?.resolve(message.json);
-  else if ('batch' in message) job?.resolve(message.batch);
-  else job?.reject(new DqliteError('CONFIGURATION', message.error, { hint: message.hint }));
-}
-
-function fail(jobs: Map<number, Job>, reason: string): void {
-  for (const { reject } of jobs.values()) reject(new DqliteError('CLOSED', reason));
-  jobs.clear();
 }

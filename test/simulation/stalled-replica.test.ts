@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
 import { CopyStream } from '../../src/client/internal.ts';
-import type { Answer, Request } from '../../src/drivers/sync/cluster/messages.ts';
+import type { Answer, Calls } from '../../src/drivers/sync/cluster/messages.ts';
 import { Databases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
@@ -28,7 +28,7 @@ async function play(isPrimary: boolean): Promise<void> {
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
     const { value: id } = await databases.call({ method: 'open', values: [opening] });
-    const call = async (method: Request['method'], ...values: unknown[]): Promise<Answer & { waits: number }> => {
+    const call = async (method: keyof Calls, ...values: unknown[]): Promise<Answer & { waits: number }> => {
       const startMs = world.scheduler.nowMs;
       const answer = await databases.call({ method, values: [id, ...values] });
       assert.equal(answer.failed, undefined);

@@ -13,30 +13,33 @@ import {
   type Request,
   type Result,
 } from './object-requests.ts';
+import { Rpc } from './rpc.ts';
 import type { Objects } from './types.ts';
 
-interface Question {
-  readonly id: number;
-  readonly folder: string;
-  readonly request: Request;
-  readonly body: Uint8Array | undefined;
+interface Lender {
+  /** Returns the error as data, because an RPC would lose the class of a FileError. */
+  perform(folder: string, request: Request, body: Uint8Array | undefined): Promise<Result | { failure: Failure }>;
 }
 
-type Answer = { readonly id: number } & ({ readonly result: Result } | { readonly failure: Failure });
+function bytesOfResult(value: unknown): ArrayBuffer[] {
+  const { bytes } = value as Result;
+  return bytes === undefined ? [] : [bytes.buffer as ArrayBuffer];
+}
 
 /** The parent's side. Returns a function that cancels the thread's requests. */
 export function lendFolders(port: MessagePort, open: (folder: string) => Promise<Objects>): () => void {
   const stores = new Map<string, Promise<Objects>>();
-  const answer = async ({ id, folder, request, body }: Question): Promise<void> => {
-    try {
-      if (!stores.has(folder)) stores.set(folder, open(folder));
-      const result = await perform(await stores.get(folder)!, request, body);
-      port.postMessage({ id, result } satisfies Answer, result.bytes && [result.bytes.buffer as ArrayBuffer]);
-    } catch (error) {
-      port.postMessage({ id, failure: failureOf(error) } satisfies Answer);
-    }
-  };
-  port.on('message', (question: Question) => void answer(question)).unref();
+  const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<Lender>({
+    async perform(folder, request, body) {
+      try {
+        if (!stores.has(folder)) stores.set(folder, open(folder));
+        return await perform(await stores.get(folder)!, request, body);
+      } catch (error) {
+        return { failure: failureOf(error) };
+      }
+    },
+  });
+  port.on('message', receive).unref();
   return () => {
     port.close();
     for (const store of stores.values()) store.then(objects => objects.close?.()).catch(() => {});
@@ -46,18 +49,12 @@ export function lendFolders(port: MessagePort, open: (folder: string) => Promise
 
 /** The thread's side. Returns a function that opens a directory. */
 export function borrowFolders(port: MessagePort): (folder: string) => Objects {
-  const waiting = new Map<number, (answer: Answer) => void>();
-  let lastId = 0;
-  port.on('message', (answer: Answer) => {
-    waiting.get(answer.id)!(answer);
-    waiting.delete(answer.id);
-  });
+  const lender = new Rpc<Lender>({ post: port.postMessage.bind(port) });
+  port.on('message', lender.receive);
   return folder =>
     new RequestedObjects(folder, async (request, body) => {
-      const id = ++lastId;
-      port.postMessage({ id, folder, request, body } satisfies Question);
-      const answer = await new Promise<Answer>(resolve => waiting.set(id, resolve));
-      if ('failure' in answer) throw errorOf(answer.failure);
-      return answer.result;
+      const result = await lender.call('perform', folder, request, body);
+      if ('failure' in result) throw errorOf(result.failure);
+      return result;
     });
 }

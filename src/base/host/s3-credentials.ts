@@ -1,7 +1,6 @@
-/** Keeps the credentials for S3 fresh, wherever they come from, and passes a credentials callback to another thread. */
+/** Keeps the credentials for S3 fresh, wherever they come from. */
 
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { packError, unpackError, type PackedError } from '../lib/packed-error.ts';
 import { within } from './timers.ts';
 import type { Clock, S3Keys, S3KeySource } from './types.ts';
 
@@ -75,7 +74,7 @@ export class KeyCache {
     const clock = this.#clock;
     let useMs = RECHECK_MS;
     try {
-      const keys = await within(clock, SOURCE_MS, keysOf(this.#source!));
+      const keys = await within(clock, SOURCE_MS, loadKeys(this.#source!));
       if (keys === undefined) {
         throw new DqliteError('TIMEOUT', `the S3 credentials callback did not finish within ${SOURCE_MS / 1000} s`);
       }
@@ -88,53 +87,13 @@ export class KeyCache {
   }
 }
 
-async function keysOf(source: S3KeySource): Promise<S3Keys> {
+/** Runs a credentials callback and checks its result. Rejects with DqliteError. */
+export async function loadKeys(source: S3KeySource): Promise<S3Keys> {
   try {
     return checkedKeys(await source(), 'the credentials callback');
   } catch (error) {
     if (error instanceof DqliteError) throw error;
     throw new DqliteError('IO', `the S3 credentials callback failed: ${messageOf(error)}`, { cause: error });
-  }
-}
-
-/** The message in both directions: a request without `keys` and `error`, and its answer with one of them. */
-export interface KeysMessage {
-  readonly kind: 'keys';
-  readonly request: number;
-  readonly keys?: S3Keys;
-  readonly error?: PackedError;
-}
-
-/** Runs the callback for another thread. Never rejects. */
-export function answerKeys(source: S3KeySource, { kind, request }: KeysMessage): Promise<KeysMessage> {
-  return keysOf(source).then(
-    keys => ({ kind, request, keys }),
-    (error: unknown) => ({ kind, request, error: packError(error) }),
-  );
-}
-
-/** Stands in for a credentials callback of another thread. */
-export class RemoteKeys {
-  readonly #post: (message: KeysMessage) => void;
-  readonly #waiting = new Map<number, (answer: KeysMessage) => void>();
-  #lastRequest = 0;
-
-  constructor(post: (message: KeysMessage) => void) {
-    this.#post = post;
-  }
-
-  readonly source: S3KeySource = () =>
-    new Promise<S3Keys>((resolve, reject) => {
-      const request = ++this.#lastRequest;
-      this.#waiting.set(request, ({ keys, error }) =>
-        error === undefined ? resolve(keys!) : reject(unpackError(error)),
-      );
-      this.#post({ kind: 'keys', request });
-    });
-
-  answered(answer: KeysMessage): void {
-    this.#waiting.get(answer.request)?.(answer);
-    this.#waiting.delete(answer.request);
   }
 }
 

@@ -1,30 +1,31 @@
 /**
  * The program of a node's own thread. It runs the node, and exchanges messages with `remote-node.ts` in the
- * application's thread (`thread-messages.ts`).
+ * application's thread (`messages.ts`).
  */
 
 import {
   BorrowedStream,
-  RemoteKeys,
+  Rpc,
   type ByteStream,
   type Clock,
   type Dial,
   type Logger,
   type ThreadHost,
   type ThreadPort,
+  type RpcMessage,
+  type StreamMessage,
 } from '../../base/host/index.ts';
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { LocalNode } from '../local-node.ts';
-import type { NodeState } from '../running-node.ts';
-import { answer } from './answer.ts';
-import { METRICS, type LogLine, type Start, type ToApplication, type ToNode } from './messages.ts';
+import type { NodeState, NodeSelf } from '../running-node.ts';
+import { METRICS, type LogLine, type Start, type NodeMethods, type ApplicationMethods } from './messages.ts';
 
 /** The interval at which the application gets new metrics. */
 const REFRESH_MS = 250;
 /** If the application has not processed this many log lines, further ones are dropped. */
 const MAX_LINES = 10_000;
 
-interface Dialling {
+interface PendingDial {
   readonly address: string;
   readonly resolve: (stream: ByteStream) => void;
   readonly reject: (error: unknown) => void;
@@ -32,19 +33,15 @@ interface Dialling {
 
 /** Called by the host of the thread. */
 export function main(port: ThreadPort, { clock }: ThreadHost): (message: unknown) => void {
-  const thread = new HostedNode(port, clock);
-  return message => thread.received(message as ToNode);
+  return new HostedNode(port, clock).receive;
 }
 
 class HostedNode {
   readonly #port: ThreadPort;
   readonly #clock: Clock;
   readonly #streams = new Map<number, BorrowedStream>();
-  readonly #keys = {
-    archive: new RemoteKeys(message => this.#post({ ...message, store: 'archive' })),
-    witness: new RemoteKeys(message => this.#post({ ...message, store: 'witness' })),
-  };
-  readonly #dialling = new Map<number, Dialling>();
+  readonly #application: Rpc<ApplicationMethods>;
+  readonly #dials = new Map<number, PendingDial>();
   /** The numbers of streams that this thread has asked for are negative. */
   #lastStream = 0;
   #node: LocalNode | undefined = undefined;
@@ -54,99 +51,75 @@ class HostedNode {
   constructor(port: ThreadPort, clock: Clock) {
     this.#port = port;
     this.#clock = clock;
+    this.#application = new Rpc(port);
+    this.#application.serve(this.#methods);
   }
 
-  received(message: ToNode): void {
-    switch (message.kind) {
-      case 'start':
-        void this.#start(message);
-        return;
-      case 'call':
-        void this.#call(message);
-        return;
-      case 'readers':
-        this.#removeReader?.();
-        this.#removeReader = message.exist ? this.#node!.addReader() : undefined;
-        return;
-      case 'renew':
-        answer(message.answer, () => this.#node!.renew(message.protection));
-        return;
-      case 'renewHttp':
-        answer(message.answer, () => this.#node!.renewHttp(message.http));
-        return;
-      case 'close':
+  readonly receive = (received: unknown): void => {
+    const message = received as RpcMessage | StreamMessage;
+    if ('stream' in message) this.#streams.get(message.stream)?.received(message);
+    else this.#application.receive(message);
+  };
+
+  readonly #methods: NodeMethods = {
+    start: start => this.#start(start),
+    close: () => void this.#close(),
+    handover: () => this.#node!.handover().finally(() => this.#sendState()),
+    status: () => this.#node!.status().finally(() => this.#sendState()),
+    reach: (index, timeoutMs) => this.#node!.reach(index, timeoutMs),
+    renew: protection => this.#node!.renew(protection),
+    renewHttp: http => this.#node!.renewHttp(http),
+    share: (database, port) => this.#node!.share(database, port),
+    accepted: (stream, peer, from) => this.#node!.accept(this.#borrow(stream, peer), new Uint8Array(), from),
+    setHasReaders: hasReaders => {
+      this.#removeReader?.();
+      this.#removeReader = hasReaders ? this.#node!.addReader() : undefined;
+    },
+    dialed: (stream, error) => {
+      const { address, resolve, reject } = this.#dials.get(stream)!;
+      this.#dials.delete(stream);
+      if (error === undefined) resolve(this.#borrow(stream, address));
+      else reject(unpackError(error));
+    },
+  };
+
+  async #start({ options, has, shared }: Start): Promise<NodeSelf> {
+    const node = await LocalNode.start({
+      dedicatedThread: true,
+      ...options,
+      ...(has.logger ? { logger: this.#logger(shared.linesTaken) } : {}),
+      ...Object.fromEntries(
+        has.keys.map(store => [
+          store,
+          { ...(options[store] as object), keys: () => this.#application.call('keys', store) },
+        ]),
+      ),
+      ...(has.dial ? { dial: this.#dial } : {}),
+      onFailure: error => {
+        this.#application.send('failed', packError(error));
         void this.#close();
-        return;
-      case 'accepted':
-        this.#node!.accept(this.#borrow(message.stream, message.peer), new Uint8Array(), message.from);
-        return;
-      case 'share':
-        this.#node!.share(message.database, message.port);
-        return;
-      case 'keys':
-        this.#keys[message.store].answered(message);
-        return;
-      case 'dialled': {
-        const { stream, error } = message;
-        const dialling = this.#dialling.get(stream)!;
-        this.#dialling.delete(stream);
-        if (error === undefined) dialling.resolve(this.#borrow(stream, dialling.address));
-        else dialling.reject(unpackError(error));
-        return;
-      }
-      default:
-        this.#streams.get(message.stream)?.received(message);
-    }
-  }
-
-  async #start({ options, has, shared }: Start): Promise<void> {
-    try {
-      const node = await LocalNode.start({
-        dedicatedThread: true,
-        ...options,
-        ...(has.logger ? { logger: this.#logger(shared.linesTaken) } : {}),
-        ...Object.fromEntries(
-          has.keys.map(store => [store, { ...(options[store] as object), keys: this.#keys[store].source }]),
-        ),
-        ...(has.dial ? { dial: this.#dial } : {}),
-        onFailure: error => {
-          this.#post({ kind: 'failed', error: packError(error) });
-          void this.#close();
-        },
-      });
-      this.#node = node;
-      this.#refresh(node, shared.metrics);
-      this.#post({ kind: 'started', self: node.self });
-      void this.#tellEvents(node);
-    } catch (error) {
-      this.#post({ kind: 'ended', error: packError(error) });
-    }
-  }
-
-  async #call({ call, method, values }: Extract<ToNode, { kind: 'call' }>): Promise<void> {
-    try {
-      const value = await this.#node![method](...(values as [number, number]));
-      if (method !== 'reach') this.#tellState();
-      this.#post({ kind: 'returned', call, value });
-    } catch (error) {
-      this.#post({ kind: 'threw', call, error: packError(error) });
-    }
+      },
+    });
+    this.#node = node;
+    this.#refresh(node, shared.metrics);
+    void this.#sendEvents(node);
+    return node.self;
   }
 
   async #close(): Promise<void> {
     try {
       await this.#node?.close();
-      this.#tellState();
-      this.#post({ kind: 'ended', error: undefined });
+      this.#sendState();
+      this.#application.send('stopped', undefined);
     } catch (error) {
-      this.#post({ kind: 'ended', error: packError(error) });
+      this.#application.send('stopped', packError(error));
     }
   }
 
-  async #tellEvents(node: LocalNode): Promise<void> {
+  async #sendEvents(node: LocalNode): Promise<void> {
     for await (const event of node.events()) {
-      this.#tellState();
-      this.#post({ kind: 'event', event });
+      this.#sendState();
+      this.#application.send('emit', event);
     }
   }
 
@@ -154,17 +127,17 @@ class HostedNode {
   #refresh(node: LocalNode, figures: Float64Array): void {
     const metrics = node.metrics();
     for (const [position, name] of METRICS.entries()) figures[position] = metrics[name];
-    this.#tellState();
+    this.#sendState();
     this.#clock.setTimer(REFRESH_MS, () => this.#refresh(node, figures));
   }
 
-  #tellState(): void {
+  #sendState(): void {
     const { state } = this.#node!;
     const known = this.#state;
     const names = Object.keys(state) as (keyof NodeState)[];
     if (known !== undefined && names.every(name => known[name] === state[name])) return;
     this.#state = state;
-    this.#post({ kind: 'state', state });
+    this.#application.send('setState', state);
   }
 
   #logger(linesTaken: Int32Array): Logger {
@@ -173,8 +146,9 @@ class HostedNode {
     const send = (level: LogLine['level'], fields: object, message: string): void => {
       const { error, ...others } = fields as { readonly error?: unknown };
       const isError = error instanceof Error;
-      this.#post({
-        ...{ kind: 'log', level, message },
+      this.#application.send('log', {
+        level,
+        message,
         fields: isError ? others : fields,
         error: isError ? packError(error) : undefined,
       });
@@ -201,18 +175,14 @@ class HostedNode {
 
   readonly #dial: Dial = (address, signal) => {
     const stream = --this.#lastStream;
-    signal.addEventListener('abort', () => this.#post({ kind: 'hangUp', stream }), { once: true });
-    this.#post({ kind: 'dial', stream, address });
-    return new Promise((resolve, reject) => this.#dialling.set(stream, { address, resolve, reject }));
+    signal.addEventListener('abort', () => this.#application.send('abortDial', stream), { once: true });
+    this.#application.send('dial', stream, address);
+    return new Promise((resolve, reject) => this.#dials.set(stream, { address, resolve, reject }));
   };
 
   #borrow(id: number, peer: string): BorrowedStream {
     const stream = new BorrowedStream(id, peer, this.#port, () => this.#streams.delete(id));
     this.#streams.set(id, stream);
     return stream;
-  }
-
-  #post(message: ToApplication): void {
-    this.#port.post(message);
   }
 }

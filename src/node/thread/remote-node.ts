@@ -5,7 +5,6 @@
  */
 
 import {
-  answerKeys,
   ChannelNet,
   freeLock,
   LentStream,
@@ -14,36 +13,37 @@ import {
   prepareStream,
   streamPair,
   withoutKeySource,
+  Rpc,
+  loadKeys,
   type ByteStream,
   type PeerKind,
   type Protection,
   type S3KeySource,
   type Thread,
+  type RpcMessage,
+  type StreamMessage,
 } from '../../base/host/index.ts';
 import type { MessagePort } from '../../base/host/mailbox.ts';
-import type { ClusterStatus, NodeMetrics } from '../../client/cluster/index.ts';
-import type { HttpOptions } from '../http/options.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
-import { EventStream } from '../report/event-stream.ts';
-import type { NodeOptions } from '../options.ts';
+import type { ClusterStatus, NodeMetrics } from '../../client/cluster/index.ts';
 import type { ReplicaEvent } from '../../core/replica/index.ts';
+import type { ReplicaPosition } from '../../protocol/read-token.ts';
+import type { HttpOptions } from '../http/options.ts';
+import type { NodeOptions } from '../options.ts';
+import { EventStream } from '../report/event-stream.ts';
 import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
-import { ask } from './answer.ts';
 import {
   METRICS,
   STORES,
-  type Calls,
   type SharedFigures,
-  type ToApplication,
-  type ToNode,
   type Store,
+  type NodeMethods,
+  type ApplicationMethods,
 } from './messages.ts';
 
-interface Call {
-  readonly resolve: (value: never) => void;
-  readonly reject: (error: unknown) => void;
-}
+/** How long `renew` and `renewHttp` block the application. */
+const BLOCKING_CALL_MS = 10_000;
 
 export class RemoteNode implements RunningNode {
   // Both are set before `start` resolves.
@@ -51,6 +51,7 @@ export class RemoteNode implements RunningNode {
   state!: NodeState;
   readonly #options: NodeOptions;
   readonly #thread: Thread;
+  readonly #rpc: Rpc<NodeMethods>;
   readonly #keys = new Map<Store, S3KeySource>();
   readonly #shared: SharedFigures = {
     metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
@@ -60,31 +61,25 @@ export class RemoteNode implements RunningNode {
   readonly #streams = new Map<number, LentStream>();
   readonly #net = new ChannelNet(address => this.#dialNode(address), nodeHost().clock);
   /** For each connection that is being opened, the controller that aborts at its time limit. */
-  readonly #dialling = new Map<number, AbortController>();
-  readonly #calls = new Map<number, Call>();
-  #lastCall = 0;
+  readonly #dials = new Map<number, AbortController>();
   #readers = 0;
   #lastStream = 0;
-  /** Reports the result of the start; undefined after it. */
-  #starting: ((error: unknown) => void) | undefined;
+  #hasStarted = false;
   /** The node's final message, with the reason why it stopped. */
-  #farewell: { readonly error: unknown } | undefined = undefined;
+  #outcome: { readonly error: unknown } | undefined = undefined;
   #hasEnded = false;
   readonly #ended: Promise<void>;
   #end: (error: unknown) => void = () => {};
 
   /** Starts a node in a new thread. Rejects like `Node.start`. */
   static async start(options: NodeOptions): Promise<RemoteNode> {
-    let node: RemoteNode | undefined;
-    await new Promise<void>((resolve, reject) => {
-      node = new RemoteNode(options, error => (error === undefined ? resolve() : reject(error)));
-    });
-    return node!;
+    const node = new RemoteNode(options);
+    await node.#start();
+    return node;
   }
 
-  private constructor(options: NodeOptions, started: (error: unknown) => void) {
+  private constructor(options: NodeOptions) {
     this.#options = options;
-    this.#starting = started;
     this.#ended = new Promise((resolve, reject) => {
       this.#end = error => (error === undefined ? resolve() : reject(error));
     });
@@ -93,11 +88,16 @@ export class RemoteNode implements RunningNode {
     this.#thread = new NodeThreads().start(
       { module: new URL('./node-thread.js', import.meta.url).href, keepsProcess: true },
       {
-        received: message => this.#received(message as ToApplication),
+        received: message => this.#receive(message as RpcMessage | StreamMessage),
         ended: error => void this.#threadEnded(error),
       },
     );
-    const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = options;
+    this.#rpc = new Rpc(this.#thread);
+    this.#rpc.serve(this.#methods);
+  }
+
+  async #start(): Promise<void> {
+    const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = this.#options;
     for (const store of STORES) {
       const place = plain[store];
       const [rest, keys] = typeof place === 'object' ? withoutKeySource(place) : [place];
@@ -106,12 +106,14 @@ export class RemoteNode implements RunningNode {
     }
     const has = { logger: logger !== undefined, dial: dial !== undefined, keys: [...this.#keys.keys()] };
     try {
-      this.#post({ kind: 'start', options: plain, has, shared: this.#shared });
+      this.self = await this.#rpc.call('start', { options: plain, has, shared: this.#shared });
+      this.#hasStarted = true;
     } catch (error) {
-      this.#thread.stop();
-      throw new DqliteError('USAGE', `an option cannot be sent to the node's thread: ${messageOf(error)}`, {
-        cause: error,
-      });
+      this.#stopThread(error);
+      await this.#ended.catch(() => {});
+      if ((error as Error).name !== 'DataCloneError') throw error;
+      const message = `an option cannot be sent to the node's thread: ${messageOf(error)}`;
+      throw new DqliteError('USAGE', message, { cause: error });
     }
   }
 
@@ -123,20 +125,20 @@ export class RemoteNode implements RunningNode {
     return Object.fromEntries(METRICS.map((name, i) => [name, this.#shared.metrics[i]])) as unknown as NodeMetrics;
   }
 
-  handover(): Promise<boolean> {
-    return this.#call('handover');
+  async handover(): Promise<boolean> {
+    return this.#running.call('handover');
   }
 
-  status(): Promise<ClusterStatus> {
-    return this.#call('status');
+  async status(): Promise<ClusterStatus> {
+    return this.#running.call('status');
   }
 
   renew(protection: Protection): void {
-    this.#ask(answer => this.#post({ kind: 'renew', protection, answer }));
+    this.#running.callSync(checkTimeout, 'renew', protection);
   }
 
   renewHttp(http: HttpOptions): void {
-    this.#ask(answer => this.#post({ kind: 'renewHttp', http, answer }));
+    this.#running.callSync(checkTimeout, 'renewHttp', http);
   }
 
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {
@@ -145,7 +147,7 @@ export class RemoteNode implements RunningNode {
       return;
     }
     const id = ++this.#lastStream;
-    this.#post({ kind: 'accepted', stream: id, peer: prepareStream(stream), from });
+    this.#rpc.send('accepted', id, prepareStream(stream), from);
     // The application may still use the memory of `head`, so send a copy.
     this.#lend(id, stream).forward(new Uint8Array(head));
   }
@@ -162,17 +164,17 @@ export class RemoteNode implements RunningNode {
 
   share(database: string, port: MessagePort): void {
     if (this.#hasEnded) port.close();
-    else this.#thread.post({ kind: 'share', database, port } satisfies ToNode, [port]);
+    else this.#rpc.send('share', database, port);
   }
 
-  reach(index: number, timeoutMs: number): Promise<Calls['reach']> {
-    return this.#call('reach', index, timeoutMs);
+  async reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
+    return this.#running.call('reach', index, timeoutMs);
   }
 
   addReader(): () => void {
     const count = (change: number): void => {
       this.#readers += change;
-      if (!this.#hasEnded) this.#post({ kind: 'readers', exist: this.#readers > 0 });
+      if (!this.#hasEnded) this.#rpc.send('setHasReaders', this.#readers > 0);
     };
     count(1);
     return () => count(-1);
@@ -182,94 +184,54 @@ export class RemoteNode implements RunningNode {
   hold(): undefined {}
 
   close(): Promise<void> {
-    this.#post({ kind: 'close' });
+    this.#rpc.send('close');
     return this.#ended;
   }
 
-  #call<Method extends keyof Calls>(method: Method, ...values: number[]): Promise<Calls[Method]> {
-    if (this.#hasEnded) return Promise.reject(hasStopped());
-    const call = ++this.#lastCall;
-    this.#post({ kind: 'call', call, method, values });
-    return new Promise((resolve, reject) => this.#calls.set(call, { resolve, reject }));
-  }
-
-  #ask(send: (answer: SharedArrayBuffer) => void): void {
+  /** Throws DqliteError CLOSED if the node has stopped. */
+  get #running(): Rpc<NodeMethods> {
     if (this.#hasEnded) throw hasStopped();
-    ask(send);
+    return this.#rpc;
   }
 
-  #post(message: ToNode): void {
-    this.#thread.post(message);
+  #receive(message: RpcMessage | StreamMessage): void {
+    if ('stream' in message) this.#streams.get(message.stream)?.received(message);
+    else this.#rpc.receive(message);
   }
 
-  #received(message: ToApplication): void {
-    switch (message.kind) {
-      case 'started':
-        this.self = message.self;
-        this.#starting?.(undefined);
-        this.#starting = undefined;
-        return;
-      case 'state':
-        this.state = message.state;
-        return;
-      case 'event':
-        this.#events.emit(message.event);
-        return;
-      case 'log': {
-        const { level, fields, error, message: text } = message;
-        Atomics.add(this.#shared.linesTaken, 0, 1);
-        this.#options.logger?.[level](error === undefined ? fields : { ...fields, error: unpackError(error) }, text);
-        return;
-      }
-      case 'returned':
-        this.#takeCall(message.call).resolve(message.value as never);
-        return;
-      case 'threw':
-        this.#takeCall(message.call).reject(unpackError(message.error));
-        return;
-      case 'failed':
-        this.#options.onFailure?.(unpackError(message.error));
-        return;
-      case 'ended':
-        this.#farewell = { error: message.error && unpackError(message.error) };
-        this.#thread.stop();
-        return;
-      case 'dial':
-        void this.#dial(message.stream, message.address);
-        return;
-      case 'keys':
-        void answerKeys(this.#keys.get(message.store)!, message).then(answer =>
-          this.#post({ ...answer, store: message.store }),
-        );
-        return;
-      case 'hangUp':
-        this.#dialling.get(message.stream)?.abort();
-        return;
-      default:
-        this.#streams.get(message.stream)?.received(message);
-    }
-  }
+  readonly #methods: ApplicationMethods = {
+    setState: state => void (this.state = state),
+    emit: event => this.#events.emit(event),
+    log: ({ level, fields, error, message }) => {
+      Atomics.add(this.#shared.linesTaken, 0, 1);
+      this.#options.logger?.[level](error === undefined ? fields : { ...fields, error: unpackError(error) }, message);
+    },
+    failed: error => this.#options.onFailure?.(unpackError(error)),
+    stopped: error => this.#stopThread(error && unpackError(error)),
+    dial: (stream, address) => void this.#dial(stream, address),
+    abortDial: stream => this.#dials.get(stream)?.abort(),
+    keys: store => loadKeys(this.#keys.get(store)!),
+  };
 
-  #takeCall(call: number): Call {
-    const taken = this.#calls.get(call)!;
-    this.#calls.delete(call);
-    return taken;
+  #stopThread(error: unknown): void {
+    this.#outcome = { error };
+    this.#thread.stop();
   }
 
   async #dial(id: number, address: string): Promise<void> {
     const controller = new AbortController();
-    this.#dialling.set(id, controller);
+    this.#dials.set(id, controller);
     try {
       const stream = await this.#options.dial!(address, controller.signal);
       if (this.#hasEnded) return void stream.destroy();
       if (stream.destroyed) throw new Error('dial() returned a stream that is already closed');
       prepareStream(stream);
-      this.#post({ kind: 'dialled', stream: id, error: undefined });
+      this.#rpc.send('dialed', id, undefined);
       this.#lend(id, stream);
     } catch (error) {
-      this.#post({ kind: 'dialled', stream: id, error: packError(error) });
+      this.#rpc.send('dialed', id, packError(error));
     } finally {
-      this.#dialling.delete(id);
+      this.#dials.delete(id);
     }
   }
 
@@ -283,21 +245,26 @@ export class RemoteNode implements RunningNode {
   async #threadEnded(failure: Error | undefined): Promise<void> {
     this.#hasEnded = true;
     for (const stream of this.#streams.values()) stream.destroy();
-    for (const controller of this.#dialling.values()) controller.abort();
-    const isExpected = this.#farewell !== undefined;
-    const { error } = (this.#farewell ??= { error: causeOf(failure) });
+    for (const controller of this.#dials.values()) controller.abort();
+    const isExpected = this.#outcome !== undefined;
+    const { error } = (this.#outcome ??= { error: causeOf(failure) });
     // If the lock cannot be freed, the next start of the node reports why.
     if (!isExpected) await freeLock(this.#options.directory, this.#thread.id).catch(() => {});
     this.#events.end();
-    for (const { reject } of this.#calls.values()) reject(error ?? hasStopped());
-    this.#calls.clear();
+    this.#rpc.rejectAll(error ?? hasStopped());
     this.#end(error);
-    if (this.#starting !== undefined) this.#starting(error ?? hasStopped());
-    else if (!isExpected) {
+    if (this.#hasStarted && !isExpected) {
       this.#options.logger?.fatal({ error }, 'the node has stopped');
       this.#options.onFailure?.(error);
     }
   }
+}
+
+function checkTimeout(waitedMs: number): void {
+  if (waitedMs < BLOCKING_CALL_MS) return;
+  throw new DqliteError('TIMEOUT', `the node did not respond within ${BLOCKING_CALL_MS / 1000} s`, {
+    hint: 'the node is busy with a long-running statement: try again',
+  });
 }
 
 const hasStopped = (): DqliteError => new DqliteError('CLOSED', 'the node has stopped');

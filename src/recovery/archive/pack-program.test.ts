@@ -1,20 +1,20 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { pack } from '../../base/host/index.ts';
+import { pack, Rpc } from '../../base/host/index.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { packPart } from './format/snapshot.ts';
 import { Jobs } from './jobs.ts';
-import { main, type FromPacker, type ToPacker } from './pack-program.ts';
+import { main } from './pack-program.ts';
 import { sumOf } from './page-sums.ts';
 
-test('the worker frees the large arguments of a job, whether it succeeds or fails', () => {
-  const replies: FromPacker[] = [];
-  const receive = main({ post: reply => void replies.push(reply as FromPacker) }, undefined as never);
+test('the worker frees the large arguments of a job, whether it succeeds or fails', async () => {
+  const rpc: Rpc<Jobs> = new Rpc({
+    post: main({ post: reply => queueMicrotask(() => rpc.receive(reply)) }, undefined as never),
+  });
   const [content, garbage] = [new Uint8Array(100_000), new Uint8Array(100_000)];
   const packed = pack(content, 1);
-  receive({ id: 1, name: 'pack', parameters: [content, 1, undefined] } satisfies ToPacker);
-  receive({ id: 2, name: 'unpack', parameters: [{ source: 'x', bytes: garbage, keys: [] }] } satisfies ToPacker);
-  assert.deepEqual([replies[0]!.result, replies[1]!.error?.code], [packed, 'DAMAGED']);
+  assert.deepEqual(await rpc.call('pack', content, 1, undefined), packed);
+  await assert.rejects(rpc.call('unpack', { source: 'x', bytes: garbage, keys: [] }), { code: 'DAMAGED' });
   assert.deepEqual([content.length, garbage.length], [0, 0]);
 });
 

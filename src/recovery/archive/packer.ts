@@ -1,10 +1,10 @@
 /** Runs the archive's `Jobs` in order on a background thread, which starts with the first job. */
 
-import { largeBuffers } from '../../base/host/index.ts';
+import { largeBuffers, Rpc } from '../../base/host/index.ts';
 import type { Thread, Threads } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { localRunner, type RunJob } from './jobs.ts';
-import { main, type FromPacker, type ToPacker } from './pack-program.ts';
+import { localRunner, type RunJob, type Jobs } from './jobs.ts';
+import { main } from './pack-program.ts';
 
 const PROGRAM = {
   module: new URL('./pack-program.js', import.meta.url).href,
@@ -13,17 +13,11 @@ const PROGRAM = {
   hasSmallHeap: true,
 };
 
-interface Waiting {
-  resolve(result: unknown): void;
-  reject(error: Error): void;
-}
-
 export class Packer {
   readonly #threads: Threads;
-  readonly #waiting = new Map<number, Waiting>();
+  readonly #rpc = new Rpc<Jobs>({ post: (...message) => this.start().post(...message) }, largeBuffers);
   readonly #local = localRunner();
   #thread: Thread | undefined = undefined;
-  #count = 0;
   #isClosed = false;
 
   constructor(threads: Threads) {
@@ -31,11 +25,10 @@ export class Packer {
   }
 
   readonly run: RunJob = (name, ...parameters) =>
-    new Promise((resolve, reject) => {
-      const id = this.#count++;
-      this.start().post({ id, name, parameters } satisfies ToPacker, largeBuffers(parameters));
-      this.#waiting.set(id, { resolve, reject });
-    });
+    this.#rpc.call(name, ...(parameters as never)).catch((error: unknown) => {
+      // Other errors, such as a failed allocation, do not mean that the object is damaged.
+      throw error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error));
+    }) as never;
 
   /**
    * Runs a small job on the calling thread, because on a saturated machine the background thread can wait a second for
@@ -48,8 +41,11 @@ export class Packer {
   start(): Thread {
     if (this.#isClosed) throw ended('it was stopped');
     return (this.#thread ??= this.#threads.start(PROGRAM, {
-      received: message => this.#received(message as FromPacker),
-      ended: error => this.#ended(error),
+      received: this.#rpc.receive,
+      ended: error => {
+        this.#thread = undefined;
+        this.#rpc.rejectAll(ended(error === undefined ? 'it was stopped' : messageOf(error)));
+      },
     }));
   }
 
@@ -57,20 +53,6 @@ export class Packer {
   close(): void {
     this.#isClosed = true;
     this.#thread?.stop();
-  }
-
-  #received({ id, result, error }: FromPacker): void {
-    const waiting = this.#waiting.get(id);
-    this.#waiting.delete(id);
-    if (error === undefined) waiting?.resolve(result);
-    else waiting?.reject(new DqliteError(error.code, error.message, { hint: error.hint }));
-  }
-
-  #ended(error: Error | undefined): void {
-    this.#thread = undefined;
-    const waiting = [...this.#waiting.values()];
-    this.#waiting.clear();
-    for (const { reject } of waiting) reject(ended(error === undefined ? 'it was stopped' : messageOf(error)));
   }
 }
 

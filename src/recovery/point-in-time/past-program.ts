@@ -1,20 +1,19 @@
 /** The worker thread that holds a restore point and answers queries about it (`node/past-thread.ts`). */
 
-import { RemoteKeys, type KeysMessage, type ThreadMain } from '../../base/host/index.ts';
-import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import {
-  momentText,
-  type FromPast,
-  type PastMoment,
-  type PastTask,
-  type RevertTask,
-  type ToPast,
-} from './past-question.ts';
+import { Rpc, type ThreadMain } from '../../base/host/index.ts';
 import { firstRows } from '../index.ts';
 import { FeedReplays } from './feed-replays.ts';
 import { historyPage, rowsPage } from './history-pages.ts';
 import { openEntry, type PastEntry } from './history.ts';
 import type { PastOptions, PastPlace } from './locate.ts';
+import {
+  momentText,
+  type PastMoment,
+  type PastTask,
+  type RevertTask,
+  type PastCallbacks,
+  type PastMethods,
+} from './past-question.ts';
 import { listChanges, openPast, type Past } from './past.ts';
 
 /** The minimum interval between progress messages. */
@@ -22,14 +21,16 @@ const PROGRESS_MS = 300;
 /** Enough to fill one page. */
 const MAX_CHANGES = 30;
 
+type Source = Omit<PastOptions, 'archive'> & { readonly archive: PastPlace };
+
 export const main: ThreadMain = (port, { clock }) => {
-  const post = (message: FromPast): void => port.post(message);
+  const node = new Rpc<PastCallbacks>(port);
   let toldMs = -Infinity;
   const onProgress = (entry: number, last: number): void => {
     const nowMs = clock.monotonicMs();
     if (nowMs - toldMs < PROGRESS_MS) return;
     toldMs = nowMs;
-    post({ entry, last });
+    node.send('progress', { entry, last });
   };
   let opened: Promise<Past> | undefined;
   let restored: PastMoment | undefined;
@@ -65,21 +66,15 @@ export const main: ThreadMain = (port, { clock }) => {
     }
   };
   const replays = new FeedReplays();
-  const keys = new RemoteKeys(request => port.post(request));
-  return received => {
-    const message = received as ToPast<Omit<PastOptions, 'archive'> & { readonly archive: PastPlace }> | KeysMessage;
-    if ('kind' in message) return keys.answered(message);
-    const { job, task, at, options, asksForKeys } = message;
-    const archive = asksForKeys ? { ...options.archive, keys: keys.source } : options.archive;
-    const complete = { ...options, archive, at: typeof at === 'string' ? new Date(at) : at };
-    const answered: Promise<FromPast> =
-      task.kind === 'feed'
-        ? replays.next(complete, task).then(batch => ({ job, batch }))
-        : answer(task, complete).then(json => ({ job, json, at: restored }));
-    answered.then(post, (error: unknown) =>
-      post({ job, error: messageOf(error), hint: error instanceof DqliteError ? error.hint : undefined }),
-    );
-  };
+  const withKeys = (options: Source, hasCallback: boolean): PastOptions =>
+    hasCallback ? { ...options, archive: { ...options.archive, keys: () => node.call('keys') } } : options;
+  return node.serve<PastMethods<Source>>({
+    async ask(task, point, options, hasKeyCallback) {
+      const at = typeof point === 'string' ? new Date(point) : point;
+      return { json: await answer(task, { ...withKeys(options, hasKeyCallback), at }), at: restored };
+    },
+    replay: (task, options, hasKeyCallback) => replays.next(withKeys(options, hasKeyCallback), task),
+  });
 };
 
 async function withEntry(

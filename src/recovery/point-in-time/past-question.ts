@@ -1,6 +1,7 @@
 /** Historical queries, and the messages between a node and the thread that runs them. */
 
-import type { FeedTask } from '../../core/feed/index.ts';
+import type { S3Keys } from '../../base/host/index.ts';
+import type { FeedTask, ReplayBatch } from '../../core/feed/index.ts';
 
 /** An ISO 8601 time or a log index. */
 export type PastMoment = string | number;
@@ -61,19 +62,20 @@ export interface PastProgress {
   readonly last: number;
 }
 
-export interface ToPast<Options> {
-  readonly job: number;
-  readonly task: PastTask | FeedTask;
-  readonly at: PastMoment | undefined;
-  readonly options: Options;
-  /** Whether the thread must request the archive's credentials from the node. */
-  readonly asksForKeys: boolean;
+/** The methods of the thread. `hasKeyCallback`: it must request the archive's credentials from the node. */
+export interface PastMethods<Options> {
+  /** The result's `at` identifies the restore point (`Past.at`), once there is one. */
+  ask(
+    task: PastTask,
+    at: PastMoment | undefined,
+    options: Options,
+    hasKeyCallback: boolean,
+  ): Promise<{ readonly json: string; readonly at: PastMoment | undefined }>;
+  replay(task: FeedTask, options: Options, hasKeyCallback: boolean): Promise<ReplayBatch>;
 }
 
-export type FromPast =
-  | PastProgress
-  /** `at` identifies the restore point (`Past.at`), once there is one. */
-  | { readonly job: number; readonly json: string; readonly at: PastMoment | undefined }
-  /** The response to a `FeedTask`. */
-  | { readonly job: number; readonly batch: object }
-  | { readonly job: number; readonly error: string; readonly hint: string | undefined };
+/** The methods that the thread calls on the node. */
+export interface PastCallbacks {
+  progress(progress: PastProgress): void;
+  keys(): Promise<S3Keys>;
+}

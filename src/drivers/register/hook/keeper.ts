@@ -3,20 +3,19 @@
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
-import { isMainThread, MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
+import { isMainThread } from 'node:worker_threads';
 import type * as Host from '../../../base/host/index.ts';
 import type * as SyncNode from '../../sync/cluster/node.ts';
 import type * as SyncOptions from '../../sync/cluster/options.ts';
 import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
 import type { Evidence } from '../evidence.ts';
 import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
-import type { Answer, Call, Start } from './keeper-thread.ts';
+import type { KeeperMethods, KeeperCallbacks, Operations } from './keeper-thread.ts';
 import { print } from './print.ts';
 
 /** Loads one of our modules on demand. The path is relative to this directory. */
 export const load: (module: string) => unknown = createRequire(import.meta.url);
 
-const STEP_MS = 1000;
 const THREAD_START_MS = 60_000;
 /** How often a process that has not used a replicated path looks for writes that bypass the hook. */
 const IDLE_CHECK_MS = 10_000;
@@ -36,11 +35,18 @@ export interface KeeperOptions {
   readonly isSupervised: boolean;
 }
 
+/** Gives up a blocking call when the thread has exited, or after `limitMs`. */
+const untilExit =
+  (limitMs = Infinity) =>
+  (waitedMs: number, hasExited: boolean): void => {
+    if (hasExited || waitedMs >= limitMs) throw new Error("dqlite-node's file thread has exited");
+  };
+
 export class Keeper {
   readonly files: ReplicatedFiles;
   readonly mayDelete: boolean;
   readonly #options: KeeperOptions;
-  #link: { readonly port: MessagePort; readonly signs: Int32Array } | undefined = undefined;
+  #rpc: Host.Rpc<KeeperMethods> | undefined = undefined;
   readonly #prepared = new Set<string>();
   readonly #recent = new Map<string, ReplicatedFile>();
   readonly #reported = new Set<string>();
@@ -55,10 +61,10 @@ export class Keeper {
     this.#options = options;
     if (!isMainThread || options.isSupervised) return;
     const timer = setInterval(
-      () => (this.#link === undefined ? this.#reportBypass() : clearInterval(timer)),
+      () => (this.#rpc === undefined ? this.#reportBypass() : clearInterval(timer)),
       IDLE_CHECK_MS,
     ).unref();
-    process.once('exit', () => this.#link === undefined && this.#reportBypass());
+    process.once('exit', () => this.#rpc === undefined && this.#reportBypass());
   }
 
   inside<T>(work: () => T): T {
@@ -84,7 +90,7 @@ export class Keeper {
   /** Imports or creates the database, unless it exists. Returns whether it exists now. */
   prepare(one: ReplicatedFile, mayCreate: boolean): boolean {
     if (this.#isPrepared(one)) return true;
-    const { exists } = this.#call({ method: 'prepare', one, mayCreate });
+    const exists = this.#call('prepare', one, mayCreate);
     // There is no answer while the process is exiting.
     if (exists !== true) return exists === undefined;
     if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
@@ -119,17 +125,17 @@ export class Keeper {
 
   /** Whether the cluster has the database, even if there is no file at its path. */
   hasDatabase(one: ReplicatedFile): boolean {
-    return this.#isPrepared(one) || this.#call({ method: 'exists', one }).exists === true;
+    return this.#isPrepared(one) || this.#call('exists', one) === true;
   }
 
   /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
   databasesBelow(directory: string): readonly ReplicatedFile[] {
-    return this.#call({ method: 'below', prefix: prefixOf(directory) }).files ?? [];
+    return this.#call('below', prefixOf(directory)) ?? [];
   }
 
   /** Deletes the database and its copy. */
   delete(one: ReplicatedFile): void {
-    this.#call({ method: 'delete', one });
+    this.#call('delete', one);
     this.#prepared.delete(one.database);
     this.#remember(one);
   }
@@ -137,12 +143,12 @@ export class Keeper {
   /** Imports those of the files that have taken the place of a deleted database. */
   restore(files: readonly ReplicatedFile[]): void {
     const placed = files.filter(one => this.stateOf(one) === 'unknown');
-    if (placed.length > 0) this.#call({ method: 'restore', files: placed });
+    if (placed.length > 0) this.#call('restore', placed);
   }
 
   /** Returns a file of the database's size, or undefined if the cluster does not have the database. */
   placeholderOf(one: ReplicatedFile): string | undefined {
-    const { bytes } = this.#call({ method: 'size', one });
+    const bytes = this.#call('sizeOf', one);
     return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, one).placeholder(bytes);
   }
 
@@ -160,7 +166,7 @@ export class Keeper {
   afterChild(): void {
     for (const one of this.#recent.values()) {
       try {
-        if (this.stateOf(one) === 'unknown') this.#call({ method: 'prepare', one, mayCreate: false });
+        if (this.stateOf(one) === 'unknown') this.#call('prepare', one, false);
       } catch (error) {
         print(`dqlite-node cannot check ${one.file}: ${(error as Error).message}`);
       }
@@ -180,7 +186,8 @@ export class Keeper {
 
   /** Makes one file current, or all of them. */
   refresh(one: ReplicatedFile | undefined): void {
-    this.#call({ method: 'refresh', one });
+    if (one === undefined) this.#call('refresh');
+    else this.#call('refreshFile', one);
   }
 
   /** Warns about files that a driver has written without the hook noticing, such as libSQL or Prisma's engine. */
@@ -201,52 +208,42 @@ export class Keeper {
     }
   }
 
-  #call(call: Call): Answer {
-    if (this.#isStopping) return {};
-    const { port, signs } = (this.#link ??= this.inside(() => this.#start()));
-    port.postMessage(call);
-    for (let waitedMs = 0; ;) {
-      const seen = Atomics.load(signs, 0);
-      const answer = receiveMessageOnPort(port)?.message as Answer | undefined;
-      if (answer?.mustStop === true) this.#stop(answer.error!);
-      if (answer?.error !== undefined) throw Object.assign(new Error(answer.error), { code: 'EIO' });
-      if (answer !== undefined) return answer;
-      // A blocked thread gets no exit event. The other thread sets the counter to 1 at its start, and to -1 at its end.
-      if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS))
-        throw new Error("dqlite-node's file thread has exited");
-      if (Atomics.wait(signs, 0, seen, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+  /** Returns undefined while the process is exiting. */
+  #call<Name extends keyof Operations>(
+    name: Name,
+    ...args: Parameters<Operations[Name]>
+  ): Awaited<ReturnType<Operations[Name]>> | undefined {
+    if (this.#isStopping) return undefined;
+    this.#rpc ??= this.inside(() => this.#start());
+    try {
+      return this.#rpc.callSync(untilExit(), 'run', name, args) as never;
+    } catch (error) {
+      const { message, mustStop } = error as Error & { readonly mustStop?: boolean };
+      if (mustStop === true) this.#stop(message);
+      throw mustStop === undefined ? error : Object.assign(new Error(message), { code: 'EIO' });
     }
   }
 
-  #start(): { readonly port: MessagePort; readonly signs: Int32Array } {
+  #start(): Host.Rpc<KeeperMethods> {
     const { files, maxAgeMs, isSupervised } = this.#options;
     const node = (load('../../sync/cluster/options.js') as typeof SyncOptions).completed({}, process.env);
     if (!isSupervised) (load('../../sync/cluster/node.js') as typeof SyncNode).nodeThread({});
-    const { NodeThreads } = load('../../../base/host/index.js') as typeof Host;
-    const thread = new NodeThreads().start(
+    const { NodeThreads, Rpc } = load('../../../base/host/index.js') as typeof Host;
+    const rpc = new Rpc<KeeperMethods>({ post: (...message) => thread.post(...message) });
+    const thread: Host.Thread = new NodeThreads().start(
       { module: new URL('./keeper-thread.js', import.meta.url).href },
-      { received: message => this.#stop(message as string), ended: () => {} },
+      { received: rpc.serve<KeeperCallbacks>({ stop: reason => this.#stop(reason) }), ended: () => {} },
     );
-    const { port1, port2 } = new MessageChannel();
-    const signs = new Int32Array(new SharedArrayBuffer(4));
-    const start: Start = {
-      patterns: String(files).split(','),
-      local: files.local,
-      node,
-      maxAgeMs,
-      isSupervised,
-      port: port2,
-      signs,
-    };
-    thread.post(start, [port2]);
+    const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
+    rpc.callSync(untilExit(THREAD_START_MS), 'start', start);
     // Nothing updates the files after this process. The node stops only after the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
-    return { port: port1, signs };
+    return rpc;
   }
 
   #refreshAtExit(): void {
     try {
-      if (this.#prepared.size > 0) this.#call({ method: 'exit' });
+      if (this.#prepared.size > 0) this.#call('refreshAtExit');
     } catch (error) {
       print(`dqlite-node could not update the database files before exiting: ${(error as Error).message}`);
     }

@@ -9,23 +9,12 @@ import type { Expiry } from '../lock-signal.ts';
 import type { WatchOptions } from '../watch-types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
-/** Indexes into the shared `signs` array. The first slot counts responses. */
-export const ANSWERS = 0;
-/** Incremented periodically while the node's thread is alive. */
-export const PULSE = 1;
-/** Set to 1 when the node's thread has exited. */
-export const ENDED = 2;
+/** Indexes into the shared `signs` array. The first is incremented periodically while the node's thread is alive. */
+export const PULSE = 0;
 /** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
-export const WORK = 3;
+export const WORK = 1;
 /** The id of the handle whose statement last incremented `WORK`. */
-export const WORKER = 4;
-
-export interface Start {
-  readonly kind: 'start';
-  readonly options: ThreadNodeOptions;
-  readonly answers: MessagePort;
-  readonly signs: Int32Array;
-}
+export const WORKER = 2;
 
 export interface Opening {
   readonly database: string;
@@ -62,7 +51,6 @@ export interface FirstBatch extends Batch {
 
 /** The requests that the application can send, and their results. `id` identifies an open handle. */
 export interface Calls {
-  start(): void;
   open(opening: Opening): number;
   schema(id: number): SchemaObject[];
   run(id: number, sql: string, values: readonly SqlValue[]): Changes;
@@ -102,35 +90,23 @@ export interface Calls {
   /** Writes the committed database to a new file. */
   export(id: number, path: string): void;
   close(id: number): void;
+}
+
+/** The methods of the node's thread. */
+export interface ThreadMethods {
+  start(options: ThreadNodeOptions, signs: Int32Array): Promise<Answer>;
+  call(method: keyof Calls, ...values: readonly unknown[]): Promise<Answer>;
+  /** Gives the application's thread direct read access to a database. */
+  share(database: string, port: MessagePort): void;
+  /** Signals that the application has finished starting up and returned to its event loop. */
+  started(): void;
   /** Transfers leadership, then stops the node. */
-  end(): void;
+  end(): Promise<Answer>;
 }
 
-export interface Request {
-  readonly kind: 'call';
-  readonly method: keyof Calls;
-  readonly values: readonly unknown[];
-  /** Set if the application does not block. The response is then an ordinary message with the same number. */
-  readonly number?: number;
-}
-
-export interface Response {
-  readonly number: number;
-  readonly answer: Answer;
-}
-
-/** Gives the application's thread direct read access to a database. This message has no response. */
-export interface Share {
-  readonly kind: 'share';
-  readonly database: string;
-  readonly port: MessagePort;
-}
-
-/**
- * Signals that the application has finished starting up and returned to its event loop. This message has no response.
- */
-export interface Started {
-  readonly kind: 'started';
+export interface ThreadCallbacks {
+  /** Node.js routes a worker's output through the application's thread, which may be blocked. */
+  print(notice: string): void;
 }
 
 /** The error from a failed call. */
@@ -140,11 +116,6 @@ export interface Failed {
   readonly sqliteCode: number | undefined;
   readonly committed: boolean | 'unknown' | undefined;
   readonly isWithoutLeader: boolean;
-}
-
-/** A message that the application's thread prints while it is blocked. */
-export interface Notice {
-  readonly notice: string;
 }
 
 export interface Answer {

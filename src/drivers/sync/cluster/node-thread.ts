@@ -1,23 +1,13 @@
 /** The application's interface to the node's thread. `exchange` blocks until the response, and `request` does not. */
 
-import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:worker_threads';
-import { every, NodeThreads, realClock, type Thread, type Timer } from '../../../base/host/index.ts';
+import type { MessagePort } from 'node:worker_threads';
+import { every, NodeThreads, realClock, Rpc, type Thread, type Timer } from '../../../base/host/index.ts';
 import { SqlFailure } from '../connection.ts';
-import {
-  ANSWERS,
-  ENDED,
-  PULSE,
-  WORK,
-  WORKER,
-  type Answer,
-  type Calls,
-  type Notice,
-  type Response,
-} from './messages.ts';
+import { PULSE, WORK, WORKER, type Answer, type Calls, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
 import { Siblings } from './siblings.ts';
 
-const STEP_MS = 1000;
+const POLL_MS = 1000;
 /** The node's thread is considered dead after this long without a heartbeat (`PULSE`). */
 const SILENCE_MS = 60_000;
 /** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
@@ -33,11 +23,8 @@ const exited = (): SqlFailure =>
   new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
 
 export class NodeThread {
-  readonly #signs = new Int32Array(new SharedArrayBuffer(20));
-  readonly #answers: MessagePort;
-  readonly #thread: Thread;
-  readonly #requests = new Map<number, (answer: Answer | undefined) => void>();
-  #lastRequest = 0;
+  readonly #signs = new Int32Array(new SharedArrayBuffer(12));
+  readonly #rpc: Rpc<ThreadMethods>;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
   #timer: Timer | undefined = undefined;
@@ -50,20 +37,18 @@ export class NodeThread {
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
-    const { port1, port2 } = new MessageChannel();
-    this.#answers = port1;
-    this.#thread = new NodeThreads().start(
+    this.#rpc = new Rpc({ post: (...message) => thread.post(...message) });
+    const thread: Thread = new NodeThreads().start(
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
       {
-        received: message => this.#settle((message as Response).number, (message as Response).answer),
+        received: this.#rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
         ended: () => {
           this.#hasExited = true;
-          for (const number of this.#requests.keys()) this.#settle(number, undefined);
+          this.#rpc.rejectAll(exited());
         },
       },
     );
-    this.#thread.post({ kind: 'start', options, answers: port2, signs: this.#signs }, [port2]);
-    valueOf(this.#wait());
+    valueOf(this.#rpc.callSync(this.#whileAlive(), 'start', options, this.#signs));
     const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
     this.siblings = isUnmodified ? Siblings.join(options.directory) : undefined;
   }
@@ -75,44 +60,26 @@ export class NodeThread {
   }
 
   exchange(method: keyof Calls, values: readonly unknown[]): Answer {
-    const ports = method === 'watch' ? [values.at(-1) as ArrayBuffer] : undefined;
-    this.#thread.post({ kind: 'call', method, values }, ports);
-    return this.#wait();
+    return this.#rpc.callSync(this.#whileAlive(), 'call', method, ...values);
   }
 
   /** Rejects with SqlFailure if the thread has exited. */
   async request(method: keyof Calls, values: readonly unknown[]): Promise<Answer> {
     if (this.#hasExited) throw exited();
-    const number = ++this.#lastRequest;
-    this.#thread.post({ kind: 'call', method, values, number });
-    this.#timer ??= every(realClock, STEP_MS, () => this.#receive());
-    const answer = await new Promise<Answer | undefined>(resolve => this.#requests.set(number, resolve));
-    if (answer === undefined) throw exited();
-    return answer;
-  }
-
-  #settle(number: number, answer: Answer | undefined): void {
-    this.#requests.get(number)?.(answer);
-    this.#requests.delete(number);
-    if (this.#requests.size === 0) {
-      this.#timer?.cancel();
-      this.#timer = undefined;
-    }
-  }
-
-  /** Returns the response to `exchange`, if it has arrived. */
-  #receive(): Answer | undefined {
-    for (;;) {
-      const message = receiveMessageOnPort(this.#answers)?.message as Answer | Notice | undefined;
-      if (message === undefined || !('notice' in message)) return message;
-      // Print on behalf of the node's thread: Node.js routes a worker's output through this thread, which may be blocked.
-      console.error(message.notice);
+    this.#timer ??= every(realClock, POLL_MS, () => this.#rpc.poll());
+    try {
+      return await this.#rpc.call('call', method, ...values);
+    } finally {
+      if (this.#rpc.pendingCount === 0) {
+        this.#timer?.cancel();
+        this.#timer = undefined;
+      }
     }
   }
 
   /** Gives this thread direct read access to a database through `port`. */
   share(database: string, port: object): void {
-    this.#thread.post({ kind: 'share', database, port }, [port as ArrayBuffer]);
+    this.#rpc.send('share', database, port as MessagePort);
   }
 
   /**
@@ -120,7 +87,7 @@ export class NodeThread {
    * `timeout` option.
    */
   started(): void {
-    this.#thread.post({ kind: 'started' });
+    this.#rpc.send('started');
   }
 
   /** Must be called before and after each statement that runs in this thread under the write lock. */
@@ -131,32 +98,25 @@ export class NodeThread {
 
   /** Transfers leadership, then stops the node. */
   end(): void {
-    if (Atomics.load(this.#signs, ENDED) === 1) return;
-    this.#thread.post({ kind: 'call', method: 'end', values: [] });
-    const endMs = realClock.monotonicMs() + END_MS;
-    while (this.#receive() === undefined && realClock.monotonicMs() < endMs) {
-      Atomics.wait(this.#signs, ANSWERS, Atomics.load(this.#signs, ANSWERS), STEP_MS / 10);
+    const checkTimeout = (waitedMs: number, hasExited: boolean): void => {
+      if (hasExited || waitedMs >= END_MS) throw exited();
+    };
+    try {
+      this.#rpc.callSync(checkTimeout, 'end');
+    } catch {
+      // The process exits anyway, and the other members continue without this node.
     }
   }
 
-  /**
-   * Blocks until the response arrives. Monitors the other thread's `PULSE` counter, because a blocked event loop cannot
-   * receive the exit event.
-   */
-  #wait(): Answer {
-    let pulse = 0;
-    let silentMs = 0;
-    for (;;) {
-      const answers = Atomics.load(this.#signs, ANSWERS);
-      const answer = this.#receive();
-      if (answer !== undefined) return answer;
-      const next = Atomics.load(this.#signs, PULSE);
-      silentMs = next === pulse ? silentMs : 0;
-      pulse = next;
-      if (Atomics.load(this.#signs, ENDED) === 1 || silentMs >= SILENCE_MS) {
-        throw exited();
-      }
-      if (Atomics.wait(this.#signs, ANSWERS, answers, STEP_MS) === 'timed-out') silentMs += STEP_MS;
-    }
+  /** Returns the check for a blocking call. It watches `PULSE`, because a blocked thread gets no exit event. */
+  #whileAlive(): (waitedMs: number, hasExited: boolean) => void {
+    let lastPulse = 0;
+    let lastPulseMs = 0;
+    return (waitedMs, hasExited) => {
+      const pulse = Atomics.load(this.#signs, PULSE);
+      if (pulse !== lastPulse) lastPulseMs = waitedMs;
+      lastPulse = pulse;
+      if (hasExited || waitedMs - lastPulseMs >= SILENCE_MS) throw exited();
+    };
   }
 }

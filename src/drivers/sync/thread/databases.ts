@@ -3,11 +3,11 @@
  * thread nor a node, so the simulator can run it too.
  */
 
+import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client, ConnectOptions } from '../../../client/index.ts';
 import { sleep } from '../../../client/internal.ts';
-import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Node } from '../../../node/index.ts';
-import type { Answer, Begun, Failed, Opening, Request } from '../cluster/messages.ts';
+import type { Answer, Begun, Failed, Opening, Calls } from '../cluster/messages.ts';
 import type { WatchOptions } from '../watch-types.ts';
 import { Copies, type CopiesAccess } from './copies.ts';
 import { failedOf } from './failures.ts';
@@ -91,8 +91,8 @@ export class Databases {
     return this.#copies.of(database);
   }
 
-  /** Handles any call except `start` and `end`. Never rejects. */
-  call({ method, values }: Pick<Request, 'method' | 'values'>): Promise<Answer> {
+  /** Never rejects. */
+  call({ method, values }: { readonly method: keyof Calls; readonly values: readonly unknown[] }): Promise<Answer> {
     if (method === 'open') return this.answer(() => this.#open(values[0] as Opening));
     const [id, ...rest] = values as [number, ...never[]];
     const opened = this.#opened.get(id)!;

@@ -3,26 +3,13 @@
  * application is blocked, so applications that wait for each other's nodes cannot deadlock.
  */
 
-import type { MessagePort } from 'node:worker_threads';
-import { connect, type Client } from '../../../client/index.ts';
-import { CopyStream, fencingOptions } from '../../../client/internal.ts';
-import { hostOfClient, nodeHost, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
+import { hostOfClient, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
 import { optional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
+import { connect, type Client } from '../../../client/index.ts';
+import { CopyStream, fencingOptions } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
-import {
-  ANSWERS,
-  ENDED,
-  PULSE,
-  WORK,
-  WORKER,
-  type Answer,
-  type Notice,
-  type Request,
-  type Share,
-  type Start,
-  type Started,
-} from '../cluster/messages.ts';
+import { PULSE, WORK, WORKER, type ThreadMethods, type ThreadCallbacks } from '../cluster/messages.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
 import { Databases, type NodeAccess } from './databases.ts';
 import { leaderFound, nodeLogger } from './start.ts';
@@ -35,15 +22,18 @@ const KEEP_ALIVE_MS = 5000;
 
 /** The entry point of the thread. */
 export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => void {
-  let thread: SyncThread | undefined;
-  return message => {
-    const received = message as Start | Request | Share | Started;
-    if (received.kind === 'start') thread = new SyncThread(received, host);
-    else if (received.kind === 'share') thread!.databases.share(received.database, received.port);
-    else if (received.kind === 'started') thread!.databases.started();
-    else if (received.number === undefined) void thread!.received(received);
-    else void thread!.databases.call(received).then(answer => port.post({ number: received.number, answer }));
-  };
+  const application = new Rpc<ThreadCallbacks>(port);
+  let thread: SyncThread;
+  return application.serve<ThreadMethods>({
+    start(options, signs) {
+      thread = new SyncThread(options, signs, application, host);
+      return thread.databases.answer(() => thread.start());
+    },
+    call: (method, ...values) => thread.databases.call({ method, values }),
+    share: (database, end) => thread.databases.share(database, end),
+    started: () => thread.databases.started(),
+    end: () => thread.databases.answer(() => thread.end()),
+  });
 }
 
 class SyncThread implements NodeAccess {
@@ -52,7 +42,7 @@ class SyncThread implements NodeAccess {
   readonly databases: Databases;
   /** Under `dqlite-node run`, the node belongs to the supervisor. It also bootstraps the cluster. */
   readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
-  readonly #answers: MessagePort;
+  readonly #application: Rpc<ThreadCallbacks>;
   readonly #signs: Int32Array;
   readonly #options: ThreadNodeOptions;
   #node: Node | undefined = undefined;
@@ -62,19 +52,19 @@ class SyncThread implements NodeAccess {
   #work = 0;
   #keptAliveMs = 0;
 
-  constructor({ options, answers, signs }: Start, { clock, random }: ThreadHost) {
+  constructor(
+    options: ThreadNodeOptions,
+    signs: Int32Array,
+    application: Rpc<ThreadCallbacks>,
+    { clock, random }: ThreadHost,
+  ) {
     this.clock = clock;
     this.random = random;
-    this.#answers = answers;
+    this.#application = application;
     this.#signs = signs;
     this.#options = options;
     this.databases = new Databases(this);
-    process.once('exit', () => {
-      Atomics.store(signs, ENDED, 1);
-      Atomics.notify(signs, ANSWERS);
-    });
     this.#beat();
-    void this.received({ kind: 'call', method: 'start', values: [] });
   }
 
   #beat(): void {
@@ -90,14 +80,7 @@ class SyncThread implements NodeAccess {
     this.#workers.clear();
   }
 
-  async received(request: Request): Promise<void> {
-    const { databases } = this;
-    if (request.method === 'start') this.#send(await databases.answer(() => this.#start()));
-    else if (request.method === 'end') this.#send(await databases.answer(() => this.#end()));
-    else this.#send(await databases.call(request));
-  }
-
-  async #start(): Promise<void> {
+  async start(): Promise<void> {
     await this.#takeDirectory();
     const connect = async (acquireTimeoutMs: number): Promise<Client> => {
       // The process that ran the node may have exited in the meantime.
@@ -110,20 +93,14 @@ class SyncThread implements NodeAccess {
     await leaderFound({ clock: this.clock, connect, founder, servers, report: text => this.report(text) });
   }
 
-  async #end(): Promise<void> {
+  async end(): Promise<void> {
     await this.databases.close();
     await this.#node?.close();
   }
 
   /** The application's thread prints the notice, because a worker cannot print while that thread is blocked. */
   report(notice: string): void {
-    this.#send({ notice });
-  }
-
-  #send(message: Answer | Notice): void {
-    this.#answers.postMessage(message);
-    Atomics.add(this.#signs, ANSWERS, 1);
-    Atomics.notify(this.#signs, ANSWERS);
+    this.#application.sendToBlocked('print', notice);
   }
 
   get cacheBytes(): number | undefined {

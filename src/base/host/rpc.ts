@@ -1,0 +1,184 @@
+/**
+ * Typed calls between two threads. Each thread has one `Rpc`, which calls the other thread's methods and serves its own.
+ * Arguments and results are copied, and errors keep their code and fields (`packError`).
+ */
+
+import { MessageChannel, MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { packError, unpackError, type PackedError } from '../lib/packed-error.ts';
+import type { ThreadPort } from './types.ts';
+
+type Arguments<Method> = Method extends (...args: infer Args) => unknown ? Args : never;
+type Result<Method> = Method extends (...args: never[]) => infer Value ? Awaited<Value> : never;
+
+/** Carries messages to a thread that is blocked, and therefore cannot receive events. */
+interface SyncChannel {
+  readonly port: MessagePort;
+  readonly flags: Int32Array;
+}
+
+/** Indexes into `flags`: the number of messages sent, and whether the sender has exited. */
+const SENT = 0;
+const EXITED = 1;
+const STEP_MS = 1000;
+
+interface Call {
+  readonly kind: 'call';
+  readonly method: PropertyKey;
+  readonly args: readonly unknown[];
+  /** Undefined if the caller expects no reply. Negative if it is blocked. */
+  readonly id: number | undefined;
+  /** Sent with the first blocking call. */
+  readonly channel?: SyncChannel;
+}
+
+interface Reply {
+  readonly kind: 'reply';
+  readonly id: number;
+  readonly value?: unknown;
+  readonly error?: PackedError;
+}
+
+export type RpcMessage = Call | Reply;
+
+/** `Remote` has the methods that the other thread serves. */
+export class Rpc<Remote = object> {
+  readonly #port: ThreadPort;
+  readonly #buffersIn: ((value: unknown) => readonly ArrayBuffer[]) | undefined;
+  readonly #pending = new Map<number, { resolve(value: unknown): void; reject(error: unknown): void }>();
+  #methods: object = {};
+  #lastId = 0;
+  #inbox: SyncChannel | undefined = undefined;
+  #outbox: SyncChannel | undefined = undefined;
+
+  /** `buffersIn` selects the buffers in arguments and results that are transferred. Port arguments always are. */
+  constructor(port: ThreadPort, buffersIn?: (value: unknown) => readonly ArrayBuffer[]) {
+    this.#port = port;
+    this.#buffersIn = buffersIn;
+  }
+
+  /** The number of calls that wait for their reply. */
+  get pendingCount(): number {
+    return this.#pending.size;
+  }
+
+  /** Lets the other thread call these methods. Returns `receive`. */
+  serve<Local extends object>(methods: Local): (message: unknown) => void {
+    this.#methods = methods;
+    return this.receive;
+  }
+
+  /** Must be called with each `RpcMessage` from the other thread. */
+  readonly receive = (received: unknown): void => {
+    const message = received as RpcMessage;
+    if (message.kind === 'call') return this.#run(message);
+    const pending = this.#pending.get(message.id);
+    this.#pending.delete(message.id);
+    if (message.error === undefined) pending?.resolve(message.value);
+    else pending?.reject(unpackError(message.error));
+  };
+
+  /** Calls a method without waiting for it. If it throws, that is an uncaught exception in the other thread. */
+  send<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): void {
+    this.#post({ kind: 'call', method, args, id: undefined });
+  }
+
+  /** Like `send`, for a thread that has used `callSync`. The method runs during its next `callSync` or `poll`. */
+  sendToBlocked<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): void {
+    this.#wake({ kind: 'call', method, args, id: undefined });
+  }
+
+  call<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): Promise<Result<Remote[Name]>> {
+    return new Promise((resolve, reject) => {
+      const id = ++this.#lastId;
+      this.#post({ kind: 'call', method, args, id });
+      this.#pending.set(id, { resolve, reject });
+    });
+  }
+
+  /**
+   * Blocks this thread until the reply arrives. `check` runs at least once a second until then, and throws to give up.
+   * It must have a time limit too, because a thread that fails to start or runs out of memory cannot report its exit.
+   */
+  callSync<Name extends keyof Remote>(
+    check: (waitedMs: number, hasExited: boolean) => void,
+    method: Name,
+    ...args: Arguments<Remote[Name]>
+  ): Result<Remote[Name]> {
+    const id = -++this.#lastId;
+    const { flags } = this.#postBlocking({ kind: 'call', method, args, id });
+    for (let waitedMs = 0; ;) {
+      const sent = Atomics.load(flags, SENT);
+      const hasExited = Atomics.load(flags, EXITED) === 1;
+      const reply = this.poll(id);
+      if (reply?.error !== undefined) throw unpackError(reply.error);
+      if (reply !== undefined) return reply.value as Result<Remote[Name]>;
+      check(waitedMs, hasExited);
+      // Counts steps instead of reading a clock, so that the time during which the process is suspended does not count.
+      if (Atomics.wait(flags, SENT, sent, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+    }
+  }
+
+  /** Runs the calls from `sendToBlocked`, up to the reply with this id. Drops the replies of calls that gave up. */
+  poll(id?: number): Reply | undefined {
+    for (;;) {
+      const message = receiveMessageOnPort(this.#inbox!.port)?.message as RpcMessage | undefined;
+      if (message?.kind === 'call') this.#run(message);
+      else if (message === undefined || message.id === id) return message;
+    }
+  }
+
+  /** Rejects the pending calls. Must be called when the other thread has exited. */
+  rejectAll(error: unknown): void {
+    for (const { reject } of this.#pending.values()) reject(error);
+    this.#pending.clear();
+  }
+
+  #post(call: Call, ...others: MessagePort[]): void {
+    const ports = call.args.filter(value => value instanceof MessagePort);
+    this.#port.post(call, [...ports, ...others, ...(this.#buffersIn?.(call.args) ?? [])] as ArrayBuffer[]);
+  }
+
+  #postBlocking(call: Call): SyncChannel {
+    if (this.#inbox !== undefined) this.#post(call);
+    else {
+      const { port1, port2 } = new MessageChannel();
+      const flags = new Int32Array(new SharedArrayBuffer(8));
+      this.#post({ ...call, channel: { port: port2, flags } }, port2);
+      this.#inbox = { port: port1, flags };
+    }
+    return this.#inbox;
+  }
+
+  #run({ method, args, id, channel }: Call): void {
+    if (channel !== undefined) {
+      this.#outbox = channel;
+      process.once('exit', () => signal(channel, EXITED));
+    }
+    const invoke = (): unknown => Reflect.apply(Reflect.get(this.#methods, method), this.#methods, args);
+    if (id === undefined) return void invoke();
+    const succeed = (value: unknown): void => this.#reply({ kind: 'reply', id, value });
+    const fail = (error: unknown): void => this.#reply({ kind: 'reply', id, error: packError(error) });
+    try {
+      const result = invoke();
+      if (result instanceof Promise) result.then(succeed).catch(fail);
+      else succeed(result);
+    } catch (error) {
+      fail(error);
+    }
+  }
+
+  #reply(reply: Reply): void {
+    if (reply.id < 0) this.#wake(reply);
+    else this.#port.post(reply, this.#buffersIn?.(reply.value));
+  }
+
+  #wake(message: RpcMessage): void {
+    this.#outbox!.port.postMessage(message);
+    signal(this.#outbox!, SENT);
+  }
+}
+
+function signal({ flags }: SyncChannel, flag: number): void {
+  Atomics.add(flags, flag, 1);
+  Atomics.notify(flags, SENT);
+}
