@@ -43,7 +43,7 @@ const MODULES: readonly Module[] = [
     name: 'dqlite-node',
     summary: 'Runs a node in your application. See [Embedding a node](../guides/embedding.md).',
     index: 'node/index.d.ts',
-    others: { 'recovery/archive/place.d.ts': ['ArchiveOptions'], 'core/sqlite/sqlite.d.ts': ['SqliteLimits'] },
+    others: { 'recovery/archive/location.d.ts': ['ArchiveOptions'], 'core/sqlite/sqlite.d.ts': ['SqliteLimits'] },
   },
   {
     // Its index exports wrappers and aliases, to match the shape of better-sqlite3. These are the declarations behind them.

@@ -8,7 +8,7 @@ import type {
   MetadataReport,
   SegmentReport,
   SnapshotReport,
-  State,
+  DirectoryState,
   Survey,
 } from '../recovery/index.ts';
 import { aligned } from './shell/width.ts';
@@ -38,7 +38,7 @@ const fileLabel = (file: string, what: string): string =>
   FILE_LABELS.find(([name]) => name.test(file))?.[1] ?? what.replace('not a file of dqlite', 'not a dqlite file');
 
 /** `entries` holds lines returned by `entryText`. */
-export function inspectText(report: Survey, state: State, entries: readonly string[] | undefined): string {
+export function inspectText(report: Survey, state: DirectoryState, entries: readonly string[] | undefined): string {
   return [
     [
       `${report.directory}: ${stateText(state, report)}`,
@@ -68,7 +68,7 @@ function section(title: string, lines: readonly string[], otherwise: string): st
   return [title, ...(lines.length === 0 ? [otherwise] : lines).map(line => `  ${line}`)];
 }
 
-function stateText(state: State, report: Survey): string {
+function stateText(state: DirectoryState, report: Survey): string {
   switch (state.kind) {
     case 'empty':
       return 'no log found: the directory is new, or is not a data directory';
@@ -151,7 +151,7 @@ function olderLines(damage: string): string[] {
   ];
 }
 
-function damageLines(state: Extract<State, { kind: 'damaged' }>, { snapshots }: Survey): string[] {
+function damageLines(state: Extract<DirectoryState, { kind: 'damaged' }>, { snapshots }: Survey): string[] {
   const { message, hint, snapshotIndex, salvageableIndex, highestIndex } = state;
   const from = snapshotIndex === 0 ? 'the log' : `the snapshot at entry ${snapshotIndex} and the log`;
   const can =

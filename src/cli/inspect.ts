@@ -3,7 +3,7 @@
  */
 
 import { nodeHost, silentLogger } from '../base/host/index.ts';
-import { assess, dumpDatabase, survey, type DumpOptions, type EntryReport } from '../recovery/index.ts';
+import { assess, dumpDatabase, survey, type DirectoryDumpOptions, type EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedText } from './inspect-text.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { withProgress } from './progress.ts';
@@ -69,7 +69,7 @@ async function show(directory: string, withEntries: boolean, asJson: boolean): P
   return state.kind === 'damaged' ? 1 : 0;
 }
 
-async function dump(options: Omit<DumpOptions, 'host' | 'onProgress'>): Promise<number> {
+async function dump(options: Omit<DirectoryDumpOptions, 'host' | 'onProgress'>): Promise<number> {
   const { pages, index, zeroed } = await withProgress('dumping', update =>
     dumpDatabase({
       ...options,

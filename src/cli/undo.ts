@@ -1,7 +1,7 @@
 /** `dqlite-node undo`: reverts one commit, or rolls back tables or a whole database in a running cluster. */
 
 import { DqliteError } from '../base/lib/errors.ts';
-import { momentText } from '../recovery/point-in-time/past-question.ts';
+import { restorePointText } from '../recovery/point-in-time/past-question.ts';
 import { counted } from '../base/lib/counted.ts';
 import {
   openEntry,
@@ -88,7 +88,7 @@ export async function run(args: string[]): Promise<number> {
     }
     const past = await loadPast(pastOptionsOf(values, to));
     // A relative time such as "10 minutes ago" would mean a different point when the command is rerun.
-    const command = commandText(['undo', ...withValue(args, '--to', String(momentText(past.at))), '--yes']);
+    const command = commandText(['undo', ...withValue(args, '--to', String(restorePointText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
     return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
   } catch (error) {

@@ -2,10 +2,10 @@
 
 import {
   Archiver,
-  openPlace,
+  openLocation,
   type ArchivedNode,
   type ArchiveOptions,
-  type MemberAnswer,
+  type MemberResponse,
 } from '../recovery/archive/index.ts';
 import type { NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
@@ -25,7 +25,7 @@ export async function startArchiver(
   const archiver = new Archiver({
     ...{ clock: host.clock, random: host.random, threads: host.threads, logger },
     freeBytes: host.files.freeBytes?.bind(host.files, parts.options.directory),
-    objects: await openPlace(host, options),
+    objects: await openLocation(host, options),
     days: options.days ?? DEFAULT_DAYS,
     secrets: () => encryption.archiveSecrets,
     node: archivedNode(parts, replica, report),
@@ -93,7 +93,7 @@ function pin({ engine }: Parts, { appliedIndex }: Replica): ReturnType<ArchivedN
   };
 }
 
-async function askMembers({ encryption }: Parts, own: NodeReport): Promise<MemberAnswer[]> {
+async function askMembers({ encryption }: Parts, own: NodeReport): Promise<MemberResponse[]> {
   const { survey } = await import('../client/cluster/index.ts');
   const answers = await survey(encryption.host, [], own);
   return own.members.map(({ id, address, role }) => {

@@ -17,7 +17,7 @@ import type { ReplayBatch, FeedTask } from '../core/feed/index.ts';
 import type { ClusterIdentity } from '../core/replica/index.ts';
 import type { PlaceOptions } from '../recovery/archive/index.ts';
 import type {
-  PastMoment,
+  RestorePointText,
   PastProgress,
   PastTask,
   PastCallbacks,
@@ -58,9 +58,9 @@ export class PastThread implements PastReader {
   readonly #archive: PlaceOptions;
   #worker: { readonly thread: Thread; readonly rpc: Remote } | undefined = undefined;
   /** The restore point that the thread has loaded. */
-  #moment: PastMoment | undefined = undefined;
+  #moment: RestorePointText | undefined = undefined;
   /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
-  #alias: PastMoment | undefined = undefined;
+  #alias: RestorePointText | undefined = undefined;
   readonly #listeners = new Set<OnProgress>();
   #idle: Timer | undefined = undefined;
 
@@ -74,7 +74,7 @@ export class PastThread implements PastReader {
    * Resolves with the result as JSON. The thread holds one restore point at a time, so a query for a different one
    * aborts running queries. Rejects with DqliteError.
    */
-  async ask(at: PastMoment | undefined, task: PastTask, onProgress: OnProgress): Promise<string> {
+  async ask(at: RestorePointText | undefined, task: PastTask, onProgress: OnProgress): Promise<string> {
     if (at !== undefined && at !== this.#moment && at !== this.#alias) {
       if (this.#moment !== undefined) this.#stop('another request is reading a different restore point: try again');
       this.#checkMemory();

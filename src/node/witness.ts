@@ -1,6 +1,6 @@
 /** Opens the witness of a cluster with this node's credentials. Members share the location, but never credentials. */
 
-import { openPlace } from '../recovery/archive/index.ts';
+import { openLocation } from '../recovery/archive/index.ts';
 import { absolutePath, parseS3Url, type Host, type Objects, type S3Options } from '../base/host/index.ts';
 import { describeWitness, detachWitness, retireWitness, witnessLocationOf } from '../core/replica/index.ts';
 import type { IdFile } from '../core/replica/id-file.ts';
@@ -21,7 +21,7 @@ export async function openWitness(
   { host, options }: { readonly host: Host; readonly options: StoreOptions },
   location: string,
 ): Promise<Objects> {
-  if (!isBucket(location)) return openPlace(host, { to: location });
+  if (!isBucket(location)) return openLocation(host, { to: location });
   const settings = s3SettingsOf(options);
   // The settings may describe another server, so the parameters of the location take precedence.
   const {
@@ -29,7 +29,7 @@ export async function openWitness(
     region = settings.region,
     addressing = settings.addressing,
   } = parseS3Url(location);
-  return openPlace(host, { ...settings, endpoint, region, addressing, to: location });
+  return openLocation(host, { ...settings, endpoint, region, addressing, to: location });
 }
 
 /** What `recover` does about the witness. */

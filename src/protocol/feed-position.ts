@@ -4,7 +4,7 @@
  * is known. Positions are untrusted input.
  */
 
-import { patternDefect } from '../base/lib/name-pattern.ts';
+import { patternError } from '../base/lib/name-pattern.ts';
 import { formatToken, parseToken, type ReadToken } from './read-token.ts';
 
 /** A point inside a step. */
@@ -100,5 +100,5 @@ export interface DatabaseChanges {
 export function databaseWatchDefect({ match, after, ...others }: DatabaseWatchOptions): string | undefined {
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) return `unknown option ${JSON.stringify(unknown.slice(0, 100))}`;
-  return patternDefect(match) ?? feedOptionsDefect({ after });
+  return patternError(match) ?? feedOptionsDefect({ after });
 }

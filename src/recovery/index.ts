@@ -2,10 +2,10 @@
 
 export type { Moment } from './archive/index.ts';
 export type { DamagedPages } from '../core/log/index.ts';
-export { assess, type State } from './directory/assess.ts';
+export { assess, type DirectoryState } from './directory/assess.ts';
 export { clusterListText, shortId } from './restore/cluster-list.ts';
 export { convert } from './directory/convert.ts';
-export { dumpDatabase, type DumpOptions } from './directory/dump.ts';
+export { dumpDatabase, type DirectoryDumpOptions } from './directory/dump.ts';
 export {
   exportDatabase,
   exportMatching,
@@ -27,10 +27,18 @@ export { StepDiffer } from './history/step-differ.ts';
 export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
 export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
-export { databaseNames, keyOf, openArchive, originOf, restore, spoolOf, type Restored } from './restore/restore.ts';
+export {
+  databaseNames,
+  keyOf,
+  openArchive,
+  originOf,
+  restore,
+  spoolOf,
+  type RestoredState,
+} from './restore/restore.ts';
 export { RestoredSource } from './restore/restored-source.ts';
 export { replay } from './directory/replay.ts';
-export { connectServer } from './transfer/server.ts';
+export { connectServer } from './transfer/server-connection.ts';
 export { SourceDatabase } from './transfer/source-database.ts';
 export type { TableDifference } from './undo/differences.ts';
 export type { UndoOptions } from './undo/scope.ts';
@@ -54,4 +62,4 @@ export {
   writeDirectory,
   type SavedDatabase,
 } from './restore/write-restored.ts';
-export type { DatabaseAddress } from './transfer/server.ts';
+export type { DatabaseAddress } from './transfer/server-connection.ts';

@@ -11,7 +11,7 @@ import {
   statementTail,
 } from '../../src/core/engine/failure.ts';
 import { accessDenied } from '../../src/core/engine/index.ts';
-import { defectText } from '../../src/base/host/tls/defects.ts';
+import { certificateErrorText } from '../../src/base/host/tls/defects.ts';
 import { TOO_SLOW } from '../../src/base/lib/errors.ts';
 import { decodeRequest } from '../../src/protocol/wire/requests.ts';
 import { membershipFailure } from '../../src/core/server/membership.ts';
@@ -30,7 +30,7 @@ test('error messages keep the phrases that released versions match on', () => {
   assert.equal(TOO_SLOW, 'the statement ran longer than one step may take (maxStepMs)');
   assert.match(membershipFailure('cannotChange').message, /^a configuration change/);
   assert.match(membershipFailure('noConnection').message, /^no connection to remote server/);
-  for (const code of CERTIFICATE_ERRORS) assert.match(defectText(code)!, /its certificate/);
+  for (const code of CERTIFICATE_ERRORS) assert.match(certificateErrorText(code)!, /its certificate/);
   assert.throws(() => decodeRequest(UNKNOWN_REQUEST_TYPE, 0, new Uint8Array(8)), { message: /^unrecognized request/ });
   // This is the name of a constraint, which databases store in their schema.
   assert.equal(ORPHANS, 'rows have lost the rows that they refer to');

@@ -9,7 +9,7 @@ import { formatMerged, parseChunk } from '../../src/recovery/archive/format/name
 import type { Archive } from '../../src/recovery/archive/index.ts';
 import { mergeSlices } from '../../src/recovery/archive/read/merge-slices.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
-import { SETTLE_MS, SHORTEST_PERIOD_MS } from '../../src/recovery/archive/upkeep/merge-plan.ts';
+import { SETTLE_MS, SHORTEST_PERIOD_MS } from '../../src/recovery/archive/maintenance/merge-plan.ts';
 import type { Client } from '../../src/client/index.ts';
 import { nodeHost, pack, unpack } from '../../src/base/host/index.ts';
 import { Node } from '../../src/node/index.ts';

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
 import { formatChunk } from '../../src/recovery/archive/format/names.ts';
 import { commitsBetween, listClusters, PageReader, type Commit } from '../../src/recovery/archive/index.ts';
-import { SortedFolder } from '../../src/recovery/archive/read/sorted-folder.ts';
+import { SortedListing } from '../../src/recovery/archive/read/sorted-listing.ts';
 import { readTimelines } from '../../src/recovery/archive/read/timeline.ts';
 import { decodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { decodeCommand } from '../../src/core/disk-format/index.ts';
@@ -448,7 +448,7 @@ test('seeking in a directory of 200,000 objects takes a few dozen requests', asy
     [requests, listed] = [requests + 1, listed + page.length];
     return page.map(name => ({ name, size: 1 }));
   };
-  const folder = new SortedFolder(
+  const folder = new SortedListing(
     { name: '', list, read: unused, write: unused, create: unused, remove: unused },
     '',
     name => ({

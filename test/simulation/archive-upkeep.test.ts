@@ -8,7 +8,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../src/recovery/archive/archived-node.ts';
 import { parseChunk, parseMerged, parseSnapshot } from '../../src/recovery/archive/format/names.ts';
-import { advance, retentionRecords } from '../../src/recovery/archive/upkeep/retention-record.ts';
+import { advance, retentionRecords } from '../../src/recovery/archive/maintenance/retention-record.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
 import type { ObjectRequest } from '../../src/base/simulation/objects.ts';

@@ -9,7 +9,7 @@ import { localRunner } from '../../src/recovery/archive/jobs.ts';
 import { readSnapshot } from '../../src/recovery/archive/read/base-snapshot.ts';
 import { ArchiveReader } from '../../src/recovery/archive/read/reader.ts';
 import { Timeline } from '../../src/recovery/archive/read/timeline.ts';
-import { SnapshotWriter } from '../../src/recovery/archive/upkeep/snapshot-writer.ts';
+import { SnapshotWriter } from '../../src/recovery/archive/maintenance/snapshot-writer.ts';
 import { silentLogger, type Objects } from '../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { encodeDatabaseHeader, encodeSnapshotHeader } from '../../src/core/disk-format/index.ts';

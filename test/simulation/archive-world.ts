@@ -12,7 +12,7 @@ import {
   ArchivePageCache,
   PageReader,
   type ArchivedNode,
-  type MemberAnswer,
+  type MemberResponse,
   type Moment,
   type SpoolOptions,
 } from '../../src/recovery/archive/index.ts';
@@ -67,7 +67,7 @@ export class ModelNode implements ArchivedNode {
   readonly log: ArchivedNode['log'];
   archiver: Archiver | undefined = undefined;
   clock: SimulatedClock;
-  format: MemberAnswer['format'] = ARCHIVE_FORMAT;
+  format: MemberResponse['format'] = ARCHIVE_FORMAT;
   /** A node that is cut off applies nothing and learns nothing, but still reaches the archive. */
   isCutOff = false;
   /** Whether this node has yet to apply the entries of earlier terms if it is the leader. */
@@ -163,7 +163,7 @@ export class ModelNode implements ArchivedNode {
 
   async keepProvisionalId(): Promise<void> {}
 
-  async askMembers(): Promise<MemberAnswer[]> {
+  async askMembers(): Promise<MemberResponse[]> {
     return this.#world.nodes.map(node => {
       const isReached = node === this || (node.archiver !== undefined && !node.isCutOff && !this.isCutOff);
       return {

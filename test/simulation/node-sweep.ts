@@ -15,7 +15,7 @@ import {
 } from '../../src/base/lib/sqlite-codes.ts';
 import { PAGES } from '../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
-import type { Fault, OperationKind, SimulatedFiles } from '../../src/base/simulation/index.ts';
+import type { DiskFault, OperationKind, SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { History, INSERT, SCHEMA, SUMMARY, Violation } from './history.ts';
 import { NodeWorld } from './node-world.ts';
 import type { PageThresholds } from './paging.ts';
@@ -172,7 +172,7 @@ export async function sweepCrashes({ stride, outcomes = 2, paged }: SweepOptions
 
 /** The disk fails at every operation that writes, once or from then on. Gives how many there are. */
 export async function sweepFaults(
-  code: Fault['code'],
+  code: DiskFault['code'],
   repeat: boolean,
   { stride, paged }: SweepOptions,
 ): Promise<number> {
@@ -216,7 +216,7 @@ export async function sweepColdReads({ stride }: SweepOptions): Promise<number> 
   }
 }
 
-async function liveWithFault(life: Life, code: Fault['code']): Promise<void> {
+async function liveWithFault(life: Life, code: DiskFault['code']): Promise<void> {
   const { world, files } = life;
   let broken = false;
   const living = life.live(async (client, number) => {
@@ -296,7 +296,7 @@ export async function startWhileFull(): Promise<void> {
 }
 
 /** A full disk is reported as such, or as an error if the log cannot even be repaired; after an error the node no longer leads. */
-function expectAnswer(error: unknown, code: Fault['code'], broken: boolean): void {
+function expectAnswer(error: unknown, code: DiskFault['code'], broken: boolean): void {
   const found = error instanceof DqliteError ? error.sqliteCode : undefined;
   const allowed: readonly number[] =
     code === 'ENOSPC'

@@ -107,7 +107,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
   'retention believes the date': {
     patches: [
       {
-        file: 'recovery/archive/upkeep/retention-record',
+        file: 'recovery/archive/maintenance/retention-record',
         find: 'function elapsedMs(from, to) {',
         replace: 'function elapsedMs(from, to) { return Math.max(0, to.wallMs - from.wallMs);',
       },
@@ -124,7 +124,11 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
   },
   'one member shortens the retention period': {
     patches: [
-      { file: 'recovery/archive/upkeep/retention-record', find: 'Math.max(...Object', replace: 'Math.min(...Object' },
+      {
+        file: 'recovery/archive/maintenance/retention-record',
+        find: 'Math.max(...Object',
+        replace: 'Math.min(...Object',
+      },
     ],
     accident: 'a node runs with other flags',
     violation: LOST_HISTORY,

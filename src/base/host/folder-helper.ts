@@ -2,10 +2,10 @@
 
 import { randomInt } from 'node:crypto';
 import { space } from './disk-space.ts';
-import { FolderObjects } from './folder-objects.ts';
+import { DirectoryObjects } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { NodeFiles } from './node-files.ts';
-import { failureOf, perform, type Failure, type Request } from './object-requests.ts';
+import { failureOf, perform, type ObjectFailure, type ObjectStoreRequest } from './object-requests.ts';
 import { realClock } from './real-clock.ts';
 import type { ListedObject } from './types.ts';
 
@@ -17,19 +17,19 @@ const HEARTBEAT_MS = 1000;
 const COLLECT_BYTES = 8 * 1024 ** 2;
 
 /** A response without `id` is a heartbeat: the helper has started, or a long request has made progress. */
-export interface Response {
+export interface HelperResponse {
   readonly id?: number;
   readonly listed?: ListedObject[] | undefined;
   readonly hasBytes?: boolean;
   readonly isCreated?: boolean | undefined;
-  readonly failure?: Failure;
+  readonly failure?: ObjectFailure;
 }
 
-export function openFolder(folder: string, progressed: () => void): FolderObjects {
-  return new FolderObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, space, folder, progressed);
+export function openFolder(folder: string, progressed: () => void): DirectoryObjects {
+  return new DirectoryObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, space, folder, progressed);
 }
 
-export function serveFolder(folder: string): void {
+export function serveDirectory(folder: string): void {
   const { stdin, stdout } = process;
   // A normal exit would wait for hung calls.
   const die = (): void => void process.kill(process.pid, 'SIGKILL');
@@ -51,16 +51,18 @@ export function serveFolder(folder: string): void {
     garbageBytes = 0;
     realClock.defer(() => globalThis.gc?.());
   };
-  const respond = async (id: number, request: Request, body: Uint8Array): Promise<void> => {
+  const respond = async (id: number, request: ObjectStoreRequest, body: Uint8Array): Promise<void> => {
     try {
       const { listed, bytes, isCreated } = await perform(objects, request, body);
-      writeFrame(stdout, { id, listed, isCreated, hasBytes: bytes !== undefined } satisfies Response, bytes);
+      writeFrame(stdout, { id, listed, isCreated, hasBytes: bytes !== undefined } satisfies HelperResponse, bytes);
       discard(body.length + (bytes?.length ?? 0));
     } catch (error) {
-      writeFrame(stdout, { id, failure: failureOf(error) } satisfies Response);
+      writeFrame(stdout, { id, failure: failureOf(error) } satisfies HelperResponse);
     }
   };
-  const read = frameReader<Request & { id: number }>((request, body) => void respond(request.id, request, body));
+  const read = frameReader<ObjectStoreRequest & { id: number }>(
+    (request, body) => void respond(request.id, request, body),
+  );
   stdin.on('data', (chunk: Buffer) => {
     read(chunk);
     discard(chunk.length);

@@ -11,7 +11,7 @@ import {
   type WriteOptions,
 } from './types.ts';
 
-export type Request =
+export type ObjectStoreRequest =
   | { readonly kind: 'list'; readonly folder: string; readonly options: ListOptions }
   | { readonly kind: 'read'; readonly name: string; readonly range: ByteRange | undefined }
   | { readonly kind: 'write'; readonly name: string; readonly options: WriteOptions | undefined }
@@ -25,12 +25,12 @@ export interface Result {
   readonly isCreated?: boolean | undefined;
 }
 
-export type Failure =
+export type ObjectFailure =
   | { readonly code: FileErrorCode; readonly message: string; readonly path: string }
   | { readonly code: ErrorCode; readonly message: string; readonly hint: string | undefined };
 
 /** `body` is the content of an object to write. */
-type Send = (request: Request, body?: Uint8Array) => Promise<Result>;
+type Send = (request: ObjectStoreRequest, body?: Uint8Array) => Promise<Result>;
 
 /** JSON has no Infinity. */
 const finite = (number: number): number => Math.min(number, Number.MAX_SAFE_INTEGER);
@@ -66,7 +66,11 @@ export class RequestedObjects implements Objects {
   }
 }
 
-export async function perform(objects: Objects, request: Request, body: Uint8Array | undefined): Promise<Result> {
+export async function perform(
+  objects: Objects,
+  request: ObjectStoreRequest,
+  body: Uint8Array | undefined,
+): Promise<Result> {
   if (request.kind === 'list') return { listed: await objects.list(request.folder, request.options) };
   if (request.kind === 'read') return { bytes: await objects.read(request.name, request.range) };
   if (request.kind === 'create') return { isCreated: await objects.create(request.name, body!) };
@@ -75,14 +79,14 @@ export async function perform(objects: Objects, request: Request, body: Uint8Arr
   return {};
 }
 
-export function failureOf(error: unknown): Failure {
+export function failureOf(error: unknown): ObjectFailure {
   const message = messageOf(error);
   if (error instanceof FileError) return { message, code: error.code, path: error.path };
   const { code = 'IO', hint } = error instanceof DqliteError ? error : {};
   return { message, code, hint };
 }
 
-export const errorOf = (failure: Failure): Error =>
+export const errorOf = (failure: ObjectFailure): Error =>
   'path' in failure
     ? new FileError(failure.code, failure.path, failure.message)
     : new DqliteError(failure.code, failure.message, { hint: failure.hint });

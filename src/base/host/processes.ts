@@ -68,7 +68,7 @@ function lockIdOf(file: string): string {
   return `${device.map(part => part.toString(16).padStart(2, '0')).join(':')}:${ino}`;
 }
 
-export interface Listener {
+export interface ListeningSocket {
   /** An IP address. */
   readonly host: string;
   readonly port: number;
@@ -77,9 +77,10 @@ export interface Listener {
 }
 
 /** Returns the listening TCP sockets of this network namespace. */
-export const listeners = (): Listener[] => ['tcp', 'tcp6'].flatMap(name => attempt(() => listenersIn(name)) ?? []);
+export const listeners = (): ListeningSocket[] =>
+  ['tcp', 'tcp6'].flatMap(name => attempt(() => listenersIn(name)) ?? []);
 
-function listenersIn(table: string): Listener[] {
+function listenersIn(table: string): ListeningSocket[] {
   const descriptor = openSync(`/proc/self/net/${table}`, 'r');
   const buffer = Buffer.alloc(4096);
   let text = '';

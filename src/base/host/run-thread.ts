@@ -4,10 +4,10 @@ import os from 'node:os';
 import { parentPort, workerData } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
 import { flushCompileCache } from './compile-cache.ts';
-import { borrowFolders } from './lent-folders.ts';
+import { useSharedDirectories } from './shared-directories.ts';
 import { nodeHost } from './node.ts';
-import { openFoldersWith } from './objects.ts';
-import { NO_THREAD, ownNumber } from './processor-time.ts';
+import { openDirectoriesWith } from './objects.ts';
+import { NO_THREAD, ownNumber } from './cpu-time.ts';
 import type { ThreadStart } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
@@ -18,9 +18,9 @@ import type { ThreadMain } from './types.ts';
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
   if (port === null) {
-    const { HELPER_ARGUMENT, serveFolder } = await import('./folder-helper.ts');
+    const { HELPER_ARGUMENT, serveDirectory } = await import('./folder-helper.ts');
     const [, , role, folder] = process.argv;
-    if (role === HELPER_ARGUMENT && folder !== undefined) return serveFolder(folder);
+    if (role === HELPER_ARGUMENT && folder !== undefined) return serveDirectory(folder);
     throw new DqliteError(
       'USAGE',
       "this file is the entry point of dqlite-node's worker threads and cannot be run directly",
@@ -30,9 +30,9 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
     );
   }
   const { module, isBackground, number, folders } = workerData as ThreadStart;
-  if (folders !== undefined) openFoldersWith(borrowFolders(folders));
+  if (folders !== undefined) openDirectoriesWith(useSharedDirectories(folders));
   const thread = ownNumber();
-  if (isBackground && thread !== NO_THREAD) yieldProcessor(thread);
+  if (isBackground && thread !== NO_THREAD) yieldCpu(thread);
   Atomics.store(number, 0, thread);
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
@@ -45,7 +45,7 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
  * Lowers a thread's scheduling weight to a tenth of the default. At the lowest priority it would starve on a busy
  * machine. Only Linux has per-thread priorities.
  */
-function yieldProcessor(thread: number): void {
+function yieldCpu(thread: number): void {
   try {
     os.setPriority(thread, os.constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {

@@ -48,7 +48,7 @@ export interface S3Request {
   readonly body?: Uint8Array;
 }
 
-export interface Operation<T> extends S3Request {
+export interface S3Operation<T> extends S3Request {
   /** For messages: "could not be ...". */
   readonly done: string;
   /** Returns undefined for an error response. Throws an Error if the response is malformed, which is retried. */
@@ -118,7 +118,7 @@ export class S3Client {
   }
 
   /** Every request can be repeated, because a name always has the same content. Rejects with DqliteError. */
-  async run<T>(operation: Operation<T>): Promise<T> {
+  async run<T>(operation: S3Operation<T>): Promise<T> {
     const { done, parse, body } = operation;
     const digests = await digestsOf(body, this.#clock);
     const { signal } = this.#closing;

@@ -7,7 +7,7 @@ import { messageOf } from '../lib/errors.ts';
 import { codeOf } from './system-text.ts';
 
 /** How Node.js was started: `process.execArgv` and `process.env`. */
-export interface ProcessOptions {
+export interface NodeProcessOptions {
   readonly execArgv: readonly string[];
   readonly env: NodeJS.ProcessEnv;
 }
@@ -25,7 +25,7 @@ const RESOLVES_PACKAGES = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
  * are no others, and the thread can inherit them. The command line of a thread refuses options of V8, which hold for the
  * whole process anyway.
  */
-export function threadOptions({ execArgv, env }: ProcessOptions): string[] | undefined {
+export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] | undefined {
   const given = [...optionsIn(wordsOf(env['NODE_OPTIONS'] ?? '')), ...optionsIn(execArgv)];
   const kept = given.filter(({ name, value }) => name !== IS_TEXT && (!LOADS.test(name) || findsPackages(value)));
   if (kept.length === given.length) return undefined;

@@ -10,8 +10,8 @@ import {
   type WorkerOptions,
 } from 'node:worker_threads';
 import { DqliteError, messageOf } from '../lib/errors.ts';
-import { lendFolders } from './lent-folders.ts';
-import { processorMs } from './processor-time.ts';
+import { shareDirectories } from './shared-directories.ts';
+import { cpuTimeMs } from './cpu-time.ts';
 import { codeOf } from './system-text.ts';
 import { threadOptions, withoutRefused } from './thread-options.ts';
 import type { Objects, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
@@ -57,7 +57,7 @@ export class NodeThreads implements Threads {
       transferList: channel && [channel.port2],
       resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP) },
     });
-    const stopLending = open && lendFolders(channel!.port1, open);
+    const stopLending = open && shareDirectories(channel!.port1, open);
     let failure: Error | undefined;
     worker.on('message', (message: unknown) => handlers.received(message));
     worker.on('error', error => {
@@ -76,7 +76,7 @@ export class NodeThreads implements Threads {
         stopLending?.();
         void worker.terminate();
       },
-      computedMs: () => processorMs(Atomics.load(number, 0)),
+      computedMs: () => cpuTimeMs(Atomics.load(number, 0)),
     };
   }
 }

@@ -5,7 +5,7 @@ const MAX_PATTERN_LENGTH = 511;
 const INTERNAL_PREFIX = 'dqlite-node-';
 
 /** Returns what is wrong with a pattern, or undefined. */
-export function patternDefect(pattern: unknown): string | undefined {
+export function patternError(pattern: unknown): string | undefined {
   if (typeof pattern === 'string' && pattern !== '' && pattern.length <= MAX_PATTERN_LENGTH) return undefined;
   return `"match" must be a pattern of database names with 1 to ${MAX_PATTERN_LENGTH} characters, such as "tenant-*"`;
 }

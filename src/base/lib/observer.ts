@@ -1,5 +1,5 @@
 /** Receives durations. If there is no observer, they are not measured. */
-export interface Observer {
+export interface DurationObserver {
   /** A request with SQL was answered. `isChange`: it has changed rows, or has waited for the write lock. */
   statementEnded(sql: Uint8Array, ms: number, isChange: boolean, database: Uint8Array): void;
   /** A write has waited this long for the write lock. */

@@ -4,7 +4,7 @@
  */
 
 import type { Clock, Timer } from '../host/types.ts';
-import { Processor, type Phase } from './processor.ts';
+import { SimulatedCpu, type Phase } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
 
 /** The time of wall clocks when a simulation begins: 1 January 2026. */
@@ -16,17 +16,17 @@ const ROUNDING_MS = 1e-3;
 
 export class SimulatedClock implements Clock {
   readonly #scheduler: Scheduler;
-  readonly #processor: Processor;
+  readonly #cpu: SimulatedCpu;
   #wallOffsetMs = WALL_START_MS;
   #stopped = false;
 
-  constructor(scheduler: Scheduler, processor: Processor = new Processor(scheduler)) {
+  constructor(scheduler: Scheduler, processor: SimulatedCpu = new SimulatedCpu(scheduler)) {
     this.#scheduler = scheduler;
-    this.#processor = processor;
+    this.#cpu = processor;
   }
 
   monotonicMs(): number {
-    return this.#processor.nowMs;
+    return this.#cpu.nowMs;
   }
 
   wallMs(): number {
@@ -56,7 +56,7 @@ export class SimulatedClock implements Clock {
     let isOver = false;
     const arm = (restMs: number): Timer =>
       this.#scheduler.schedule(restMs, () =>
-        this.#processor.run(phase, () => {
+        this.#cpu.run(phase, () => {
           if (isOver || this.#stopped) return;
           // If the machine's clock stood still, the timer is not due yet.
           const leftMs = dueMs - this.monotonicMs();

@@ -20,7 +20,7 @@ import type { Connection, ConnectionHandlers, PeerKind } from '../host/types.ts'
 import type { Wire } from './wire.ts';
 
 /** The process that has this end. */
-export interface Owner {
+export interface ConnectionOwner {
   readonly random: SeededRandom;
   readonly windowBytes: number;
   /** Runs a callback as the next event, unless the process has ended. */
@@ -45,7 +45,7 @@ interface Held {
 export class SimulatedConnection implements Connection {
   readonly peer: string;
   kind: PeerKind | undefined = undefined;
-  readonly #owner: Owner;
+  readonly #owner: ConnectionOwner;
   readonly #connects: boolean;
   /** Leads to the other end. */
   readonly #wire: Wire;
@@ -70,7 +70,7 @@ export class SimulatedConnection implements Connection {
   #gone = false;
   #closedWith: { readonly error: Error | undefined } | undefined = undefined;
 
-  constructor(owner: Owner, peer: string, wire: Wire, connects: boolean) {
+  constructor(owner: ConnectionOwner, peer: string, wire: Wire, connects: boolean) {
     this.#owner = owner;
     this.peer = peer;
     this.#wire = wire;
@@ -86,7 +86,7 @@ export class SimulatedConnection implements Connection {
   attach(handlers: ConnectionHandlers): void {
     this.#handlers = handlers;
     this.#deliverSoon();
-    if (this.#closedWith !== undefined) this.#tellClosed();
+    if (this.#closedWith !== undefined) this.#notifyClosed();
   }
 
   get pendingBytes(): number {
@@ -271,10 +271,10 @@ export class SimulatedConnection implements Connection {
   #close(error: Error | undefined): void {
     this.#closedWith = { error };
     this.#owner.closed(this);
-    if (this.#handlers !== undefined) this.#tellClosed();
+    if (this.#handlers !== undefined) this.#notifyClosed();
   }
 
-  #tellClosed(): void {
+  #notifyClosed(): void {
     const { error } = this.#closedWith!;
     this.#owner.soon(() => this.#handlers!.closed(error));
   }

@@ -8,7 +8,7 @@ import type { FileContent } from './file-content.ts';
 import { Folder, type ContentMap } from './folder.ts';
 
 export class Disk {
-  readonly #folders = new Map<string, Folder>([['/', new Folder()]]);
+  readonly #directories = new Map<string, Folder>([['/', new Folder()]]);
   /** The locked folders, each with the process that has the lock. */
   readonly locks: Map<string, object> = new Map();
   /** Limit of the bytes in all files that have a name. */
@@ -16,27 +16,27 @@ export class Disk {
 
   /** Returns a folder. `path` must come from `resolvePath`. */
   folder(path: string): Folder | undefined {
-    return this.#folders.get(path);
+    return this.#directories.get(path);
   }
 
   makeFolder(path: string): void {
-    if (!this.#folders.has(path)) this.#folders.set(path, new Folder());
+    if (!this.#directories.has(path)) this.#directories.set(path, new Folder());
   }
 
   /** Replaces a folder by an empty one. Its open files stay readable. */
   replaceFolder(path: string): void {
-    this.#folders.set(path, new Folder());
+    this.#directories.set(path, new Folder());
     this.locks.delete(path);
   }
 
   /** Returns the folders directly inside a folder. */
   subfolders(path: string): string[] {
-    return [...this.#folders.keys()].filter(other => other !== '/' && splitPath(other).folder === path);
+    return [...this.#directories.keys()].filter(other => other !== '/' && splitPath(other).folder === path);
   }
 
   get usedBytes(): number {
     let size = 0;
-    for (const folder of this.#folders.values()) for (const content of folder.contents()) size += content.size;
+    for (const folder of this.#directories.values()) for (const content of folder.contents()) size += content.size;
     return size;
   }
 
@@ -55,7 +55,7 @@ export class Disk {
   #transform(change: (folder: Folder) => Folder): Disk {
     const disk = new Disk();
     disk.capacity = this.capacity;
-    for (const [path, folder] of this.#folders) disk.#folders.set(path, change(folder));
+    for (const [path, folder] of this.#directories) disk.#directories.set(path, change(folder));
     return disk;
   }
 }

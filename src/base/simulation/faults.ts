@@ -25,7 +25,7 @@ export type OperationKind =
  *
  * ENOSPC affects only operations that can need space.
  */
-export interface Fault {
+export interface DiskFault {
   readonly code: 'ENOSPC' | 'EIO';
   /** Which matching operation fails, counted from now on. 1 is the next one. */
   readonly at: number;
@@ -53,11 +53,11 @@ const NEED_SPACE: readonly OperationKind[] = [
 ];
 
 export class FaultPlan {
-  #faults: { readonly fault: Fault; countdown: number }[] = [];
+  #faults: { readonly fault: DiskFault; countdown: number }[] = [];
   /** The number of operations that have failed. */
   failures = 0;
 
-  add(fault: Fault): void {
+  add(fault: DiskFault): void {
     this.#faults.push({ fault, countdown: fault.at });
   }
 
@@ -66,8 +66,8 @@ export class FaultPlan {
   }
 
   /** Counts an operation. Returns the error code if it must fail. */
-  next(kind: OperationKind, path = ''): Fault['code'] | undefined {
-    let code: Fault['code'] | undefined;
+  next(kind: OperationKind, path = ''): DiskFault['code'] | undefined {
+    let code: DiskFault['code'] | undefined;
     for (const entry of this.#faults) {
       const { kinds, file, repeat = false } = entry.fault;
       if (kinds !== undefined && !kinds.includes(kind)) continue;

@@ -55,7 +55,7 @@ export class FileContent {
   /** All bytes from `#size` on are 0. */
   #bytes = new Uint8Array(0);
   #size = 0;
-  #platterSize = 0;
+  #durableSize = 0;
   readonly #sectors = new Map<number, Sector>();
   #sizeChanges: SizeChange[] = [];
   #sequence = 0;
@@ -110,7 +110,7 @@ export class FileContent {
     if (size === 0) return;
     const end = offset + size;
     const isShort = (change: SizeChange): boolean => change.sequence <= sequence && change.size < end;
-    if (this.#platterSize < end || this.#sizeChanges.some(isShort)) this.#settleSize(sequence);
+    if (this.#durableSize < end || this.#sizeChanges.some(isShort)) this.#settleSize(sequence);
     for (let number = firstSector(offset); number < endSector(end); number++) {
       const sector = this.#sectors.get(number);
       if (sector !== undefined) this.#settleSector(number, sector, sequence);
@@ -128,7 +128,7 @@ export class FileContent {
     const copy = new FileContent();
     copy.#bytes = this.#bytes.slice();
     copy.#size = this.#size;
-    copy.#platterSize = this.#platterSize;
+    copy.#durableSize = this.#durableSize;
     copy.#sequence = this.#sequence;
     copy.#sizeChanges = [...this.#sizeChanges];
     for (const [number, { platter, versions }] of this.#sectors) {
@@ -143,8 +143,8 @@ export class FileContent {
     const kept = chosen(this.#sizeChanges.length, survival, random);
     const sizeChange = this.#sizeChanges[kept - 1];
     const after = new FileContent();
-    after.#size = sizeChange?.size ?? this.#platterSize;
-    after.#platterSize = after.#size;
+    after.#size = sizeChange?.size ?? this.#durableSize;
+    after.#durableSize = after.#size;
     after.#reserve(after.#size);
     after.#bytes.set(this.#bytes.subarray(0, after.#size));
     const numbers = [...this.#sectors.keys()].sort((a, b) => a - b);
@@ -190,7 +190,7 @@ export class FileContent {
     const last = this.#sizeChanges.findLastIndex(change => change.sequence <= sequence);
     const change = this.#sizeChanges[last];
     if (change === undefined) return;
-    this.#platterSize = change.size;
+    this.#durableSize = change.size;
     this.#sizeChanges.splice(0, last + 1);
     for (const [number, sector] of this.#sectors) {
       const cut = sector.versions.findLastIndex(version => version.cut && version.sequence <= change.sequence);

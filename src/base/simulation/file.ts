@@ -6,7 +6,7 @@ import type { File } from '../host/types.ts';
 import { resolvePath, splitPath } from './disk.ts';
 import type { OperationKind } from './faults.ts';
 import { SECTOR_SIZE, type FileContent } from './file-content.ts';
-import { simulatedError, type Operation, type Performer } from './operation.ts';
+import { simulatedError, type DiskOperation, type Performer } from './operation.ts';
 
 export class SimulatedFile implements File {
   readonly path: string;
@@ -140,7 +140,7 @@ export class SimulatedFile implements File {
     await closing;
   }
 
-  async #exclusively<Result>(operation: Operation<Result>): Promise<Result> {
+  async #exclusively<Result>(operation: DiskOperation<Result>): Promise<Result> {
     assert(!this.#closed, `${this.path}: ${operation.kind} after close`);
     assert(this.#busy === undefined, `${this.path}: ${operation.kind} during ${this.#busy}`);
     this.#busy = operation.kind;

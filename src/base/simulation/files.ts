@@ -27,12 +27,12 @@ import {
   type OpenOptions,
 } from '../host/types.ts';
 import { Disk, resolvePath, splitPath } from './disk.ts';
-import { FaultPlan, type Fault, type OperationKind } from './faults.ts';
+import { FaultPlan, type DiskFault, type OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
 import { SimulatedFile } from './file.ts';
 import type { Folder } from './folder.ts';
-import { simulatedError, type Operation, type Performer, type Place } from './operation.ts';
-import type { Processor } from './processor.ts';
+import { simulatedError, type DiskOperation, type Performer, type DiskTarget } from './operation.ts';
+import type { SimulatedCpu } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
 
 export interface SimulatedFilesOptions {
@@ -42,7 +42,7 @@ export interface SimulatedFilesOptions {
   /** With a scheduler, operations take time: `latencyMs`, half of it before they take effect. */
   readonly scheduler?: Scheduler;
   /** Delivers the results to the process. */
-  readonly processor?: Processor;
+  readonly processor?: SimulatedCpu;
   readonly latencyMs?: (kind: OperationKind, size: number) => number;
 }
 
@@ -58,9 +58,9 @@ export class SimulatedFiles implements Files, Performer {
   readonly #random: SeededRandom;
   readonly #faults = new FaultPlan();
   readonly #flips = new FaultPlan();
-  readonly #place: Place;
+  readonly #place: DiskTarget;
   /** Operations that were called and have not taken effect yet. */
-  readonly #waiting = new Set<Operation<unknown>>();
+  readonly #waiting = new Set<DiskOperation<unknown>>();
   /** The files with blocking access, by descriptor. */
   readonly #shared: BlockingFile[] = [];
   #halted = false;
@@ -92,7 +92,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.#faults.failures;
   }
 
-  nextFault(kind: OperationKind, path?: string): Fault['code'] | undefined {
+  nextFault(kind: OperationKind, path?: string): DiskFault['code'] | undefined {
     return this.#faults.next(kind, path);
   }
 
@@ -112,12 +112,12 @@ export class SimulatedFiles implements Files, Performer {
     return this.#shared[~descriptor]!;
   }
 
-  inject(fault: Fault): void {
+  inject(fault: DiskFault): void {
     this.#faults.add(fault);
   }
 
   /** Makes blocking reads succeed with one wrong bit. The file stays intact. */
-  flipBits(when: Pick<Fault, 'at' | 'repeat'>): void {
+  flipBits(when: Pick<DiskFault, 'at' | 'repeat'>): void {
     this.#flips.add({ ...when, code: 'EIO' });
   }
 
@@ -288,13 +288,13 @@ export class SimulatedFiles implements Files, Performer {
   }
 
   /** Runs an operation of this process or of one of its files. */
-  perform<Result>(operation: Operation<Result>): Promise<Result> {
+  perform<Result>(operation: DiskOperation<Result>): Promise<Result> {
     const { kind, path, size = 0 } = operation;
     return new Promise((resolve, reject) => {
       if (this.#halted) return;
       this.#operationCount++;
       this.#lastOperation = `${kind} ${path}${size === 0 ? '' : `, ${size} bytes`}`;
-      const waiting = operation as Operation<unknown>;
+      const waiting = operation as DiskOperation<unknown>;
       this.#waiting.add(waiting);
       if (this.#operationCount >= this.#stopAt) {
         this.#halted = true;
@@ -318,7 +318,7 @@ export class SimulatedFiles implements Files, Performer {
     });
   }
 
-  #outcome<Result>(operation: Operation<Result>, fault: Fault['code'] | undefined): Outcome<Result> {
+  #outcome<Result>(operation: DiskOperation<Result>, fault: DiskFault['code'] | undefined): Outcome<Result> {
     const { kind, path, size = 0 } = operation;
     try {
       if (fault === undefined) return { done: true, result: operation.begin(this.#place, size) };
@@ -370,7 +370,7 @@ export class SimulatedFiles implements Files, Performer {
     return names;
   }
 
-  #find({ disk }: Place, path: string): { folder: Folder; name: string } {
+  #find({ disk }: DiskTarget, path: string): { folder: Folder; name: string } {
     const { folder: folderPath, name } = splitPath(resolvePath(path));
     const folder = disk.folder(folderPath);
     if (folder === undefined) throw simulatedError('ENOENT', path);

@@ -18,14 +18,14 @@ type Change = readonly (readonly [name: string, content: FileContent | undefined
 export type ContentMap = (content: FileContent) => FileContent;
 
 export class Folder {
-  readonly #shown = new Map<string, FileContent>();
-  readonly #platter = new Map<string, FileContent>();
+  readonly #visible = new Map<string, FileContent>();
+  readonly #durable = new Map<string, FileContent>();
   /** The changes that are not on the platter yet. */
   #changes: Change[] = [];
   #changeCount = 0;
 
   get names(): string[] {
-    return [...this.#shown.keys()];
+    return [...this.#visible.keys()];
   }
 
   /** The number of the last change, to be passed to `synced`. */
@@ -34,11 +34,11 @@ export class Folder {
   }
 
   get(name: string): FileContent | undefined {
-    return this.#shown.get(name);
+    return this.#visible.get(name);
   }
 
   change(change: Change): void {
-    set(this.#shown, change);
+    set(this.#visible, change);
     this.#changes.push(change);
     this.#changeCount++;
   }
@@ -46,17 +46,17 @@ export class Folder {
   /** A sync has succeeded that was called after the change with this number. */
   synced(lastChange: number): void {
     const count = this.#changes.length - (this.#changeCount - lastChange);
-    for (const change of this.#changes.splice(0, Math.max(0, count))) set(this.#platter, change);
+    for (const change of this.#changes.splice(0, Math.max(0, count))) set(this.#durable, change);
   }
 
   *contents(): Generator<FileContent> {
-    yield* this.#shown.values();
+    yield* this.#visible.values();
   }
 
   clone(map: ContentMap): Folder {
     const copy = new Folder();
-    for (const [name, content] of this.#shown) copy.#shown.set(name, map(content));
-    for (const [name, content] of this.#platter) copy.#platter.set(name, map(content));
+    for (const [name, content] of this.#visible) copy.#visible.set(name, map(content));
+    for (const [name, content] of this.#durable) copy.#durable.set(name, map(content));
     copy.#changes = this.#changes.map(change => change.map(([name, content]) => [name, content && map(content)]));
     copy.#changeCount = this.#changeCount;
     return copy;
@@ -64,7 +64,7 @@ export class Folder {
 
   /** Returns a folder as a power failure could leave it. `map` returns what is left of a file's content. */
   afterPowerFailure(random: SeededRandom, map: ContentMap): Folder {
-    const survivors = new Map(this.#platter);
+    const survivors = new Map(this.#durable);
     const lostNames = new Set<string>();
     const chance = random.pick([0, 1, 0.5, 0.5]);
     for (const change of this.#changes) {
@@ -74,8 +74,8 @@ export class Folder {
     const after = new Folder();
     for (const [name, content] of survivors) {
       const left = map(content);
-      after.#shown.set(name, left);
-      after.#platter.set(name, left);
+      after.#visible.set(name, left);
+      after.#durable.set(name, left);
     }
     return after;
   }

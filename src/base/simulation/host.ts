@@ -24,7 +24,7 @@ import { SimulatedFiles } from './files.ts';
 import { SimulatedNetwork } from './network.ts';
 import { SimulatedObjects } from './objects.ts';
 import type { SimulatedNet } from './net.ts';
-import { Processor } from './processor.ts';
+import { SimulatedCpu } from './cpu.ts';
 import { streamOf } from './random.ts';
 import { Scheduler } from './scheduler.ts';
 import { simulatedTemporaryFile } from './temporary-file.ts';
@@ -52,7 +52,7 @@ export function simulatedHost(options: SimulatedHostOptions): SimulatedHost {
   const random = streamOf(seed, `machine ${machine}`);
   const diskRandom = streamOf(seed, `disk of ${machine}`);
   const latencyMs = options.fileLatencyMs ?? ((source): number => 0.05 + source.float() * 0.3);
-  const processor = new Processor(scheduler);
+  const processor = new SimulatedCpu(scheduler);
   const files = new SimulatedFiles({
     ...{ scheduler, processor, random: diskRandom, disk: options.disk ?? new Disk() },
     latencyMs: () => latencyMs(diskRandom),
@@ -65,7 +65,7 @@ interface Machine {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   readonly machine: string;
-  readonly processor: Processor;
+  readonly processor: SimulatedCpu;
   readonly random: SeededRandom;
   readonly diskRandom: SeededRandom;
   readonly objects: SimulatedObjects;
@@ -76,7 +76,7 @@ export class SimulatedHost implements Host {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   readonly machine: string;
-  readonly processor: Processor;
+  readonly processor: SimulatedCpu;
   readonly clock: SimulatedClock;
   readonly random: SeededRandom;
   readonly files: SimulatedFiles;

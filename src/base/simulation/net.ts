@@ -13,9 +13,9 @@ import {
   type Net,
   type ParsedAddress,
 } from '../host/index.ts';
-import { SimulatedConnection, type Owner } from './connection.ts';
-import type { Phase, Processor } from './processor.ts';
-import { Wire, type Routes } from './wire.ts';
+import { SimulatedConnection, type ConnectionOwner } from './connection.ts';
+import type { Phase, SimulatedCpu } from './cpu.ts';
+import { Wire, type SimulatedRoutes } from './wire.ts';
 
 export interface ListeningProcess {
   readonly net: SimulatedNet;
@@ -23,7 +23,7 @@ export interface ListeningProcess {
 }
 
 /** The network as one process needs it: the machines, and the listening processes. */
-export interface Machines extends Routes {
+export interface Machines extends SimulatedRoutes {
   /** Whether connections that other machines have opened to this one are blocked. */
   isIncomingBlocked(machine: string): boolean;
   readonly random: SeededRandom;
@@ -40,20 +40,20 @@ export interface Machines extends Routes {
   machineOf(key: string): string | undefined;
 }
 
-export class SimulatedNet implements Net, Owner {
+export class SimulatedNet implements Net, ConnectionOwner {
   readonly machine: string;
   readonly random: SeededRandom;
   readonly windowBytes: number;
   readonly #network: Machines;
-  readonly #processor: Processor;
+  readonly #cpu: SimulatedCpu;
   readonly #ends = new Set<SimulatedConnection>();
   readonly #listening = new Map<string, ListeningProcess>();
   #encryption: EncryptionOptions | undefined = undefined;
   #stopped = false;
 
-  constructor(network: Machines, machine: string, processor: Processor) {
+  constructor(network: Machines, machine: string, processor: SimulatedCpu) {
     this.#network = network;
-    this.#processor = processor;
+    this.#cpu = processor;
     this.machine = machine;
     this.random = network.random;
     this.windowBytes = network.windowBytes;
@@ -99,7 +99,7 @@ export class SimulatedNet implements Net, Owner {
     const key = this.#key(parseAddress(address));
     const network = this.#network;
     const target = network.machineOf(key) ?? this.machine;
-    const routes: Routes = {
+    const routes: SimulatedRoutes = {
       scheduler: network.scheduler,
       latencyMs: (from, to) => network.latencyMs(from, to),
       isBlocked: (from, to) => network.isBlocked(from, to) || (from !== to && network.isIncomingBlocked(target)),
@@ -124,7 +124,7 @@ export class SimulatedNet implements Net, Owner {
         if (!network.isUp(target)) return;
         const process = network.listener(key);
         if (process === undefined || process.net.machine !== target) return refuse('connection refused');
-        const defect = this.#handshakeDefect(process.net);
+        const defect = this.#handshakeError(process.net);
         if (defect !== undefined) return refuse(defect);
         const [mine, theirs] = this.#pair(address, process, there, back);
         back.send(() => {
@@ -169,7 +169,7 @@ export class SimulatedNet implements Net, Owner {
   }
 
   #run(phase: Phase, run: () => void): void {
-    this.#processor.run(phase, () => {
+    this.#cpu.run(phase, () => {
       if (!this.#stopped) run();
     });
   }
@@ -183,7 +183,7 @@ export class SimulatedNet implements Net, Owner {
   }
 
   /** Returns why the two processes cannot connect; undefined if they can. */
-  #handshakeDefect(other: SimulatedNet): string | undefined {
+  #handshakeError(other: SimulatedNet): string | undefined {
     const [mine, theirs] = [this.#encryption, other.#encryption];
     if (mine === undefined) return undefined;
     if (theirs === undefined) return mine.mayBePlain() ? undefined : 'it does not use TLS';

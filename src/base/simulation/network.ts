@@ -7,7 +7,7 @@
 import { assert } from '../lib/assert.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import { SimulatedNet, type ListeningProcess, type Machines } from './net.ts';
-import { Processor } from './processor.ts';
+import { SimulatedCpu } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
 
 export interface NetworkOptions {
@@ -44,7 +44,7 @@ export class SimulatedNetwork implements Machines {
   }
 
   /** Returns the network for a new process on a machine, and switches the machine on. */
-  net(machine: string, processor: Processor = new Processor(this.scheduler)): SimulatedNet {
+  net(machine: string, processor: SimulatedCpu = new SimulatedCpu(this.scheduler)): SimulatedNet {
     this.#down.delete(machine);
     return new SimulatedNet(this, machine, processor);
   }

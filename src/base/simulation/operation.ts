@@ -3,22 +3,22 @@
 import { FileError, type FileErrorCode } from '../host/types.ts';
 import type { BlockingFile } from '../lib/blocking-file.ts';
 import type { Disk } from './disk.ts';
-import type { Fault, OperationKind } from './faults.ts';
+import type { DiskFault, OperationKind } from './faults.ts';
 import type { ContentMap } from './folder.ts';
 
 /** Where an operation takes effect: the disk itself, or a copy of it after the process has ended. */
-export interface Place {
+export interface DiskTarget {
   readonly disk: Disk;
   readonly content: ContentMap;
 }
 
-export interface Operation<Result> {
+export interface DiskOperation<Result> {
   readonly kind: OperationKind;
   readonly path: string;
   /** The number of bytes to write. */
   readonly size?: number;
   /** Takes effect. A write may get a smaller `size`, and then writes only a part. Throws FileError. */
-  readonly begin: (place: Place, size: number) => Result;
+  readonly begin: (place: DiskTarget, size: number) => Result;
   /** The operation has succeeded: makes its result as durable as it promises. */
   readonly resolved?: (result: Result) => void;
   /** The operation has failed with EIO, and may have written something. */
@@ -42,9 +42,9 @@ export function simulatedError(code: FileErrorCode, path: string, what: string =
 /** The process that an open file belongs to. It runs the operations. */
 export interface Performer {
   readonly disk: Disk;
-  perform<Result>(operation: Operation<Result>): Promise<Result>;
+  perform<Result>(operation: DiskOperation<Result>): Promise<Result>;
   /** Counts a blocking operation. Returns an error code if it must fail. */
-  nextFault(kind: OperationKind, path: string): Fault['code'] | undefined;
+  nextFault(kind: OperationKind, path: string): DiskFault['code'] | undefined;
   /** Counts a blocking read, and flips a bit of its result if that is due. */
   afterRead(target: Uint8Array): void;
   /** Gives a file a handle, by which the threads of the process find it. */

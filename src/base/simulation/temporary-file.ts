@@ -1,11 +1,11 @@
 /** A temporary file on a simulated disk. Its content never survives a crash, so only I/O errors are simulated. */
 
 import { FileError, type TemporaryFile } from '../host/types.ts';
-import type { Fault, OperationKind } from './faults.ts';
+import type { DiskFault, OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
 
 /** Counts an operation. Returns an error code if the operation must fail. */
-export type NextFault = (kind: OperationKind) => Fault['code'] | undefined;
+export type NextFault = (kind: OperationKind) => DiskFault['code'] | undefined;
 
 export function simulatedTemporaryFile(directory: string, nextFault: NextFault): TemporaryFile {
   const content = new FileContent();

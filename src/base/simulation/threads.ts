@@ -88,18 +88,18 @@ export class SimulatedThreads implements Threads {
 /** The clock of one thread, which is ahead of the others while the thread computes. */
 class ThreadClock implements Clock {
   readonly #clock: Clock;
-  readonly #lookMs: () => number;
+  readonly #pollIntervalMs: () => number;
   /** When the thread has done all that it was asked for. */
   #freeMs: number;
 
   constructor(clock: Clock, startMs: number, lookMs: () => number) {
     this.#clock = clock;
-    this.#lookMs = lookMs;
+    this.#pollIntervalMs = lookMs;
     this.#freeMs = clock.monotonicMs() + startMs;
   }
 
   monotonicMs(): number {
-    this.#freeMs = Math.max(this.#freeMs, this.#clock.monotonicMs()) + this.#lookMs();
+    this.#freeMs = Math.max(this.#freeMs, this.#clock.monotonicMs()) + this.#pollIntervalMs();
     return this.#freeMs;
   }
 

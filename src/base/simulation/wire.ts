@@ -9,7 +9,7 @@
 
 import type { Scheduler } from './scheduler.ts';
 
-export interface Routes {
+export interface SimulatedRoutes {
   readonly scheduler: Scheduler;
   latencyMs(from: string, to: string): number;
   isBlocked(from: string, to: string): boolean;
@@ -21,14 +21,14 @@ const FIRST_RETRY_MS = 200;
 const LONGEST_RETRY_MS = 120_000;
 
 export class Wire {
-  readonly #routes: Routes;
+  readonly #routes: SimulatedRoutes;
   readonly #from: string;
   readonly #to: string;
   #lastArrivalMs = 0;
   #firstRetryMs = CONNECT_RETRY_MS;
   readonly #waiting: (() => void)[] = [];
 
-  constructor(routes: Routes, from: string, to: string) {
+  constructor(routes: SimulatedRoutes, from: string, to: string) {
     this.#routes = routes;
     this.#from = from;
     this.#to = to;

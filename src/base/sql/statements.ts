@@ -112,7 +112,7 @@ export interface StatementText {
   readonly returning: boolean;
 }
 
-export interface SqlText {
+export interface ScannedSql {
   readonly statements: readonly StatementText[];
   /** The offset after the last statement and its semicolon. Only spaces and comments follow. */
   readonly end: number;
@@ -204,7 +204,7 @@ const OPEN = 0x28;
 const CLOSE = 0x29;
 
 /** Describes the statements of a text. */
-export function scanSql(sql: string): SqlText {
+export function scanSql(sql: string): ScannedSql {
   const statements: StatementText[] = [];
   let end = 0;
   let scan: Scan | undefined;

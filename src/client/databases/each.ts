@@ -2,7 +2,7 @@
 
 import { counted } from '../../base/lib/counted.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../base/lib/errors.ts';
-import { missingText, nameMatcher, patternDefect } from '../../base/lib/name-pattern.ts';
+import { missingText, nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import type { Cluster, DatabaseSummary } from '../admin/cluster.ts';
 import { refuse } from '../options.ts';
@@ -64,7 +64,7 @@ export class DatabasesError extends DqliteError {
 
 /** Lists the matching databases that the client may read, sorted by name. Rejects with DqliteError. */
 export async function listMatching(cluster: Cluster, match: string, options?: CallOptions): Promise<DatabaseSummary[]> {
-  const defect = patternDefect(match);
+  const defect = patternError(match);
   if (defect !== undefined) refuse(defect);
   const matches = nameMatcher(match);
   return (await cluster.databases(options)).filter(({ name }) => matches(name));

@@ -10,7 +10,7 @@ import type { Clock, Logger, Threads } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { assert } from '../../base/lib/assert.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import type { Observer } from '../../base/lib/observer.ts';
+import type { DurationObserver } from '../../base/lib/observer.ts';
 import { SQLITE_ERROR, SQLITE_IOERR_NOT_LEADER } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, PagePool, type HeldVersion, type PageFile } from '../pages/index.ts';
 import { InstanceBroken, Sqlite, SqlError, type SqliteEnvironment } from '../sqlite/index.ts';
@@ -63,7 +63,7 @@ const DRAIN_POLL_MS = 2;
 export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine, ProposerEngine, MaintenanceEngine {
   readonly clock: Clock;
   /** Receives the durations of statements, commits and lock waits. If undefined, they are not measured. */
-  observer: Observer | undefined = undefined;
+  observer: DurationObserver | undefined = undefined;
   readonly statistics: StatisticsStore;
   preparedBytes = 0;
   optimisticBytes = 0;

@@ -5,7 +5,7 @@
 
 import type { Clock } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
-import type { Observer } from '../../base/lib/observer.ts';
+import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
 import type { SqlConnection, InstanceBroken, Sqlite, SqlError } from '../sqlite/index.ts';
 import type { ChangeHub } from './database/changes.ts';
@@ -62,7 +62,7 @@ export interface Replicator {
 export interface DatabaseEngine<Database> {
   readonly clock: Clock;
   readonly pause: Pause;
-  readonly observer: Observer | undefined;
+  readonly observer: DurationObserver | undefined;
   readonly pool: PagePool;
   readonly flusher: { consider(): void };
   readonly options: EngineOptions;
@@ -194,7 +194,7 @@ export interface SessionEngine extends StreamEngine {
     denial(key: string, right: 'write' | 'owner'): SqlError;
   };
   readonly epochs: { refusal(epoch: Epoch | undefined): SqlError | undefined };
-  readonly observer: Observer | undefined;
+  readonly observer: DurationObserver | undefined;
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;
   /** Whether all members have a page file. */
@@ -221,7 +221,7 @@ export interface SessionEngine extends StreamEngine {
 export interface ProposerEngine {
   readonly options: EngineOptions;
   readonly clock: Clock;
-  readonly observer: Observer | undefined;
+  readonly observer: DurationObserver | undefined;
   readonly isLeading: boolean;
   readonly entryBuffers: EntryBuffers;
   readonly streams: ReadonlySet<OldReader>;

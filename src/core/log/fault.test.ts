@@ -10,7 +10,7 @@ import { test } from 'node:test';
 import { FileError, type Logger } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
-import { needsSpace, SimulatedFiles, type Fault } from '../../base/simulation/index.ts';
+import { needsSpace, SimulatedFiles, type DiskFault } from '../../base/simulation/index.ts';
 import type { Log } from './index.ts';
 import {
   assertEntries,
@@ -27,7 +27,7 @@ import {
 } from './log.test.helpers.ts';
 import { checkAgain, checkDirectory, ended, life, Model, sample, SEGMENT_SIZE } from './scenario.test.helpers.ts';
 
-type Code = Fault['code'];
+type Code = DiskFault['code'];
 
 const STRIDE = Number(process.env['FAULT_STRIDE'] ?? 4);
 /** A permanent fault has much the same effect at neighbouring operations, so fewer of them are tried. */

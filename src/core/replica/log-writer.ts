@@ -4,7 +4,7 @@
  */
 
 import { isOutOfResources, type Clock } from '../../base/host/types.ts';
-import type { Observer } from '../../base/lib/observer.ts';
+import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import type { RaftEntry, Index } from '../raft/index.ts';
 
@@ -48,14 +48,14 @@ export class LogWriter {
   /** Waits before another attempt. Resolves with false if the node is being stopped. */
   readonly #pause: () => Promise<boolean>;
 
-  readonly #observed: { readonly clock: Clock; readonly observer: Observer | undefined } | undefined;
+  readonly #observed: { readonly clock: Clock; readonly observer: DurationObserver | undefined } | undefined;
 
   constructor(
     log: Log,
     events: LogWriterEvents,
     mayBlock: () => boolean,
     pause: () => Promise<boolean>,
-    observed?: { readonly clock: Clock; readonly observer: Observer | undefined },
+    observed?: { readonly clock: Clock; readonly observer: DurationObserver | undefined },
   ) {
     this.#observed = observed;
     this.#log = log;

@@ -8,7 +8,7 @@ import {
   listeners,
   openFilesOf,
   otherProcesses,
-  type Listener,
+  type ListeningSocket,
 } from '../../base/host/processes.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
 import { hookOption } from './environment.ts';
@@ -75,7 +75,7 @@ export class InstanceCheck {
   }
 
   /** Whether connections may go to this IP address and port. Throws if a Node.js process serves them without the hook. */
-  mayServe({ host, port }: Omit<Listener, 'socket'>): boolean {
+  mayServe({ host, port }: Omit<ListeningSocket, 'socket'>): boolean {
     const all = listeners();
     const key = all.map(({ socket }) => socket).join();
     if (key !== this.#checked) {
@@ -103,12 +103,12 @@ export class InstanceCheck {
     return hasHook && (hasReplicated || this.#files.entries.length === 0) ? true : undefined;
   }
 
-  #isServedByNode(sockets: readonly Listener[]): boolean {
+  #isServedByNode(sockets: readonly ListeningSocket[]): boolean {
     return this.#processes().some(pid => isNodeProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
   }
 
   /** Returns false while a listener is still loading the hook. */
-  #requireHook(pids: readonly number[], sockets: readonly Listener[]): boolean {
+  #requireHook(pids: readonly number[], sockets: readonly ListeningSocket[]): boolean {
     let isLoaded = true;
     for (const pid of pids.filter(isNodeProcess)) {
       const open = openFilesOf(pid);
@@ -161,7 +161,7 @@ export class InstanceCheck {
   }
 }
 
-const listenerOf = (open: readonly string[], sockets: readonly Listener[]): Listener | undefined =>
+const listenerOf = (open: readonly string[], sockets: readonly ListeningSocket[]): ListeningSocket | undefined =>
   sockets.find(({ socket }) => open.includes(socket));
 
 function isDatabase(file: string): boolean {

@@ -6,7 +6,7 @@
 import {
   clustersIn,
   listClusters,
-  openPlace,
+  openLocation,
   type ArchivedCluster,
   type ArchiveOptions,
 } from '../../recovery/archive/index.ts';
@@ -31,7 +31,7 @@ export async function checkArchive(
   addresses: readonly string[],
   reachMs: number = REACH_MS,
 ): Promise<ArchivedCluster | undefined> {
-  const objects = await openPlace(context.host, context.archive);
+  const objects = await openLocation(context.host, context.archive);
   // A request that has timed out would keep the process alive.
   return checkObjects(context, objects, addresses, reachMs).finally(() => objects.close?.());
 }

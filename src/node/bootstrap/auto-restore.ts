@@ -1,6 +1,6 @@
 /** Restores an archived cluster into the empty directory of this node (design rules, "Bootstrap"). */
 
-import { openPlace, updateRecord, type ArchivedCluster } from '../../recovery/archive/index.ts';
+import { openLocation, updateRecord, type ArchivedCluster } from '../../recovery/archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
 import { newClusterId } from '../../core/replica/index.ts';
@@ -57,7 +57,7 @@ export async function stageRestore(
   const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
   try {
     // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
-    await updateRecord(await openPlace(host, archive), cluster, async () => ({
+    await updateRecord(await openLocation(host, archive), cluster, async () => ({
       addresses: [...new Set([self.address, ...(source.addresses ?? [])])].toSorted(),
       beganMs: Math.floor(clock.wallMs()),
       origin: { kind: 'restored', ...from },

@@ -3,7 +3,7 @@
  * consensus core from it.
  */
 
-import { openPlace } from '../../recovery/archive/index.ts';
+import { openLocation } from '../../recovery/archive/index.ts';
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../base/host/index.ts';
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -112,7 +112,7 @@ async function checkStart(
   await tryAddress(host, options.bind ?? options.address);
   await tryHttp(options.http, options.insecure === true);
   const archive = archiveOf(options);
-  if (archive !== undefined) await openPlace(host, archive);
+  if (archive !== undefined) await openLocation(host, archive);
   return { info, idFile, beginning };
 }
 

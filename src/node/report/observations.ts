@@ -3,7 +3,7 @@
 import type { Logger } from '../../base/host/types.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { Histogram } from '../../base/lib/histogram.ts';
-import type { Observer } from '../../base/lib/observer.ts';
+import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { Journal } from './journal.ts';
 
 /** Limit of a logged statement's text, in bytes. */
@@ -11,7 +11,7 @@ const MAX_LOGGED = 1000;
 /** The console shows statements that take this long, even if they are not logged. */
 const NOTED_MS = 1000;
 
-export class Observations implements Observer {
+export class Observations implements DurationObserver {
   readonly statements: Histogram = new Histogram();
   /** Those of `statements` that have changed rows or have waited for the write lock. */
   readonly changes: Histogram = new Histogram();

@@ -20,7 +20,7 @@ export interface RestoredFrom {
 }
 
 /** What a member reports about itself. */
-export interface MemberAnswer {
+export interface MemberResponse {
   readonly id: ServerId;
   readonly address: string;
   /** `unknown`: the member did not respond. `other`: it runs C dqlite, which never accesses the archive. */
@@ -38,7 +38,7 @@ export interface MemberAnswer {
 export interface ArchivedNode {
   readonly id: ServerId;
   readonly clusterId: string | undefined;
-  /** See `MemberAnswer`. It survives a restart once `keepProvisionalId` has resolved. */
+  /** See `MemberResponse`. It survives a restart once `keepProvisionalId` has resolved. */
   readonly provisionalId: string | undefined;
   keepProvisionalId(id: string): Promise<void>;
   readonly restoredFrom: RestoredFrom | undefined;
@@ -53,7 +53,7 @@ export interface ArchivedNode {
   /** The addresses of all members in the committed configuration. */
   readonly addresses: readonly string[];
   /** Queries all members, including this node. */
-  askMembers(): Promise<readonly MemberAnswer[]>;
+  askMembers(): Promise<readonly MemberResponse[]>;
   /** The last entry that this node has committed and applied. */
   readonly appliedIndex: Index;
   readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;

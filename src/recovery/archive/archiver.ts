@@ -16,16 +16,16 @@ import type { Index, Term } from '../../core/raft/index.ts';
 import { MINUTE_MS, type ArchiverOptions } from './archived-node.ts';
 import { MemberFormats } from './member-formats.ts';
 import { Packer } from './packer.ts';
-import { KeyCheck } from './upkeep/key-check.ts';
-import { Proofs } from './upkeep/proofs.ts';
-import { Upkeep } from './upkeep/upkeep.ts';
+import { KeyCheck } from './maintenance/key-check.ts';
+import { Verifier } from './maintenance/verifier.ts';
+import { ArchiveMaintenance } from './maintenance/maintenance.ts';
 import { WatchedObjects } from './watched-objects.ts';
 import { ChunkWriter } from './write/chunk-writer.ts';
-import { Duty } from './write/duty.ts';
-import { Lag, type Age } from './write/lag.ts';
-import { Queue } from './write/queue.ts';
+import { WriterRole } from './write/writer-role.ts';
+import { ArchiveLag, type Age } from './write/lag.ts';
+import { ArchiveQueue } from './write/queue.ts';
 import { RestoreCheck } from './write/restore-check.ts';
-import { Stamps } from './write/stamps.ts';
+import { CommitTimestamps } from './write/timestamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
 const INTERVAL_MS = 700;
@@ -37,7 +37,7 @@ const IDLE_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
 const AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
-const ALONE_MS = 15 * MINUTE_MS;
+const FOLLOWER_WRITER_MS = 15 * MINUTE_MS;
 /** Followers may take turns, so a follower assumes that the leader is archiving only after being idle this long. */
 const TURN_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
@@ -57,26 +57,27 @@ export class Archiver {
   readonly #options: ArchiverOptions;
   /** The writer's requests are small, so they are watched separately from those of maintenance. */
   readonly #writerObjects: WatchedObjects;
-  readonly #upkeepObjects: WatchedObjects;
-  readonly #lag: Lag;
-  readonly #queue: Queue;
+  readonly #maintenanceObjects: WatchedObjects;
+  readonly #lag: ArchiveLag;
+  readonly #queue: ArchiveQueue;
   readonly #packer: Packer;
-  readonly #stamps: Stamps;
+  readonly #timestamps: CommitTimestamps;
   readonly #formats: MemberFormats;
-  readonly #duty: Duty;
-  readonly #proofs: Proofs;
+  readonly #role: WriterRole;
+  readonly #verifier: Verifier;
   /** Undefined until the cluster has an identity. */
-  #cluster: Readonly<{ writer: ChunkWriter; upkeep: Upkeep; check: RestoreCheck }> | undefined = undefined;
+  #cluster: Readonly<{ writer: ChunkWriter; upkeep: ArchiveMaintenance; check: RestoreCheck }> | undefined = undefined;
   #keyCheck: KeyCheck | undefined = undefined;
   #problem: string | undefined = undefined;
   /** The term in which this node has been writing as leader or deputy. */
-  #termOnDuty: Term | undefined = undefined;
+  #writerTerm: Term | undefined = undefined;
   #checkedMs = -Infinity;
   /** When this node last noticed that objects had disappeared. */
   #lossMs = -Infinity;
   #aheadSinceMs: number | undefined = undefined;
   /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
-  #alone: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined = undefined;
+  #followerWrites: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined =
+    undefined;
   #roundMs = -Infinity;
   #pauseMs = 0;
   #timer: Timer | undefined = undefined;
@@ -90,15 +91,15 @@ export class Archiver {
   constructor(options: ArchiverOptions) {
     this.#options = options;
     this.#writerObjects = new WatchedObjects(options.objects, options.clock);
-    this.#upkeepObjects = new WatchedObjects(options.objects, options.clock);
-    this.#lag = new Lag(options);
-    this.#queue = new Queue(options);
+    this.#maintenanceObjects = new WatchedObjects(options.objects, options.clock);
+    this.#lag = new ArchiveLag(options);
+    this.#queue = new ArchiveQueue(options);
     this.#packer = new Packer(options.threads);
-    this.#stamps = new Stamps(options.node.log.lastIndex);
+    this.#timestamps = new CommitTimestamps(options.node.log.lastIndex);
     this.#formats = new MemberFormats(options.node);
-    this.#duty = new Duty(options, this.#formats, () => this.#wake());
-    this.#proofs = new Proofs(
-      { ...options, objects: this.#upkeepObjects },
+    this.#role = new WriterRole(options, this.#formats, () => this.#wake());
+    this.#verifier = new Verifier(
+      { ...options, objects: this.#maintenanceObjects },
       {
         isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
         onMissing: () => {
@@ -112,7 +113,7 @@ export class Archiver {
 
   start(): void {
     this.#schedule(INTERVAL_MS, 'leadership');
-    this.#proofs.start();
+    this.#verifier.start();
   }
 
   /** The first entry that the log must keep for the archive. */
@@ -120,9 +121,9 @@ export class Archiver {
     return this.#isDrained ? undefined : this.#queue.firstKept(this.#cluster?.writer.end ?? 0);
   }
 
-  /** See `Duty.hasAsked`. */
+  /** See `WriterRole.hasAsked`. */
   get hasAskedMembers(): boolean {
-    return this.#duty.hasAsked;
+    return this.#role.hasAsked;
   }
 
   /** Compares the archive with the databases now. Rejects with DqliteError if it cannot be read. */
@@ -133,7 +134,7 @@ export class Archiver {
         `the archive cannot be written, so it is missing the latest log entries: ${this.#problem}`,
       );
     }
-    return this.#proofs.prove();
+    return this.#verifier.prove();
   }
 
   /** Must be called when the node has loaded other secrets. */
@@ -144,11 +145,11 @@ export class Archiver {
   /** Must be called when entries were applied. */
   applied(index: Index): void {
     const { node, clock } = this.#options;
-    this.#stamps.note(index, clock.wallMs());
+    this.#timestamps.note(index, clock.wallMs());
     this.#lag.applied(index);
     this.#queue.measure();
     // A leader without an identity proposes one only after it has asked the members.
-    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#duty.tick();
+    if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#role.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
     else this.#wake();
   }
@@ -158,7 +159,7 @@ export class Archiver {
     const { writer, upkeep } = this.#cluster ?? {};
     const end = writer?.end;
     const [oldest] =
-      end !== undefined && end < node.appliedIndex ? this.#stamps.between(end + 1, node.appliedIndex) : [];
+      end !== undefined && end < node.appliedIndex ? this.#timestamps.between(end + 1, node.appliedIndex) : [];
     const waitedMs = oldest === undefined ? 0 : Math.max(0, clock.wallMs() - oldest.ms);
     return {
       place: objects.name,
@@ -166,29 +167,29 @@ export class Archiver {
       restoredFrom: node.restoredFrom,
       days: this.#options.days,
       entry: end,
-      lagMs: this.#isOnDuty ? this.#unarchivedAge.ms : waitedMs,
+      lagMs: this.#isWriter ? this.#unarchivedAge.ms : waitedMs,
       problem: this.#writeProblem,
       gap: writer?.gap,
-      proof: this.#proofs.last,
-      isDeputy: this.#duty.isDeputy || undefined,
-      ...(this.#termOnDuty === undefined ? {} : upkeep?.report),
+      proof: this.#verifier.last,
+      isDeputy: this.#role.isDeputy || undefined,
+      ...(this.#writerTerm === undefined ? {} : upkeep?.report),
     };
   }
 
   /** What is wrong with the archive, apart from the failures in `report`. */
   get findings(): Finding[] {
     const { node, clock } = this.#options;
-    const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#proofs.findings];
+    const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#verifier.findings];
     findings.push(...(this.#cluster?.upkeep.findings ?? []));
     if (clock.monotonicMs() - this.#lossMs < LOSS_WARNING_MS) {
       const message =
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
       findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
     }
-    if (this.#alone?.isLasting === true)
+    if (this.#followerWrites?.isLasting === true)
       findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED });
     // A new leader is responsible before it has applied the earlier terms' entries, because no other node is.
-    const isResponsible = this.#isOnDuty || node.leaderId === node.id;
+    const isResponsible = this.#isWriter || node.leaderId === node.id;
     // A write failure is the cause of whatever else the node would report here.
     const risk = isResponsible && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
@@ -239,12 +240,12 @@ export class Archiver {
     const written = this.#running.then(() => this.#writeLast()).catch(() => {});
     let limit: Timer | undefined;
     await Promise.race([
-      Promise.all([written, this.#cluster?.upkeep.stop(), this.#proofs.stop()]),
+      Promise.all([written, this.#cluster?.upkeep.stop(), this.#verifier.stop()]),
       new Promise<void>(resolve => (limit = clock.setTimer(LAST_WRITES_MS, resolve, true))),
     ]);
     limit?.cancel();
     this.#writerObjects.abandon();
-    this.#upkeepObjects.abandon();
+    this.#maintenanceObjects.abandon();
     this.#packer.close();
     await this.#options.objects.close?.();
   }
@@ -254,10 +255,10 @@ export class Archiver {
     const { node } = this.#options;
     const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
     if (writer === undefined || this.#problem !== undefined) return;
-    const wasOnDuty = this.#termOnDuty !== undefined;
+    const wasOnDuty = this.#writerTerm !== undefined;
     if (writer.isStale || (!wasOnDuty && writer.end! < node.appliedIndex)) await writer.findEnd();
     // A follower would leave a gap that the leader may be about to fill.
-    if (!wasOnDuty && !this.#isOnDuty && writer.end! < node.log.firstIndex - 1) return;
+    if (!wasOnDuty && !this.#isWriter && writer.end! < node.log.firstIndex - 1) return;
     this.#isDrained = (writer.isOnTimeline && writer.end! >= node.appliedIndex) || (await writer.write());
   }
 
@@ -291,7 +292,7 @@ export class Archiver {
     this.#cluster?.check.tick();
     const keysMs = this.#keyCheck?.tick() ?? Infinity;
     // Maintenance continues while writes fail, because it frees space on a full disk.
-    const dueMs = Math.min(keysMs, this.#duty.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
+    const dueMs = Math.min(keysMs, this.#role.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
     const earliestMs = this.#roundMs + INTERVAL_MS;
     const nowMs = clock.monotonicMs();
     if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#pauseMs, 'leadership');
@@ -301,11 +302,11 @@ export class Archiver {
 
   get #isNewLeader(): boolean {
     const { node } = this.#options;
-    return node.isLeading && node.term !== this.#termOnDuty && node.clusterId !== undefined;
+    return node.isLeading && node.term !== this.#writerTerm && node.clusterId !== undefined;
   }
 
-  get #isOnDuty(): boolean {
-    return this.#options.node.isLeading || this.#duty.isDeputy;
+  get #isWriter(): boolean {
+    return this.#options.node.isLeading || this.#role.isDeputy;
   }
 
   /** The monotonic time at which `#work` is next due, unless more entries are applied first. */
@@ -314,7 +315,7 @@ export class Archiver {
     const writer = this.#cluster?.writer;
     if (writer === undefined) return node.clusterId === undefined ? this.#roundMs + INTERVAL_MS : 0;
     if (writer.isStale) return 0;
-    if (this.#isOnDuty) return writer.end === node.appliedIndex && this.#termOnDuty === node.term ? Infinity : 0;
+    if (this.#isWriter) return writer.end === node.appliedIndex && this.#writerTerm === node.term ? Infinity : 0;
     return this.#checkedMs + (writer.end! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
   }
 
@@ -334,16 +335,16 @@ export class Archiver {
     const { node, clock } = this.#options;
     const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
     if (writer === undefined) return;
-    const term = this.#isOnDuty ? node.term : undefined;
+    const term = this.#isWriter ? node.term : undefined;
     // Another node may have written in the meantime.
     const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
-    if (isCheckDue || (term !== undefined && term !== this.#termOnDuty)) writer.distrust();
-    if (term !== this.#termOnDuty) {
+    if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.distrust();
+    if (term !== this.#writerTerm) {
       this.#aheadSinceMs = undefined;
       this.#lag.dutyBegan();
     }
     this.#cluster!.check.setTerm(term);
-    this.#termOnDuty = term;
+    this.#writerTerm = term;
     if (term === undefined && !writer.isStale) return;
     // Start the worker thread while the first requests are in flight.
     if (term !== undefined) this.#packer.start();
@@ -351,8 +352,9 @@ export class Archiver {
       await writer.findEnd();
       this.#checkedMs = clock.monotonicMs();
     }
-    const isRelieved = writer.end !== this.#alone?.end && clock.monotonicMs() - (this.#alone?.lastMs ?? 0) >= TURN_MS;
-    if (term !== undefined || isRelieved) this.#alone = undefined;
+    const isRelieved =
+      writer.end !== this.#followerWrites?.end && clock.monotonicMs() - (this.#followerWrites?.lastMs ?? 0) >= TURN_MS;
+    if (term !== undefined || isRelieved) this.#followerWrites = undefined;
     if (term === undefined) return this.#writeOverdue(writer);
     const isAhead = !(await writer.write());
     this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
@@ -366,10 +368,10 @@ export class Archiver {
   /** If each node has a separate archive directory, followers fill theirs this way and must also maintain it. */
   async #writeOverdue(writer: ChunkWriter): Promise<void> {
     const { clock, logger, objects } = this.#options;
-    if (this.#stamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
-    const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#alone ?? {};
-    const isLasting = clock.monotonicMs() - sinceMs >= ALONE_MS;
-    this.#alone = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
+    if (this.#timestamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
+    const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#followerWrites ?? {};
+    const isLasting = clock.monotonicMs() - sinceMs >= FOLLOWER_WRITER_MS;
+    this.#followerWrites = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
     if (!isLasting || wasLasting) return;
     logger.warn({ place: objects.name }, NOT_SHARED);
   }
@@ -381,7 +383,7 @@ export class Archiver {
       this.#cluster?.check.setTerm(undefined);
       const options = { ...this.#options, objects: this.#writerObjects };
       const run = this.#packer.runPromptly;
-      const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#stamps, run, index => {
+      const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#timestamps, run, index => {
         check.skipped({ first: writer.end! + 1, last: index });
         upkeep.wantSnapshot(index);
       });
@@ -398,12 +400,16 @@ export class Archiver {
           upkeep.checkRecord();
         },
       });
-      const upkeep: Upkeep = new Upkeep({ ...this.#options, objects: this.#upkeepObjects }, writer, {
-        onSnapshot: () => check.again(),
-        formats: this.#formats,
-        isOnDuty: () => this.#isOnDuty || this.#alone?.isLasting === true,
-        wake: () => this.#wake(),
-      });
+      const upkeep: ArchiveMaintenance = new ArchiveMaintenance(
+        { ...this.#options, objects: this.#maintenanceObjects },
+        writer,
+        {
+          onSnapshot: () => check.again(),
+          formats: this.#formats,
+          isOnDuty: () => this.#isWriter || this.#followerWrites?.isLasting === true,
+          wake: () => this.#wake(),
+        },
+      );
       this.#cluster = { writer, upkeep, check };
       this.#keyCheck = new KeyCheck(this.#options, writer, () => this.#wake());
     }

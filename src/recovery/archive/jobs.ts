@@ -11,12 +11,12 @@ import type { RaftEntry, Index, Term } from '../../core/raft/index.ts';
 import { commitTimes, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
 import { joined, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
 import { MergedContent } from './format/merged-content.ts';
-import { termIn, type Terms } from './format/merged-index.ts';
+import { termIn, type TermRanges } from './format/merged-index.ts';
 import type { ChunkName, MergedName } from './format/names.ts';
 import { BLOCK_SLOTS, blockRanges, packPart, pagesOfBlock, PART_SLOTS } from './format/snapshot.ts';
 import { commandSums, sumOf, type CommandSums } from './page-sums.ts';
 
-export interface Packed {
+export interface PackedObject {
   /** The origin of the bytes, for error messages. */
   readonly source: string;
   readonly bytes: Uint8Array;
@@ -24,13 +24,13 @@ export interface Packed {
 }
 
 /** A range of entries within a log object. */
-export interface Wanted {
+export interface WantedRange {
   readonly object: ChunkName | MergedName;
   readonly first: Index;
   readonly last: Index;
 }
 
-export interface Replayed<Entries = RaftEntry[]> {
+export interface ReplayResult<Entries = RaftEntry[]> {
   /** The term of the entry before the requested range. `term` is the term of the last entry in the range. */
   readonly previousTerm: Term | undefined;
   readonly term: Term | undefined;
@@ -44,7 +44,7 @@ export class Jobs {
     return pack(content, quality, key);
   }
 
-  unpack({ source, bytes, keys }: Packed): Uint8Array {
+  unpack({ source, bytes, keys }: PackedObject): Uint8Array {
     return unpack(bytes, source, keys);
   }
 
@@ -53,12 +53,12 @@ export class Jobs {
   }
 
   /** Returns the pages of a snapshot part. */
-  unpackPart(packed: Packed, number: number): Uint8Array {
+  unpackPart(packed: PackedObject, number: number): Uint8Array {
     return decoding(packed.source, () => joined([...this.#blocks(packed, number)]));
   }
 
   /** Returns whether an object is readable and has this content. `part`: its number, if it is a part with blocks. */
-  hasContent(packed: Packed, content: Uint8Array, part: number | undefined): boolean {
+  hasContent(packed: PackedObject, content: Uint8Array, part: number | undefined): boolean {
     let offset = 0;
     try {
       for (const piece of part === undefined ? [this.unpack(packed)] : this.#blocks(packed, part)) {
@@ -72,7 +72,7 @@ export class Jobs {
   }
 
   /** Returns the checksums of a snapshot part, holding one block at a time. `pages`: the page number of each slot. */
-  sumPart(packed: Packed, number: number, pages: readonly number[]): number[] {
+  sumPart(packed: PackedObject, number: number, pages: readonly number[]): number[] {
     return decoding(packed.source, () => {
       const sums: number[] = [];
       for (const block of this.#blocks(packed, number)) {
@@ -85,7 +85,7 @@ export class Jobs {
   }
 
   /** Returns entries that have the same effect on the databases as the requested range. */
-  replay(packed: Packed, wanted: Wanted): Replayed {
+  replay(packed: PackedObject, wanted: WantedRange): ReplayResult {
     return decoding(packed.source, () => {
       const { entries, ...terms } = this.#replay(packed, wanted);
       return { ...terms, entries: [...entries] };
@@ -93,7 +93,7 @@ export class Jobs {
   }
 
   /** Like `replay`, but returns checksums instead of pages, which can be thousands of times the size of the object. */
-  sumLog(packed: Packed, wanted: Wanted): Replayed<CommandSums[]> {
+  sumLog(packed: PackedObject, wanted: WantedRange): ReplayResult<CommandSums[]> {
     return decoding(packed.source, () => {
       const { entries, ...terms } = this.#replay(packed, wanted);
       const commands: CommandSums[] = [];
@@ -106,7 +106,7 @@ export class Jobs {
   }
 
   /** Decodes every entry of a merged object, verifies them against the source checksum, and returns their terms. */
-  verify(packed: Packed, object: MergedName): Terms {
+  verify(packed: PackedObject, object: MergedName): TermRanges {
     return decoding(packed.source, () => {
       const blocks: Uint8Array[] = [];
       const content = this.#merged(packed, object, blocks);
@@ -120,7 +120,7 @@ export class Jobs {
    * Adds entries to the merged object under construction, and returns the index of the last one added. Stops early if
    * the object is full, and adds nothing if the entries are not contiguous with it. If this throws, nothing was added.
    */
-  merge(packed: Packed, wanted: Wanted): Index {
+  merge(packed: PackedObject, wanted: WantedRange): Index {
     const { object, first } = wanted;
     const unpacked: Uint8Array[] = [];
     const { previousTerm, timeOf, entries } = decoding(packed.source, () =>
@@ -143,14 +143,14 @@ export class Jobs {
     return builder?.finish(key);
   }
 
-  *#blocks(packed: Packed, number: number): Generator<Uint8Array> {
+  *#blocks(packed: PackedObject, number: number): Generator<Uint8Array> {
     for (const [block, { offset, size }] of blockRanges(packed.bytes).entries()) {
       const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
       yield pagesOfBlock(content, (number - 1) * PART_SLOTS + block * BLOCK_SLOTS);
     }
   }
 
-  #replay(packed: Packed, { object, first, last }: Wanted): Replayed<Iterable<RaftEntry>> {
+  #replay(packed: PackedObject, { object, first, last }: WantedRange): ReplayResult<Iterable<RaftEntry>> {
     if (object.kind === 'merged') {
       const content = this.#merged(packed, object);
       const { terms } = content.index;
@@ -163,8 +163,8 @@ export class Jobs {
   }
 
   #exactEntries(
-    packed: Packed,
-    { object, first, last }: Wanted,
+    packed: PackedObject,
+    { object, first, last }: WantedRange,
     unpacked: Uint8Array[],
   ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<RaftEntry> } {
     if (object.kind === 'chunk') {
@@ -181,7 +181,7 @@ export class Jobs {
   }
 
   /** `unpacked` receives the buffers that the result uses. */
-  #merged(packed: Packed, name: MergedName, unpacked: Uint8Array[] = []): MergedContent {
+  #merged(packed: PackedObject, name: MergedName, unpacked: Uint8Array[] = []): MergedContent {
     return MergedContent.whole(name, packed.bytes, bytes => {
       unpacked.push(this.unpack({ ...packed, bytes }));
       return unpacked.at(-1)!;

@@ -10,7 +10,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 const KEY_BYTES = 32;
 const ID_BYTES = 8;
 
-const keyFolder = (cluster: string): string => `${cluster}/keys/`;
+const keyPrefix = (cluster: string): string => `${cluster}/keys/`;
 
 const keyName = (id: string, secret: Uint8Array): string => `${id}-${secretName(secret)}.key`;
 
@@ -56,7 +56,7 @@ export async function decryptionKeys(
 
 /** Reads each key under each secret, because the name of an object does not prove that it can be decrypted. */
 async function readKeys(objects: Objects, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
-  const folder = keyFolder(cluster);
+  const folder = keyPrefix(cluster);
   const names = new Set((await objects.list(folder)).map(({ name }) => name));
   const ids = new Set([...names].flatMap(name => /^([\da-f]+)-[\da-f]+\.key$/.exec(name)?.[1] ?? []));
   const [byId, intact] = [new Map<string, Uint8Array>(), new Set<string>()];
@@ -100,7 +100,7 @@ export async function storeKeys(
   for (const [id, key] of byId) {
     for (const secret of secrets) {
       const name = keyName(id, secret);
-      if (!intact.has(name)) await objects.write(keyFolder(cluster) + name, encrypted(key, secret));
+      if (!intact.has(name)) await objects.write(keyPrefix(cluster) + name, encrypted(key, secret));
     }
   }
   return { byId, unreadable: [...ids].filter(id => !byId.has(id)) };

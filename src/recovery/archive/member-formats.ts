@@ -5,20 +5,20 @@
 
 import type { Finding } from '../../base/lib/finding.ts';
 import type { ServerId } from '../../core/raft/index.ts';
-import type { ArchivedNode, MemberAnswer } from './archived-node.ts';
+import type { ArchivedNode, MemberResponse } from './archived-node.ts';
 import { ARCHIVE_FORMAT } from './format/names.ts';
 
 export interface MemberSurvey {
-  readonly members: readonly MemberAnswer[];
+  readonly members: readonly MemberResponse[];
   /** A member that prevents format 2. For a member that does not respond, its previous answer counts. */
-  readonly behind: MemberAnswer | undefined;
+  readonly behind: MemberResponse | undefined;
 }
 
 export class MemberFormats {
   readonly #node: ArchivedNode;
   /** The members whose latest answer allowed format 2. It is not stored, because it must not outlive a downgrade. */
   #upgraded = new Set<ServerId>();
-  #members: readonly MemberAnswer[] = [];
+  #members: readonly MemberResponse[] = [];
 
   constructor(node: ArchivedNode) {
     this.#node = node;

@@ -43,7 +43,7 @@ export function sumOf(page: number, bytes: Uint8Array): number {
 }
 
 /** The pages of a transaction whose last part has not arrived. They take 8 bytes each, because it can be of any size. */
-interface Unfinished {
+interface UnfinishedTransaction {
   readonly numbers: IntTable;
   readonly sums: IntTable;
   highest: number;
@@ -54,7 +54,7 @@ interface Unfinished {
 class DatabaseSums {
   sums: Uint32Array = new Uint32Array(16);
   pageCount = 0;
-  unfinished: Unfinished | undefined = undefined;
+  unfinished: UnfinishedTransaction | undefined = undefined;
 
   set(page: number, sum: number): void {
     if (page > this.sums.length) {
@@ -186,7 +186,7 @@ export function commandSums(term: Term, data: Uint8Array): CommandSums | undefin
   return { term, key: keyOf(name), sourceKey: source && keyOf(source), part, numbers, sums, header };
 }
 
-function gather(pages: Unfinished, { numbers, sums, header }: CommandSums): void {
+function gather(pages: UnfinishedTransaction, { numbers, sums, header }: CommandSums): void {
   for (const [i, page] of numbers.entries()) {
     pages.numbers.set(pages.numbers.length, page);
     pages.sums.set(pages.sums.length, sums[i]!);

@@ -3,26 +3,26 @@
 import type { Objects } from '../../base/host/types.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { sortKey } from './format/names.ts';
-import { SortedFolder, type Stored } from './read/sorted-folder.ts';
+import { SortedListing, type StoredObject } from './read/sorted-listing.ts';
 
 interface Version {
   readonly number: number;
 }
 
-type StoredVersion = Pick<Stored<Version>, 'number' | 'path'>;
+type StoredVersion = Pick<StoredObject<Version>, 'number' | 'path'>;
 
 const parseName = (name: string): Version | undefined =>
   /^\d{16}\.json$/.test(name) ? { number: Number.parseInt(name, 10) } : undefined;
 
 export class Records<Content> {
   readonly #objects: Objects;
-  readonly #folder: SortedFolder<Version>;
+  readonly #folder: SortedListing<Version>;
   readonly #validate: (content: Content) => Content | undefined;
 
   /** `validate` receives arbitrary JSON. If it throws or returns undefined, the version is skipped. */
   constructor(objects: Objects, path: string, validate: (content: Content) => Content | undefined) {
     this.#objects = objects;
-    this.#folder = new SortedFolder(objects, path, parseName);
+    this.#folder = new SortedListing(objects, path, parseName);
     this.#validate = validate;
   }
 

@@ -9,7 +9,7 @@ import { ReadOnlyLog, isSnapshotReplaced } from '../../core/log/index.ts';
 import { isBadEnd, SalvagedLog } from './salvage.ts';
 import type { Survey } from './survey.ts';
 
-export type State =
+export type DirectoryState =
   /** The directory has no log, so a node would start as a new one. */
   | { readonly kind: 'empty' }
   | {
@@ -39,7 +39,7 @@ export type State =
     };
 
 /** Rejects with DqliteError LOCKED or `FileError`. */
-export async function assess(host: Host, report: Survey): Promise<State> {
+export async function assess(host: Host, report: Survey): Promise<DirectoryState> {
   const options = { ...host, directory: report.directory, logger: silentLogger };
   if (report.metadata.length + report.segments.length + report.snapshots.length === 0) return { kind: 'empty' };
   try {

@@ -17,7 +17,7 @@ import { replay } from './replay.ts';
 import { SalvagedLog } from './salvage.ts';
 import { survey } from './survey.ts';
 
-export interface DumpOptions {
+export interface DirectoryDumpOptions {
   readonly host: Host;
   readonly directory: string;
   readonly database: string;
@@ -29,7 +29,7 @@ export interface DumpOptions {
   readonly onProgress: (work: 'replaying' | 'writing', done: number, total: number) => void;
 }
 
-export interface Dumped {
+export interface DumpedDatabase {
   readonly pages: number;
   /** The last entry that was applied. */
   readonly index: number;
@@ -41,7 +41,7 @@ export interface Dumped {
 const ATTEMPTS = 3;
 
 /** Rejects with DqliteError DAMAGED, LOCKED or CONFIGURATION, or with `FileError`, and creates no file in that case. */
-export async function dumpDatabase(options: DumpOptions): Promise<Dumped> {
+export async function dumpDatabase(options: DirectoryDumpOptions): Promise<DumpedDatabase> {
   const { host, directory, path, force, salvage } = options;
   await checkOutput({ files: host.files, path, force });
   for (let attempt = 1; ; attempt++) {
@@ -60,10 +60,10 @@ export async function dumpDatabase(options: DumpOptions): Promise<Dumped> {
 }
 
 async function dumpLog(
-  { host, directory, database, path, force, onProgress }: DumpOptions,
+  { host, directory, database, path, force, onProgress }: DirectoryDumpOptions,
   log: LogContent,
   scratch: TemporaryFile | undefined,
-): Promise<Dumped> {
+): Promise<DumpedDatabase> {
   const one = await OneDatabase.of(log, database);
   const engine = await replay(host, one, (done, total) => onProgress('replaying', done, total), scratch);
   try {

@@ -145,7 +145,7 @@ export async function survey(options: SurveyOptions): Promise<Survey> {
   const names = await options.files.list(options.directory);
   const frozen = await FrozenFiles.of(options.files, options.directory, isDirectoryFile);
   try {
-    return await new Surveyor(options, frozen).survey(names);
+    return await new DirectoryInspector(options, frozen).survey(names);
   } finally {
     await frozen.release();
   }
@@ -157,7 +157,7 @@ export interface SurveyedSegment {
   readonly index: SegmentIndex;
 }
 
-class Surveyor {
+class DirectoryInspector {
   readonly #options: SurveyOptions;
   readonly #frozen: FrozenFiles;
   readonly #configurations: { index: number; configuration: Configuration }[] = [];

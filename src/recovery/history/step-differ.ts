@@ -1,6 +1,6 @@
 /** Runs the row diff on versions whose pages may have to be fetched first. */
 
-import type { VersionPages, VersionPair } from '../archive/index.ts';
+import type { ArchivedVersionPages, VersionPair } from '../archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { HEADER_SIZE, schemaCookie } from '../../core/pages/index.ts';
 import {
@@ -59,7 +59,7 @@ export const tableOf = ({ before, after }: RowDelta): DiffTable => (after ?? bef
 /** Returns the name of the virtual table that a shadow table belongs to. */
 export const shadowOwner = ({ name }: DiffTable): string => name.slice(0, name.lastIndexOf('_'));
 
-async function firstPageOf(view: VersionPages): Promise<Uint8Array> {
+async function firstPageOf(view: ArchivedVersionPages): Promise<Uint8Array> {
   if (view.page(1) === undefined) await view.fetch(1);
   return view.page(1)!;
 }
@@ -74,7 +74,7 @@ async function keepsSchema({ after, changed }: VersionPair, { firstPage, pages }
 }
 
 /** Returns undefined if the database does not exist. */
-async function schemaOf(view: VersionPages, pair: VersionPair): Promise<KnownSchema | undefined> {
+async function schemaOf(view: ArchivedVersionPages, pair: VersionPair): Promise<KnownSchema | undefined> {
   if (view.size === 0) return undefined;
   const pages = new Set<number>();
   const reading = readSchema({ size: view.size, page: page => (pages.add(page), view.page(page)) });

@@ -18,7 +18,7 @@ import {
 import type { SpoolOptions } from '../archive/index.ts';
 import { nodeHost, temporaryDirectory } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { nameMatcher, patternDefect } from '../../base/lib/name-pattern.ts';
+import { nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { currentArchiveOf, momentOf, undoTarget, type PastOptions } from './locate.ts';
 
 /** A database name, or a pattern in which `*` matches any number of characters and `?` matches one. */
@@ -48,7 +48,7 @@ export async function* historyWindows(
   filter: HistoryOptions,
   onProgress?: Parameters<typeof historyOf>[0]['onProgress'],
 ): ReturnType<typeof historyOf> {
-  const defect = typeof databases === 'string' ? undefined : patternDefect(databases?.match);
+  const defect = typeof databases === 'string' ? undefined : patternError(databases?.match);
   if (defect !== undefined) throw new DqliteError('USAGE', defect);
   const database = typeof databases === 'string' ? databases : nameMatcher(databases.match);
   const range = { since: momentOf({ at: filter.since }, 'since'), until: momentOf(options) };

@@ -50,14 +50,16 @@ export interface PastOptions extends Protection {
   readonly scratch?: { readonly directory: string; readonly maxSpoolBytes: number } | undefined;
 }
 
-export interface Access {
+export interface ArchiveAccess {
   readonly host: Host;
   readonly servers: readonly string[];
   /** The id under which the running cluster archives, if it has reported one. */
   readonly cluster?: string | undefined;
 }
 
-export async function archiveOf(options: PastOptions): Promise<{ access: Access | undefined; archive: Archive }> {
+export async function archiveOf(
+  options: PastOptions,
+): Promise<{ access: ArchiveAccess | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
   const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
   const status = access && (await statusWith(momentOf(options), access, options.onLag));
@@ -106,7 +108,11 @@ export async function checkArchived(options: PastOptions): Promise<void> {
   );
 }
 
-function statusWith(moment: Moment, { host, servers }: Access, onLag?: PastOptions['onLag']): Promise<ClusterStatus> {
+function statusWith(
+  moment: Moment,
+  { host, servers }: ArchiveAccess,
+  onLag?: PastOptions['onLag'],
+): Promise<ClusterStatus> {
   return whenArchived(host.clock, moment, () => clusterStatus(host, servers), onLag);
 }
 
@@ -115,14 +121,14 @@ export function currentArchiveOf(options: PastOptions): ReturnType<typeof archiv
   return archiveOf({ ...options, at: momentOf(options) ?? new Date(nodeHost().clock.wallMs()) });
 }
 
-export function runningCluster(access: Access | undefined): Access {
+export function runningCluster(access: ArchiveAccess | undefined): ArchiveAccess {
   if (access !== undefined) return access;
   throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
 }
 
 /** Returns a database of the running cluster, and the way from a restore point to its live state. */
 export function undoTarget(
-  access: Access | undefined,
+  access: ArchiveAccess | undefined,
   { archive, point, spool }: { readonly archive: Archive; readonly point: RestorePoint; readonly spool: SpoolOptions },
   database: string,
 ): UndoTarget {

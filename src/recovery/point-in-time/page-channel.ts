@@ -30,7 +30,7 @@ const CACHE_LINES = 4096;
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
 /** Answers a request for pages of the database `key`. Never rejects. */
-export async function answerPages(cache: ArchivePageCache, key: string, request: PageRequest): Promise<void> {
+export async function servePages(cache: ArchivePageCache, key: string, request: PageRequest): Promise<void> {
   const { page, maxPages, memory } = request;
   const [status, reply] = [new Int32Array(memory, 0, 1), new Uint8Array(memory, STATUS_BYTES)];
   try {

@@ -7,8 +7,8 @@ import { historyPage, rowsPage } from './history-pages.ts';
 import { openEntry, type PastEntry } from './history.ts';
 import type { PastOptions, PastPlace } from './locate.ts';
 import {
-  momentText,
-  type PastMoment,
+  restorePointText,
+  type RestorePointText,
   type PastTask,
   type RevertTask,
   type PastCallbacks,
@@ -33,7 +33,7 @@ export const main: ThreadMain = (port, { clock }) => {
     node.send('progress', { entry, last });
   };
   let opened: Promise<Past> | undefined;
-  let restored: PastMoment | undefined;
+  let restored: RestorePointText | undefined;
   // Each of these tasks opens restore points of its own. One at a time bounds their memory.
   let queue: Promise<unknown> = Promise.resolve();
   const inTurn = (work: () => Promise<string>): Promise<string> => {
@@ -49,7 +49,7 @@ export const main: ThreadMain = (port, { clock }) => {
     if (task.kind === 'revert') return inTurn(() => withEntry(options, task, entry => reverted(entry, task)));
     opened ??= openPast({ ...options, onProgress });
     const past = await opened;
-    restored = momentText(past.at);
+    restored = restorePointText(past.at);
     const point = { entry: past.entry, ...(restored !== past.entry && { at: restored }) };
     switch (task.kind) {
       case 'read': {

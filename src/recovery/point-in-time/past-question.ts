@@ -4,9 +4,9 @@ import type { S3Keys } from '../../base/host/index.ts';
 import type { FeedTask, ReplayBatch } from '../../core/feed/index.ts';
 
 /** An ISO 8601 time or a log index. */
-export type PastMoment = string | number;
+export type RestorePointText = string | number;
 
-export const momentText = (at: number | { toISOString(): string }): PastMoment =>
+export const restorePointText = (at: number | { toISOString(): string }): RestorePointText =>
   typeof at === 'number' ? at : at.toISOString();
 
 export interface HistoryTask {
@@ -15,7 +15,7 @@ export interface HistoryTask {
   readonly tables: readonly string[] | undefined;
   /** Only older entries are listed. */
   readonly before: number | undefined;
-  readonly since: PastMoment | undefined;
+  readonly since: RestorePointText | undefined;
   readonly minRows: number | undefined;
   readonly limit: number;
 }
@@ -67,10 +67,10 @@ export interface PastMethods<Options> {
   /** The result's `at` identifies the restore point (`Past.at`), once there is one. */
   ask(
     task: PastTask,
-    at: PastMoment | undefined,
+    at: RestorePointText | undefined,
     options: Options,
     hasKeyCallback: boolean,
-  ): Promise<{ readonly json: string; readonly at: PastMoment | undefined }>;
+  ): Promise<{ readonly json: string; readonly at: RestorePointText | undefined }>;
   replay(task: FeedTask, options: Options, hasKeyCallback: boolean): Promise<ReplayBatch>;
 }
 

@@ -18,7 +18,7 @@ import {
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { PageSource } from '../../core/sqlite/index.ts';
-import { answerPages } from './page-channel.ts';
+import { servePages } from './page-channel.ts';
 import { ADDRESS, QueryEngine, type QuerySetup } from './query-engine.ts';
 import type { FromQueryThread, ToQueryThread } from './query-program.ts';
 
@@ -77,14 +77,14 @@ export class PastServer {
     } catch (error) {
       // The process may not start threads, or its bundle has no file for them.
       if (!(error instanceof DqliteError)) throw error;
-      const started = this.#startHere();
+      const started = this.#startInThisThread();
       started.catch(forget);
       return started;
     }
   }
 
   /** This thread cannot block while it fetches, so it needs all pages before the first query. */
-  async #startHere(): Promise<Backend> {
+  async #startInThisThread(): Promise<Backend> {
     const [cache, { keys }] = [this.#cache, this.#setup];
     const sizes = await cache.open(keys);
     for (const key of keys) await cache.fill(key);
@@ -123,7 +123,7 @@ class QueryThread implements Backend {
     this.#thread = host.threads.start(PROGRAM, {
       received: received => {
         const message = received as FromQueryThread;
-        if (message.kind === 'pages') void answerPages(cache, setup.keys[message.database - 1]!, message);
+        if (message.kind === 'pages') void servePages(cache, setup.keys[message.database - 1]!, message);
         else if (message.kind === 'idle') this.#setIdle(message.messages === this.#messages);
         else if (message.kind !== 'ready') this.#streams.get(message.stream)?.received(message);
         else {

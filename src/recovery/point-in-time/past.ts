@@ -2,7 +2,7 @@
 
 import {
   listClusters as clustersOf,
-  openPlace,
+  openLocation,
   type AbandonedHistory,
   type Archive,
   type ArchivedCluster,
@@ -12,7 +12,7 @@ import {
 } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
 import { nodeHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
-import { momentText } from './past-question.ts';
+import { restorePointText } from './past-question.ts';
 import { writeIdentity } from '../directory/restored-identity.ts';
 import {
   databaseNames,
@@ -26,7 +26,7 @@ import {
   writeDatabase,
   writeDatabases,
   writeDirectory,
-  type Restored,
+  type RestoredState,
   type SavedDatabase,
   type SourceDatabase,
   type TableDifference,
@@ -41,7 +41,7 @@ import {
   momentOf,
   runningCluster,
   undoTarget,
-  type Access,
+  type ArchiveAccess,
   type PastOptions,
 } from './locate.ts';
 import { PastServer } from './past-server.ts';
@@ -65,7 +65,12 @@ export async function openPast(options: PastOptions): Promise<Past> {
   try {
     const { pages, point } = restored;
     const name = at instanceof Date && !(await archive.isNumbered(point)) ? at : point.lastIndex;
-    const server = new PastServer(host, pages, { index: point.lastIndex, at: momentText(name) }, scratch.directory);
+    const server = new PastServer(
+      host,
+      pages,
+      { index: point.lastIndex, at: restorePointText(name) },
+      scratch.directory,
+    );
     return new Past(restored, name, server, access, archive);
   } catch (error) {
     restored.pages.close();
@@ -75,7 +80,7 @@ export async function openPast(options: PastOptions): Promise<Past> {
 
 /** Lists the clusters archived in a location, most recently written first. No secret is required. */
 export async function listClusters(archive: string | PlaceOptions): Promise<ArchivedCluster[]> {
-  return clustersOf(await openPlace(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
+  return clustersOf(await openLocation(nodeHost(), typeof archive === 'string' ? { to: archive } : archive));
 }
 
 /**
@@ -109,15 +114,21 @@ export class Past implements AsyncDisposable {
   readonly at: number | Date;
   /** Receives the progress of operations that read whole databases, from 0 to 1. @internal */
   onProgress: (share: number) => void = () => {};
-  readonly #restored: Restored;
+  readonly #restored: RestoredState;
   readonly #server: PastServer;
-  readonly #access: Access | undefined;
+  readonly #access: ArchiveAccess | undefined;
   readonly #archive: Archive;
   /** The database of the last undo, preview or fork. */
   #last: { readonly source: RestoredSource; users: number } | undefined = undefined;
 
   /** Use `openPast`. @internal */
-  constructor(restored: Restored, at: number | Date, server: PastServer, access: Access | undefined, archive: Archive) {
+  constructor(
+    restored: RestoredState,
+    at: number | Date,
+    server: PastServer,
+    access: ArchiveAccess | undefined,
+    archive: Archive,
+  ) {
     this.entry = restored.point.lastIndex;
     this.cluster = restored.point.timeline.cluster;
     this.at = at;
@@ -139,7 +150,7 @@ export class Past implements AsyncDisposable {
   }
 
   /** Returns the host and addresses for connecting to a restored database. @internal */
-  access(database: string): Access {
+  access(database: string): ArchiveAccess {
     // Connecting would create a database that does not exist.
     keyOf(this.#restored.pages, database);
     const { host, servers } = this.#server;

@@ -16,7 +16,7 @@ import {
   type Threads,
 } from '../../base/host/index.ts';
 import { Writer } from '../../base/lib/bytes.ts';
-import type { PastMoment } from './past-question.ts';
+import type { RestorePointText } from './past-question.ts';
 import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, setValidSize, setSchemaCookie } from '../../core/pages/index.ts';
 import type { Configuration } from '../../core/raft/index.ts';
@@ -33,7 +33,7 @@ export interface QuerySetup {
   /** The index of the last entry of the restore point. */
   readonly index: number;
   /** See `Past.at`. */
-  readonly at: PastMoment;
+  readonly at: RestorePointText;
   /** The names of the databases, as byte strings. The first one has the number 1. */
   readonly keys: readonly string[];
 }

@@ -3,7 +3,7 @@
 import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { importDatabase } from '../transfer/import-database.ts';
-import { connectServer, type DatabaseAddress } from '../transfer/server.ts';
+import { connectServer, type DatabaseAddress } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isSendable, upload } from '../transfer/upload.ts';
 

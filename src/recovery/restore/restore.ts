@@ -4,7 +4,7 @@ import {
   Archive,
   clustersIn,
   listClusters,
-  openPlace,
+  openLocation,
   PageReader,
   type Moment,
   type PlaceOptions,
@@ -18,7 +18,7 @@ import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { clusterListText, shortId } from './cluster-list.ts';
 
-export interface ArchiveOptions {
+export interface OpenArchiveOptions {
   readonly host: Host;
   readonly place: PlaceOptions;
   /** The cluster ID or a prefix of it. Required only if the location has archives of several clusters. */
@@ -30,8 +30,14 @@ export interface ArchiveOptions {
 }
 
 /** Opens the archive of one cluster. Rejects with DqliteError. */
-export async function openArchive({ host, place, cluster, secrets, restoredFrom }: ArchiveOptions): Promise<Archive> {
-  const objects = await openPlace(host, place);
+export async function openArchive({
+  host,
+  place,
+  cluster,
+  secrets,
+  restoredFrom,
+}: OpenArchiveOptions): Promise<Archive> {
+  const objects = await openLocation(host, place);
   if (cluster !== undefined && restoredFrom !== undefined) {
     return Archive.open(objects, cluster, secrets, host.clock, restoredFrom);
   }
@@ -54,7 +60,7 @@ export async function openArchive({ host, place, cluster, secrets, restoredFrom 
 }
 
 /** The databases as of a log entry. */
-export interface Restored {
+export interface RestoredState {
   readonly pages: PageReader;
   readonly point: RestorePoint;
 }
@@ -85,7 +91,7 @@ export async function restore(
   archive: Archive,
   moment: Moment,
   { onProgress, ...scratch }: RestoreOptions,
-): Promise<Restored> {
+): Promise<RestoredState> {
   const logs = await archive.logsAt(moment);
   const { timeline, lastIndex } = logs.at(-1)!;
   const spool = spoolOf(host, scratch);

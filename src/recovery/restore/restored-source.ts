@@ -1,6 +1,6 @@
 /** One database of a restore point as the source of an undo or a fork. Its pages are fetched when they are needed. */
 
-import { ArchivePageCache, type PageReader, type VersionPages } from '../archive/index.ts';
+import { ArchivePageCache, type PageReader, type ArchivedVersionPages } from '../archive/index.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
 import { SourceDatabase } from '../transfer/source-database.ts';
 
@@ -37,7 +37,7 @@ export class RestoredSource {
 }
 
 /** Opens a version for queries, which must run within its method `fetching`. The caller must close the result. */
-export async function openVersion(pages: VersionPages): Promise<SourceDatabase> {
+export async function openVersion(pages: ArchivedVersionPages): Promise<SourceDatabase> {
   if (pages.page(1) === undefined) await pages.fetch(1);
   let [missed, readCount] = [0, 0];
   // `SourceDatabase` reads at most one page at a time.

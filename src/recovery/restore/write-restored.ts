@@ -1,6 +1,6 @@
 /** Writes restored databases to SQLite files or to a data directory. */
 
-import { ArchivePageCache, type PagePiece, type PageReader } from '../archive/index.ts';
+import { ArchivePageCache, type PageRange, type PageReader } from '../archive/index.ts';
 import { keyBytes } from '../../core/engine/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -16,7 +16,7 @@ import {
 import type { RaftPeer } from '../../core/raft/index.ts';
 import { fileNamesFor } from './file-names.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
-import { keyOf, type Restored } from './restore.ts';
+import { keyOf, type RestoredState } from './restore.ts';
 
 export interface SavedDatabase {
   readonly database: string;
@@ -69,12 +69,12 @@ async function writeFiles(
   { force, onProgress }: FileOptions,
 ): Promise<void> {
   const sizes = await pages.sizesOf(keys);
-  const pieces = piecesOf(pages, keys, onProgress);
+  const pieces = rangesOf(pages, keys, onProgress);
   try {
     for (const [i, size] of sizes.entries()) {
       await createOutput({ files, random, path: paths[i]!, force }, async file => {
         for (let offset = 0; offset < size * PAGE_SIZE;) {
-          const { bytes } = (await pieces.next()).value as PagePiece;
+          const { bytes } = (await pieces.next()).value as PageRange;
           if (offset === 0) bytes.set(plainFirstPage(bytes.subarray(0, PAGE_SIZE), size));
           await file.write([bytes], offset);
           offset += bytes.length;
@@ -86,11 +86,11 @@ async function writeFiles(
   }
 }
 
-async function* piecesOf(
+async function* rangesOf(
   pages: PageReader,
   keys: readonly string[],
   onProgress: OnProgress,
-): AsyncGenerator<PagePiece> {
+): AsyncGenerator<PageRange> {
   const total = (await pages.sizesOf(keys)).reduce((sum, size) => sum + size * PAGE_SIZE, 0);
   let done = 0;
   for await (const piece of ArchivePageCache.stream(pages, keys)) {
@@ -117,7 +117,7 @@ const hasDataAlready = (directory: string): DqliteError =>
  */
 export async function writeDirectory(
   host: Host,
-  restored: Restored,
+  restored: RestoredState,
   {
     directory,
     self,
@@ -149,7 +149,7 @@ export async function writeDirectory(
  */
 export async function stageSnapshot(
   log: Log,
-  { pages, point: { lastIndex: index } }: Restored,
+  { pages, point: { lastIndex: index } }: RestoredState,
   self: RaftPeer,
   onProgress: OnProgress,
 ): Promise<ReceivedSnapshot> {
@@ -163,7 +163,7 @@ export async function stageSnapshot(
     await log.storeTermAndVote(1, undefined);
     staged = await log.receiveSnapshot({ term: 1, index, configuration, configurationIndex: index }, size);
     await staged.push(encodeSnapshotHeader(keys.length));
-    for await (const { key, first, bytes } of piecesOf(pages, keys, onProgress)) {
+    for await (const { key, first, bytes } of rangesOf(pages, keys, onProgress)) {
       if (first === 1) await staged.push(encodeDatabaseHeader(extents.get(key)!));
       await staged.push(bytes);
     }

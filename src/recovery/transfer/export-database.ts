@@ -18,7 +18,7 @@ import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
 import { fileNamesFor, folded } from '../restore/file-names.ts';
 import { dumpedPages } from './dumped-pages.ts';
-import type { DatabaseAddress } from './server.ts';
+import type { DatabaseAddress } from './server-connection.ts';
 
 /** One frozen server must not hold up the export of all other databases. */
 const STALL_MS = 60_000;

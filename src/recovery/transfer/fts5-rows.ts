@@ -16,8 +16,8 @@ export interface TextQueries {
   texts(sql: string): Promise<string[][]>;
 }
 
-const TRIAL = 'dqlite-node index';
-const TRIAL_TERMS = 'temp."dqlite-node index terms"';
+const VERIFICATION = 'dqlite-node index';
+const VERIFICATION_TERMS = 'temp."dqlite-node index terms"';
 const STORED_TERMS = 'temp."dqlite-node stored terms"';
 /** These keep each statement below the time limit for one step, and the temporary index small. */
 const BATCH_ROWS = 250;
@@ -46,7 +46,7 @@ export async function fts5Obstacle(db: TextQueries, name: string, sql: string): 
     if (![SQLITE_ERROR, SQLITE_CORRUPT, SQLITE_READONLY].includes(code)) throw error;
     return `${table} cannot be compared with its content table`;
   } finally {
-    for (const temporary of [STORED_TERMS, TRIAL_TERMS, `temp.${quoteName(TRIAL)}`]) {
+    for (const temporary of [STORED_TERMS, VERIFICATION_TERMS, `temp.${quoteName(VERIFICATION)}`]) {
       await db.exec(`DROP TABLE IF EXISTS ${temporary}`);
     }
   }
@@ -56,11 +56,13 @@ async function matchesContent(db: TextQueries, name: string, sql: string): Promi
   const columns = (await db.texts(`SELECT name FROM pragma_table_info(${quoteText(name)})`)).map(([column]) => column!);
   const list = ['rowid', ...columns.map(quoteName)].join(', ');
   const kept = fts5Arguments(sql).filter(({ option }) => option !== 'content' && option !== 'content_rowid');
-  const trial = quoteName(TRIAL);
+  const trial = quoteName(VERIFICATION);
   await db.exec(
     `CREATE VIRTUAL TABLE temp.${trial} USING fts5(${kept.map(({ text }) => text).join(', ')}, content='')`,
   );
-  await db.exec(`CREATE VIRTUAL TABLE ${TRIAL_TERMS} USING fts5vocab(temp, ${quoteText(TRIAL)}, instance)`);
+  await db.exec(
+    `CREATE VIRTUAL TABLE ${VERIFICATION_TERMS} USING fts5vocab(temp, ${quoteText(VERIFICATION)}, instance)`,
+  );
   await db.exec(`CREATE VIRTUAL TABLE ${STORED_TERMS} USING fts5vocab(main, ${quoteText(name)}, instance)`);
   let difference = await checksumOf(db, STORED_TERMS, columns);
   for (let after = ''; ;) {
@@ -68,7 +70,7 @@ async function matchesContent(db: TextQueries, name: string, sql: string): Promi
     const last = (await db.texts(`SELECT CAST(rowid AS TEXT) ${batch}`)).at(-1);
     if (last === undefined) return difference === 0n;
     await db.exec(`INSERT INTO temp.${trial} (${list}) SELECT ${list} ${batch}`);
-    difference -= await checksumOf(db, TRIAL_TERMS, columns);
+    difference -= await checksumOf(db, VERIFICATION_TERMS, columns);
     await db.exec(`INSERT INTO temp.${trial} (${trial}) VALUES ('delete-all')`);
     after = `AND rowid > ${BigInt(last[0]!)}`;
   }

@@ -23,10 +23,10 @@ import {
   rejectedDefinition,
   type ImportPlan,
   type RowCopy,
-  type SchemaObject,
+  type ImportedObject,
 } from './import-plan.ts';
 import { inserts } from './insert.ts';
-import { connectServer, type DatabaseAddress, type Server } from './server.ts';
+import { connectServer, type DatabaseAddress, type ServerConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
 import { acceptsUploads, isSendable, upload } from './upload.ts';
 
@@ -96,12 +96,12 @@ export async function importDatabase(options: ImportOptions): Promise<Imported> 
 }
 
 class ImportRun {
-  server: Server;
+  server: ServerConnection;
   readonly #options: ImportOptions;
   readonly #plan: ImportPlan;
   readonly #isOneTransaction: boolean;
   /** The objects created so far, in order. The newest may not be committed yet. */
-  readonly #made: SchemaObject[] = [];
+  readonly #made: ImportedObject[] = [];
   #rows = 0;
   #bytes = 0;
   #pendingBytes = 0;
@@ -109,7 +109,7 @@ class ImportRun {
   #committing = false;
   #isMarked = false;
 
-  constructor(options: ImportOptions, plan: ImportPlan, server: Server) {
+  constructor(options: ImportOptions, plan: ImportPlan, server: ServerConnection) {
     this.#options = options;
     this.#plan = plan;
     this.server = server;
@@ -312,13 +312,13 @@ class ImportRun {
     }
   }
 
-  async #make(object: SchemaObject): Promise<void> {
+  async #make(object: ImportedObject): Promise<void> {
     await this.#run(object.sql, object.name);
     this.#made.push(object);
   }
 
   /** Runs a statement, and prefixes its error with `about`. */
-  async #run(sql: string, about: string, parameters?: Parameters<Server['exec']>[1]): Promise<void> {
+  async #run(sql: string, about: string, parameters?: Parameters<ServerConnection['exec']>[1]): Promise<void> {
     try {
       await this.server.exec(sql, parameters);
     } catch (error) {
@@ -398,7 +398,7 @@ class ImportRun {
       return withState(error, state);
     }
     try {
-      await this.#removeMade();
+      await this.#dropCreated();
       return withState(error, 'the partially imported data was removed');
     } catch (second) {
       const what = this.#isMarked
@@ -408,7 +408,7 @@ class ImportRun {
     }
   }
 
-  async #removeMade(): Promise<void> {
+  async #dropCreated(): Promise<void> {
     this.server.close();
     this.server = await this.#retry(LEADER_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
     await this.server.exec('PRAGMA foreign_keys = OFF');

@@ -9,7 +9,7 @@ import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, optionOf, shadowTables } 
 import { indexedRows } from './fts5-rows.ts';
 import { SourceDatabase } from './source-database.ts';
 
-export interface SchemaObject {
+export interface ImportedObject {
   readonly type: 'table' | 'index' | 'view' | 'trigger';
   readonly name: string;
   readonly sql: string;
@@ -27,7 +27,7 @@ export interface RowCopy {
   readonly columnCount: number;
 }
 
-export interface TablePlan extends SchemaObject {
+export interface TablePlan extends ImportedObject {
   readonly type: 'table';
   readonly copies: readonly RowCopy[];
 }
@@ -35,10 +35,10 @@ export interface TablePlan extends SchemaObject {
 export interface ImportPlan {
   readonly tables: readonly TablePlan[];
   /** The indexes, in an order in which they can be created. */
-  readonly indexes: readonly SchemaObject[];
-  readonly viewsAndTriggers: readonly SchemaObject[];
+  readonly indexes: readonly ImportedObject[];
+  readonly viewsAndTriggers: readonly ImportedObject[];
   /** SQLite's internal tables, which are filled last. */
-  readonly ownTables: readonly OwnTable[];
+  readonly ownTables: readonly InternalTable[];
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
@@ -47,7 +47,7 @@ export interface ImportPlan {
 }
 
 /** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
-export interface OwnTable {
+export interface InternalTable {
   /** The statement that creates the table, if one is needed. */
   readonly make?: string;
   readonly copy: RowCopy;
@@ -67,7 +67,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
   }
   const shadows = new Set(objects.flatMap(({ name, sql }) => shadowTables(name, sql)));
   const tables: TablePlan[] = [];
-  const ownTables: OwnTable[] = [];
+  const ownTables: InternalTable[] = [];
   const notes: string[] = [];
   for (const { type, name, sql } of objects) {
     if (type !== 'table') continue;
@@ -111,7 +111,7 @@ export function layoutNotes(source: SourceDatabase): string[] {
 }
 
 /** Returns the first definition that plain SQLite rejects, for example because it calls a function of the application. */
-export function rejectedDefinition(objects: readonly SchemaObject[]): string | undefined {
+export function rejectedDefinition(objects: readonly ImportedObject[]): string | undefined {
   const scratch = SourceDatabase.scratch();
   try {
     for (const { name, sql } of objects) {
@@ -129,7 +129,7 @@ export function rejectedDefinition(objects: readonly SchemaObject[]): string | u
 }
 
 /** Returns the objects in the order of the schema table. */
-function schemaObjects(source: SourceDatabase): SchemaObject[] {
+function schemaObjects(source: SourceDatabase): ImportedObject[] {
   const sql = 'SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid';
   return source.texts(sql).map(([type, name, text]) => {
     if (type !== 'table' && type !== 'index' && type !== 'view' && type !== 'trigger') {
@@ -140,7 +140,7 @@ function schemaObjects(source: SourceDatabase): SchemaObject[] {
 }
 
 /** Rejects virtual tables that no query could use after the import. */
-function refuseUnknownModules(objects: readonly SchemaObject[]): void {
+function refuseUnknownModules(objects: readonly ImportedObject[]): void {
   const modules = [...Object.keys(COPYABLE_MODULES), ...COMPUTED_MODULES];
   const remedy = 'copy the file, drop the table from the copy, and import the copy';
   for (const { name, sql } of objects) {

@@ -7,10 +7,10 @@ import { acceptsFiles, LeaderAccess, sendPiece, stateEpoch, type ServerConnectio
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
-import type { DatabaseAddress } from './server.ts';
+import type { DatabaseAddress } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
 
-export interface UploadOptions {
+export interface PageUploadOptions {
   readonly source: SourceDatabase;
   /** Whether the file replaces the contents of the database. */
   readonly replaces: boolean;
@@ -45,7 +45,7 @@ export async function acceptsUploads({ host, servers }: DatabaseAddress): Promis
 /** Uploads a file. Resolves with false if the leader does not support uploads: it runs C dqlite or an older version. */
 export async function upload(
   { host, servers, database, epoch }: DatabaseAddress,
-  options: UploadOptions,
+  options: PageUploadOptions,
 ): Promise<boolean> {
   const access = new LeaderAccess(host, servers);
   for (let attempt = 1; ; attempt++) {
@@ -68,7 +68,7 @@ export async function upload(
 async function send(
   connection: ServerConnection,
   database: string,
-  { source, replaces, isStopped, onProgress, checkSource }: UploadOptions,
+  { source, replaces, isStopped, onProgress, checkSource }: PageUploadOptions,
 ): Promise<void> {
   const size = Number(source.texts('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
   // Read the next chunk while the previous one is in flight.

@@ -3,13 +3,13 @@
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
-import type { Server } from '../transfer/server.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
 import { isUnchanged } from './comparison.ts';
 import { hasInternalTable } from './counters.ts';
 import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
-import type { Plan } from './plan.ts';
+import type { UndoPlan } from './plan.ts';
 import { RowIds } from './row-ids.ts';
-import type { Schema, SchemaObject, Table, Trigger } from './schema.ts';
+import type { UndoSchema, UndoSchemaObject, UndoTable, Trigger } from './schema.ts';
 import { SchemaCheck } from './schema-check.ts';
 import { tablesRead, TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
@@ -20,11 +20,11 @@ export interface ApplyOptions {
   /** Indexes that the caller creates after the commit. */
   readonly deferred: ReadonlySet<string>;
   /** Called with each index before it is created, and with undefined afterwards. */
-  readonly onIndex: (index: SchemaObject | undefined) => void;
+  readonly onIndex: (index: UndoSchemaObject | undefined) => void;
 }
 
 /** Adds any problems to the plan's notes and objections. Rejects with DqliteError. */
-export async function applyPlan(server: Server, plan: Plan, options: ApplyOptions): Promise<void> {
+export async function applyPlan(server: ServerConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
   const check = await SchemaCheck.before(server, scope);
@@ -33,7 +33,7 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   // Recreate all triggers of a table, because creation order determines firing order.
   const touched = new Set([...(await tablesWithWrites(plan)), ...[...created].map(({ owner }) => owner)]);
   const suspended = comparison.present.schema.triggers.filter(({ owner }) => touched.has(owner));
-  const isVirtual = (object: SchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
+  const isVirtual = (object: UndoSchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
   for (const { type, name } of [...suspended, ...[...dropped].filter(isVirtual), ...dropped]) {
     await server.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
   }
@@ -62,14 +62,18 @@ export async function applyPlan(server: Server, plan: Plan, options: ApplyOption
   await check.after(plan);
 }
 
-async function tablesWithWrites({ copied, completed, reverted, comparison, missingRows }: Plan): Promise<string[]> {
+async function tablesWithWrites({ copied, completed, reverted, comparison, missingRows }: UndoPlan): Promise<string[]> {
   const names = completed.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
   for (const { owner } of copied) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
   return [...names, ...reverted.map(({ table }) => table.owner)];
 }
 
 /** Runs before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
-async function createIndexes(server: Server, { scope, notes }: Plan, options: ApplyOptions): Promise<void> {
+async function createIndexes(
+  server: ServerConnection,
+  { scope, notes }: UndoPlan,
+  options: ApplyOptions,
+): Promise<void> {
   for (const index of scope.created) {
     if (index.type !== 'index' || options.deferred.has(index.name)) continue;
     options.onIndex(index);
@@ -86,7 +90,7 @@ async function createIndexes(server: Server, { scope, notes }: Plan, options: Ap
   }
 }
 
-async function writeCounters(server: Server, { sequences, pragmas }: Plan): Promise<void> {
+async function writeCounters(server: ServerConnection, { sequences, pragmas }: UndoPlan): Promise<void> {
   for (const [{ name }, value] of sequences) {
     await server.exec(`DELETE FROM sqlite_sequence WHERE name = ${quoteText(name)} COLLATE NOCASE`);
     if (value !== undefined) await server.exec('INSERT INTO sqlite_sequence VALUES (?, ?)', [name, value]);
@@ -95,7 +99,10 @@ async function writeCounters(server: Server, { sequences, pragmas }: Plan): Prom
 }
 
 /** DROP also removes the ANALYZE statistics of a table or index. */
-async function writeStatistics(server: Server, { comparison: { past, present }, scope }: Plan): Promise<void> {
+async function writeStatistics(
+  server: ServerConnection,
+  { comparison: { past, present }, scope }: UndoPlan,
+): Promise<void> {
   const names = [...scope.created].map(({ name }) => quoteText(name)).join(', ');
   for (const { reader } of [past, present])
     if (names === '' || !(await hasInternalTable(reader, 'sqlite_stat1'))) return;
@@ -108,9 +115,9 @@ async function writeStatistics(server: Server, { comparison: { past, present }, 
 }
 
 function replaysOf(
-  server: Server,
-  { comparison, reverted, scope: { result } }: Plan,
-  index: Table,
+  server: ServerConnection,
+  { comparison, reverted, scope: { result } }: UndoPlan,
+  index: UndoTable,
 ): [TriggerReplay, string][] {
   const feeders = result.feeders(index);
   // Without a foreign key, the parent is the table whose trigger creates index entries from its own rows.
@@ -121,13 +128,13 @@ function replaysOf(
   const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
   const { reader } = comparison.present;
-  const tableOf = (name: string): Table =>
+  const tableOf = (name: string): UndoTable =>
     reverted.find(({ table }) => table.owner === name)?.table ?? result.table(name)!;
   return sources.map(name => [new TriggerReplay(server, reader, result, index, tableOf(name)), name]);
 }
 
 /** The triggers of a child table may extend the index entry of its parent row, which must exist by then. */
-function parentsFirst(schema: Schema, names: readonly string[]): string[] {
+function parentsFirst(schema: UndoSchema, names: readonly string[]): string[] {
   const seen = new Set<string>();
   const withAncestors = (name: string): string[] => {
     if (seen.has(name)) return [];
@@ -137,7 +144,7 @@ function parentsFirst(schema: Schema, names: readonly string[]): string[] {
   return names.flatMap(withAncestors).filter(name => names.includes(name));
 }
 
-async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerReplay, string][]> {
+async function prepareReplays(server: ServerConnection, plan: UndoPlan): Promise<[TriggerReplay, string][]> {
   const { comparison, copied, indexes } = plan;
   const { reader, schema } = comparison.present;
   const replays = indexes.flatMap(({ table, method }) => (method === 'replay' ? replaysOf(server, plan, table) : []));
@@ -152,7 +159,7 @@ async function prepareReplays(server: Server, plan: Plan): Promise<[TriggerRepla
 }
 
 /** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
-async function catchUp(server: Server, plan: Plan, index: Table, written: Written): Promise<void> {
+async function catchUp(server: ServerConnection, plan: UndoPlan, index: UndoTable, written: Written): Promise<void> {
   const { comparison, scope } = plan;
   const { past } = comparison;
   for (const [replay, source] of replaysOf(server, plan, index)) {
@@ -166,7 +173,7 @@ async function catchUp(server: Server, plan: Plan, index: Table, written: Writte
   }
 }
 
-async function rebuild(server: Server, plan: Plan, { table, isExact }: IndexStep): Promise<void> {
+async function rebuild(server: ServerConnection, plan: UndoPlan, { table, isExact }: IndexStep): Promise<void> {
   const { past, present } = plan.comparison;
   await clearIndex(server, table);
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);

@@ -12,7 +12,7 @@ import { shadowOwner } from '../history/step-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';
 import { idOf } from './rows.ts';
-import type { KeyColumn, Table } from './schema.ts';
+import type { KeyColumn, UndoTable } from './schema.ts';
 
 /** Returns the case-folded name of a table, or of the virtual table that it belongs to. */
 export const ownerOf = (table: StoredTable): string => fold(table.kind === 'shadow' ? shadowOwner(table) : table.name);
@@ -26,14 +26,14 @@ export function keyValues(row: DiffRow, key: readonly KeyColumn[]): SourceValue[
   });
 }
 
-export const rowIdOf = (row: DiffRow, { key }: Table): RowId =>
+export const rowIdOf = (row: DiffRow, { key }: UndoTable): RowId =>
   idOf(row.rowid === undefined ? keyValues(row, key) : [row.rowid]);
 
 /** An R-Tree node begins with its depth and its number of cells. A cell has a 64-bit id and 32-bit coordinates. */
 const [NODE_COUNT_OFFSET, NODE_HEADER_BYTES, ID_BYTES, COORDINATE_BYTES] = [2, 4, 8, 4];
 
 /** Yields the keys of the rows that a change to a table, or to its shadow tables, may have affected. */
-export function* affectedIds({ before, after }: RowDelta, table: Table): Generator<RowId> {
+export function* affectedIds({ before, after }: RowDelta, table: UndoTable): Generator<RowId> {
   for (const row of [before, after]) {
     if (row === undefined) continue;
     const { name } = row.table;
@@ -43,7 +43,7 @@ export function* affectedIds({ before, after }: RowDelta, table: Table): Generat
 }
 
 /** The cells of an interior node have node numbers instead, which only add false positives. */
-function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: Table): Generator<RowId> {
+function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: UndoTable): Generator<RowId> {
   const view = new DataView(node.buffer, node.byteOffset, node.length);
   const cellBytes = ID_BYTES + COORDINATE_BYTES * (columns.length - 1 - auxiliaryColumns);
   for (let cell = 0; cell < view.getUint16(NODE_COUNT_OFFSET); cell++) {

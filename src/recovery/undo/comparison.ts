@@ -7,10 +7,10 @@ import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts
 import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
 import type { KeyEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';
-import type { Reader } from './reader.ts';
+import type { RowReader } from './reader.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { allIds, batches, isSameRow, rowsById } from './rows.ts';
-import { hasColumn, hasRows, readSchema, type Schema, type Side, type Table } from './schema.ts';
+import { hasColumn, hasRows, readSchema, type UndoSchema, type Side, type UndoTable } from './schema.ts';
 
 /** How the rows of a table have changed since the restore point. */
 export interface RowChanges {
@@ -43,8 +43,8 @@ export class Comparison {
     this.#history = history;
   }
 
-  static async of(past: Reader, present: Reader, live: LivePages, history: KeyHistory): Promise<Comparison> {
-    const side = async (reader: Reader): Promise<Side> => ({ reader, schema: await readSchema(reader) });
+  static async of(past: RowReader, present: RowReader, live: LivePages, history: KeyHistory): Promise<Comparison> {
+    const side = async (reader: RowReader): Promise<Side> => ({ reader, schema: await readSchema(reader) });
     return new Comparison(await side(past), await side(present), live, history);
   }
 
@@ -60,7 +60,7 @@ export class Comparison {
   }
 
   /** Like `changes`, after the open transaction has written rows and changed the schema. */
-  async changesAfter(schema: Schema, name: string, written: Iterable<RowId>): Promise<RowChanges> {
+  async changesAfter(schema: UndoSchema, name: string, written: Iterable<RowId>): Promise<RowChanges> {
     const [past, present] = [keyedTable(this.past.schema, name), keyedTable(schema, name)];
     if (!hasSameKey(past, present)) return this.#replaced(past, present);
     const { inserted, deleted, updated } = await this.changes(name);
@@ -154,7 +154,7 @@ export class Comparison {
   }
 
   /** For tables whose rows cannot be paired. */
-  async #replaced(past: Table | undefined, present: Table | undefined): Promise<RowChanges> {
+  async #replaced(past: UndoTable | undefined, present: UndoTable | undefined): Promise<RowChanges> {
     return {
       inserted: present === undefined ? new RowIds() : await allIds(this.present.reader, present),
       deleted: past === undefined ? new RowIds() : await allIds(this.past.reader, past),
@@ -163,7 +163,7 @@ export class Comparison {
   }
 
   /** Reads some rows on both sides, and records in `changes` how they differ in the columns that both sides have. */
-  async #classify(past: Table, present: Table, ids: Iterable<RowId>, changes: RowChanges): Promise<RowChanges> {
+  async #classify(past: UndoTable, present: UndoTable, ids: Iterable<RowId>, changes: RowChanges): Promise<RowChanges> {
     const columns = past.columns.filter(name => hasColumn(present, name));
     for (const batch of batches(ids)) {
       const then = await rowsById(this.past.reader, past, columns, batch);
@@ -179,16 +179,16 @@ export class Comparison {
   }
 }
 
-function keyedTable(schema: Schema, name: string): Table | undefined {
+function keyedTable(schema: UndoSchema, name: string): UndoTable | undefined {
   const table = schema.table(name);
   return table !== undefined && hasRows(table) && table.key.length > 0 ? table : undefined;
 }
 
-const hasSameKey = (past: Table | undefined, present: Table | undefined): boolean =>
+const hasSameKey = (past: UndoTable | undefined, present: UndoTable | undefined): boolean =>
   past !== undefined && JSON.stringify(past.key) === JSON.stringify(present?.key);
 
 /** Returns whether equal records mean equal rows, as after ADD COLUMN or RENAME COLUMN. */
-function hasSameLayout(past: Table, present: Table): boolean {
+function hasSameLayout(past: UndoTable, present: UndoTable): boolean {
   if (past.sql === present.sql) return true;
   const isInPlace = (name: string, position: number): boolean =>
     !hasColumn(present, name) || fold(present.columns[position] ?? '') === fold(name);

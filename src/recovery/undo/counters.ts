@@ -2,20 +2,20 @@
 
 import { fold, quoteText } from '../../base/sql/quote.ts';
 import { textOf } from '../transfer/source-database.ts';
-import { countOf, type Reader } from './reader.ts';
+import { countOf, type RowReader } from './reader.ts';
 
 export const PRAGMAS = ['user_version', 'application_id'] as const;
 
-export interface Counters {
+export interface AutoincrementCounters {
   /** Keyed by case-folded table name. */
   readonly sequences: ReadonlyMap<string, bigint>;
   readonly pragmas: Readonly<Record<string, number>>;
 }
 
-export const hasInternalTable = async (reader: Reader, name: string): Promise<boolean> =>
+export const hasInternalTable = async (reader: RowReader, name: string): Promise<boolean> =>
   (await countOf(reader, `sqlite_schema WHERE name = ${quoteText(name)}`)) > 0;
 
-export async function readCounters(reader: Reader): Promise<Counters> {
+export async function readCounters(reader: RowReader): Promise<AutoincrementCounters> {
   const sequences = (await hasInternalTable(reader, 'sqlite_sequence'))
     ? await reader.select(['name', 'CAST(seq AS INTEGER)'], 'FROM sqlite_sequence WHERE seq IS NOT NULL')
     : [];

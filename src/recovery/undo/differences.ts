@@ -2,10 +2,10 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import { isUnchanged } from './comparison.ts';
-import type { Plan } from './plan.ts';
+import type { UndoPlan } from './plan.ts';
 import { countOf } from './reader.ts';
 import type { Reversal } from './reversal.ts';
-import { hasRows, type SchemaObject, type Table } from './schema.ts';
+import { hasRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
 export interface TableDifference {
   /** The name of the table, or of the object that `type` describes. */
@@ -33,20 +33,20 @@ export interface TableDifference {
 
 const NO_ROWS = { added: 0, removed: 0, changed: 0 };
 
-export async function differencesOf(plan: Plan): Promise<TableDifference[]> {
+export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> {
   const { scope, comparison, indexes, sequences, pragmas } = plan;
   const { past, present } = comparison;
   const found = plan.reversals
     .map(differenceOf)
     .filter(one => one.added + one.removed + one.changed + one.conflicts! > 0);
-  const rowsOf = async ({ reader }: typeof past, object: SchemaObject | undefined): Promise<number> =>
+  const rowsOf = async ({ reader }: typeof past, object: UndoSchemaObject | undefined): Promise<number> =>
     object?.type === 'table' && hasRows(object) ? countOf(reader, quoteName(object.name)) : 0;
-  const typeOf = (object: SchemaObject): Pick<TableDifference, 'type'> => {
+  const typeOf = (object: UndoSchemaObject): Pick<TableDifference, 'type'> => {
     if (object.type !== 'table') return { type: object.type };
     return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
   };
   /** Indexes and triggers are not listed if their table is created or dropped. */
-  const isImplied = (object: SchemaObject, all: ReadonlySet<SchemaObject>, { schema }: typeof past): boolean =>
+  const isImplied = (object: UndoSchemaObject, all: ReadonlySet<UndoSchemaObject>, { schema }: typeof past): boolean =>
     schema.named(object.owner) !== object && all.has(schema.named(object.owner)!);
 
   for (const object of past.schema.objects) {
@@ -94,7 +94,7 @@ function differenceOf({ table, inserted, deleted, updated, conflicts }: Reversal
   };
 }
 
-async function rowDifference(plan: Plan, table: Table): Promise<TableDifference[]> {
+async function rowDifference(plan: UndoPlan, table: UndoTable): Promise<TableDifference[]> {
   const same = { table: table.name, state: 'same' } as const;
   if (plan.copied.includes(table)) {
     const changes = await plan.comparison.changes(table.owner);

@@ -6,10 +6,10 @@ import { isUnchanged, type Comparison } from './comparison.ts';
 import { References, unprovenParents, type BrokenReference } from './references.ts';
 import { RowIds } from './row-ids.ts';
 import { allIds, batches, idOf, lookUp, nameRows } from './rows.ts';
-import type { ForeignKey, Table, Side } from './schema.ts';
+import type { ForeignKey, UndoTable, Side } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
-export interface Findings {
+export interface UndoFindings {
   readonly notes: string[];
   /** Problems that block the undo unless `force` is set. */
   readonly objections: DqliteError[];
@@ -17,7 +17,7 @@ export interface Findings {
 
 interface Warning {
   readonly side: Side;
-  readonly child: Table;
+  readonly child: UndoTable;
   readonly broken: readonly BrokenReference[];
   /** Describes their parents. */
   readonly what: string;
@@ -28,7 +28,7 @@ export async function checkReferences(
   comparison: Comparison,
   restored: ReadonlySet<string>,
   { trustKeys = false }: UndoOptions,
-  { notes, objections }: Findings,
+  { notes, objections }: UndoFindings,
 ): Promise<void> {
   const object = (message: string, hint: string): number =>
     objections.push(new DqliteError('CONFIGURATION', message, { hint }));
@@ -97,7 +97,7 @@ async function brokenReferences(
   return references.broken(RowIds.of(isChildRestored ? deleted : inserted, updated));
 }
 
-const declares = (table: Table | undefined, foreignKey: ForeignKey): table is Table =>
+const declares = (table: UndoTable | undefined, foreignKey: ForeignKey): table is UndoTable =>
   table?.foreignKeys.some(other => JSON.stringify(other) === JSON.stringify(foreignKey)) === true;
 
 /** The warnings must be about the same parent table. */

@@ -4,10 +4,10 @@ import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { optionOf } from '../../base/sql/virtual-table.ts';
 import { positionChecksum } from '../transfer/fts5-rows.ts';
 import { literal } from '../transfer/insert.ts';
-import type { Server } from '../transfer/server.ts';
-import type { Reader, Row } from './reader.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import { isSameRow } from './rows.ts';
-import type { Table, Side } from './schema.ts';
+import type { UndoTable, Side } from './schema.ts';
 
 const VOCABULARY = 'temp."dqlite-node undo terms"';
 const PAGE_TERMS = 5000;
@@ -16,7 +16,7 @@ const BATCH_ROWS = 250;
 const TOTALS_ID = 1;
 
 /** Creates a temporary fts5vocab table for the index on each reader, runs `use`, and drops the tables. */
-async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: () => Promise<T>): Promise<T> {
+async function withTerms<T>(readers: readonly RowReader[], { name }: UndoTable, use: () => Promise<T>): Promise<T> {
   for (const reader of readers) {
     await reader.exec(`DROP TABLE IF EXISTS ${VOCABULARY}`);
     await reader.exec(`CREATE VIRTUAL TABLE ${VOCABULARY} USING fts5vocab(main, ${quoteText(name)}, instance)`);
@@ -27,15 +27,15 @@ async function withTerms<T>(readers: readonly Reader[], { name }: Table, use: ()
 }
 
 /** Compares a checksum of the positions of each term. The shadow tables of equal indexes can differ in every byte. */
-export function isSameIndex(past: Reader, present: Reader, table: Table): Promise<boolean> {
-  const page = (reader: Reader, after: Row | undefined): Promise<Row[]> =>
+export function isSameIndex(past: RowReader, present: RowReader, table: UndoTable): Promise<boolean> {
+  const page = (reader: RowReader, after: UndoRow | undefined): Promise<UndoRow[]> =>
     reader.select(
       ['term', 'checksum'],
       `FROM (SELECT term, ${positionChecksum(table.columns)} AS checksum FROM ${VOCABULARY}
        ${after === undefined ? '' : `WHERE term > ${literal(after[0]!)}`} GROUP BY term ORDER BY term LIMIT ${PAGE_TERMS})`,
     );
   return withTerms([past, present], table, async () => {
-    for (let last: Row | undefined; ;) {
+    for (let last: UndoRow | undefined; ;) {
       const [then, now] = [await page(past, last), await page(present, last)];
       if (then.length !== now.length || !then.every((row, i) => isSameRow(row, now[i]!))) return false;
       if (then.length < PAGE_TERMS) return true;
@@ -44,7 +44,7 @@ export function isSameIndex(past: Reader, present: Reader, table: Table): Promis
   });
 }
 
-export function isEmptyIndex(reader: Reader, table: Table): Promise<boolean> {
+export function isEmptyIndex(reader: RowReader, table: UndoTable): Promise<boolean> {
   return withTerms(
     [reader],
     table,
@@ -55,14 +55,17 @@ export function isEmptyIndex(reader: Reader, table: Table): Promise<boolean> {
 const rowCount = (table: string): string => `SELECT count(*) FROM ${quoteName(table)}`;
 
 /** Runs scalar queries as one statement. A preview holds no lock, so separate ones could see different versions. */
-async function selectTogether(reader: Reader, queries: readonly string[]): Promise<Row> {
+async function selectTogether(reader: RowReader, queries: readonly string[]): Promise<UndoRow> {
   const names = queries.map((_query, i) => `v${i}`);
   const columns = queries.map((query, i) => `(${query}) AS ${names[i]}`);
   return (await reader.select(names, `FROM (SELECT ${columns.join(', ')})`))[0]!;
 }
 
 /** Returns whether an external-content index has one document per table row; undefined if that is unknown. */
-export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: Table): Promise<boolean | undefined> {
+export async function isCompleteIndex(
+  { reader, schema }: Side,
+  { name, sql }: UndoTable,
+): Promise<boolean | undefined> {
   const content = optionOf(sql, 'content')!;
   if (optionOf(sql, 'columnsize') === '0' || schema.table(content) === undefined) return undefined;
   const [documents, rows] = await selectTogether(reader, [rowCount(`${name}_docsize`), rowCount(content)]);
@@ -73,7 +76,7 @@ export async function isCompleteIndex({ reader, schema }: Side, { name, sql }: T
  * Returns whether an index has entries of rows that were overwritten or deleted. REPLACE leaves them behind, because it
  * does not fire delete triggers. FTS5 then counts a row twice, or has more documents than its content table has rows.
  */
-export async function hasStaleEntries({ reader, schema }: Side, { name, sql }: Table): Promise<boolean> {
+export async function hasStaleEntries({ reader, schema }: Side, { name, sql }: UndoTable): Promise<boolean> {
   // With `contentless_delete`, FTS5 handles REPLACE itself, and does not count deletions.
   if (optionOf(sql, 'columnsize') === '0' || optionOf(sql, 'contentless_delete') === '1') return false;
   const content = schema.table(optionOf(sql, 'content')!);
@@ -95,11 +98,11 @@ function firstVarint(bytes: Uint8Array): number {
   return value;
 }
 
-export const clearIndex = (server: Server, { name }: Table): Promise<void> =>
+export const clearIndex = (server: ServerConnection, { name }: UndoTable): Promise<void> =>
   server.exec(`INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('delete-all')`);
 
 /** Like FTS5's `rebuild`, but in batches, so that no statement exceeds the time limit for one step. */
-export async function fillFromContent(server: Server, { name, sql, columns }: Table): Promise<void> {
+export async function fillFromContent(server: ServerConnection, { name, sql, columns }: UndoTable): Promise<void> {
   const id = `t.${quoteName(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
   const content = `${quoteName(optionOf(sql, 'content')!)} AS t`;
   const insert = `INSERT INTO ${quoteName(name)} (rowid, ${columns.map(quoteName).join(', ')})`;

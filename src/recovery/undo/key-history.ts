@@ -12,7 +12,7 @@ import { readCounters } from './counters.ts';
 import type { LivePages } from './live-pages.ts';
 import { addTo, RowIds } from './row-ids.ts';
 import { idOf, isSameRow, rowsById } from './rows.ts';
-import type { KeyColumn, Table, Side } from './schema.ts';
+import type { KeyColumn, UndoTable, Side } from './schema.ts';
 
 export interface TableHistory {
   /** The rowids that may have been free while a commit reused a lower one. */
@@ -109,9 +109,9 @@ export class KeyHistory {
   }
 }
 
-export const hasRowid = ({ key }: Table): boolean => key[0] !== undefined && key[0].collation === undefined;
+export const hasRowid = ({ key }: UndoTable): boolean => key[0] !== undefined && key[0].collation === undefined;
 
-const keyColumnsOf = ({ columns }: Table): KeyColumn[] => columns.map(name => ({ name }));
+const keyColumnsOf = ({ columns }: UndoTable): KeyColumn[] => columns.map(name => ({ name }));
 
 const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[] =>
   columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
@@ -135,7 +135,7 @@ async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<bo
 }
 
 /** A migration can rewrite rows without changing them, or fill a column that `original` does not have. */
-function hasSameColumns(before: DiffRow, after: DiffRow, original: Table): boolean {
+function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): boolean {
   let columns: KeyColumn[];
   if (before.table.sql === after.table.sql) {
     if (after.table.columns.length <= original.columns.length) return false;
@@ -149,7 +149,7 @@ function hasSameColumns(before: DiffRow, after: DiffRow, original: Table): boole
 }
 
 /** An undo inserts the row of the restore point again. Any other row has taken over its key. */
-async function findReused({ reader }: Side, table: Table, rows: readonly DiffRow[], reused: RowIds): Promise<void> {
+async function findReused({ reader }: Side, table: UndoTable, rows: readonly DiffRow[], reused: RowIds): Promise<void> {
   const columns = storedColumns(rows[0]!, keyColumnsOf(table));
   const names = columns.map(({ name }) => name);
   const ids = rows.map(({ rowid }) => idOf([rowid!]));

@@ -5,7 +5,7 @@ import {
   wholePair,
   type Rewrite,
   type SpoolOptions,
-  type VersionPages,
+  type ArchivedVersionPages,
   type VersionPair,
 } from '../archive/index.ts';
 import { Dump, LeaderAccess, sleep } from '../../client/internal.ts';
@@ -14,7 +14,7 @@ import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { FramesCommand } from '../../core/disk-format/index.ts';
 import { dumpedPages } from '../transfer/dumped-pages.ts';
-import type { DatabaseAddress, LogPosition, Server } from '../transfer/server.ts';
+import type { DatabaseAddress, LogPosition, ServerConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 
 /** The log from a restore point up to `end`, which the leader's log continues. */
@@ -42,18 +42,18 @@ const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 
 /** Methods reject with DqliteError. */
 export class LivePages {
-  readonly #source: VersionPages;
+  readonly #source: ArchivedVersionPages;
   /** If set, the overlay is based on it instead of the restore point. */
   #rewrite: Rewrite | undefined = undefined;
   #overlay: PageOverlay;
-  readonly #server: Server;
+  readonly #server: ServerConnection;
   readonly #target: UndoTarget;
   /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
   #position: LogPosition | undefined = undefined;
   #hasWalked = false;
 
   /** The caller must call `start` or only `walk`, and finally `close`. */
-  constructor(source: SourceDatabase, server: Server, target: UndoTarget) {
+  constructor(source: SourceDatabase, server: ServerConnection, target: UndoTarget) {
     this.#source = pagesOf(source);
     this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
     this.#server = server;
@@ -190,7 +190,7 @@ export class LivePages {
 
 const isDamage = (error: unknown): boolean => error instanceof DqliteError && error.code === 'DAMAGED';
 
-function pagesOf(source: SourceDatabase): VersionPages {
+function pagesOf(source: SourceDatabase): ArchivedVersionPages {
   const read = (page: number): Uint8Array => {
     const bytes = new Uint8Array(PAGE_SIZE);
     source.read(bytes, (page - 1) * PAGE_SIZE);

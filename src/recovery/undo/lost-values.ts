@@ -1,15 +1,15 @@
 /** Finds the rows of other tables that an entry filled with the values of rows which are not restored. */
 
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
-import type { Reader, Row } from './reader.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameValue, rowsById } from './rows.ts';
 
 /** The states before and after the entry. */
 export interface Versions {
-  readonly before: Reader;
-  readonly after: Reader;
+  readonly before: RowReader;
+  readonly after: RowReader;
 }
 
 export class LostValues {
@@ -56,7 +56,7 @@ export class LostValues {
     return holders;
   }
 
-  #add(row: Row): void {
+  #add(row: UndoRow): void {
     const strings = new Set(row.filter(value => typeof value === 'object').map(comparable));
     for (const value of strings) this.#counts.set(value, (this.#counts.get(value) ?? 0) + 1);
     const values = [...new Set(row.map(comparable))];
@@ -69,11 +69,11 @@ async function read(
   { table }: Reversal,
   ids: readonly RowId[],
   { before, after }: Versions,
-): Promise<[Map<RowId, Row>, Map<RowId, Row>]> {
+): Promise<[Map<RowId, UndoRow>, Map<RowId, UndoRow>]> {
   return [await rowsById(before, table, table.columns, ids), await rowsById(after, table, table.columns, ids)];
 }
 
-const differing = (row: Row, other: Row | undefined): Row =>
+const differing = (row: UndoRow, other: UndoRow | undefined): UndoRow =>
   row.filter((value, i) => value !== null && (other === undefined || !isSameValue(value, other[i]!)));
 
 /** Ignores the type, because a column of another table can have another affinity. */

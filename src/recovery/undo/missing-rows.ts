@@ -5,11 +5,11 @@ import { References, unprovenParents } from './references.ts';
 import { TAKEN } from './reversal.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { idOf, lookUp, nameRows, readRows } from './rows.ts';
-import type { Table } from './schema.ts';
+import type { UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 interface TableRows {
-  readonly table: Table;
+  readonly table: UndoTable;
   readonly restorable: RowIds;
   /** The skipped rows, grouped by reason. */
   readonly leftOut: Map<string, RowIds>;
@@ -32,7 +32,7 @@ export class MissingRows {
   }
 
   /** Each table must either have an unchanged definition or have been dropped. */
-  static async find(comparison: Comparison, tables: readonly Table[], options: UndoOptions): Promise<MissingRows> {
+  static async find(comparison: Comparison, tables: readonly UndoTable[], options: UndoOptions): Promise<MissingRows> {
     const missing = new MissingRows(comparison);
     await missing.addTables(tables);
     if (options.force !== true) await missing.#checkParents(options.trustKeys === true);
@@ -40,20 +40,20 @@ export class MissingRows {
   }
 
   /** Does not check foreign keys. */
-  async addTables(tables: readonly Table[]): Promise<void> {
+  async addTables(tables: readonly UndoTable[]): Promise<void> {
     for (const table of tables) await this.#add(table);
   }
 
-  restorable({ owner }: Table): RowIds {
+  restorable({ owner }: UndoTable): RowIds {
     return this.#tables.get(owner)!.restorable;
   }
 
-  leftOutCount({ owner }: Table): number {
+  leftOutCount({ owner }: UndoTable): number {
     return [...this.#tables.get(owner)!.leftOut.values()].reduce((sum, ids) => sum + ids.length, 0);
   }
 
   /** Skips a row that a unique index rejected, and all rows that refer to it. */
-  reject({ owner }: Table, id: RowId): void {
+  reject({ owner }: UndoTable, id: RowId): void {
     leaveOut(this.#tables.get(owner)!, id, TAKEN);
   }
 
@@ -74,7 +74,7 @@ export class MissingRows {
     return notes;
   }
 
-  async #add(table: Table): Promise<void> {
+  async #add(table: UndoTable): Promise<void> {
     const { past, present } = this.#comparison;
     const candidates = await this.#candidates(table);
     const rows: TableRows = {
@@ -102,7 +102,7 @@ export class MissingRows {
   }
 
   /** Returns the rows at the restore point that have no identical row in the live database. */
-  async #candidates(table: Table): Promise<RowIds> {
+  async #candidates(table: UndoTable): Promise<RowIds> {
     const { past, present } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);

@@ -7,7 +7,7 @@
 import { fold } from '../../base/sql/quote.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
 import type { Comparison } from './comparison.ts';
-import type { Reader, Row } from './reader.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameValue, readRows, rowsById } from './rows.ts';
@@ -18,7 +18,7 @@ const MAX_SEARCHES = 8;
 const isString = (value: SourceValue): boolean => typeof value === 'object';
 
 /** Returns the values other than NULL, each with the position of its column. */
-const cellsOf = (row: Row, isWanted: (value: SourceValue, position: number) => boolean = () => true): string[] =>
+const cellsOf = (row: UndoRow, isWanted: (value: SourceValue, position: number) => boolean = () => true): string[] =>
   row.flatMap((value, i) => (value !== null && isWanted(value, i) ? [`${i} ${idOf([value])}`] : []));
 
 export class MovedRows {
@@ -26,7 +26,7 @@ export class MovedRows {
   hasMissingRow = false;
   readonly #reversal: Reversal;
   readonly #comparison: Comparison;
-  readonly #after: Reader;
+  readonly #after: RowReader;
   readonly #trustKeys: boolean;
   /** The columns outside the primary key. */
   readonly #columns: readonly string[];
@@ -36,7 +36,7 @@ export class MovedRows {
   #missing: RowId[] = [];
   #searches = 0;
 
-  constructor(reversal: Reversal, comparison: Comparison, after: Reader, trustKeys: boolean) {
+  constructor(reversal: Reversal, comparison: Comparison, after: RowReader, trustKeys: boolean) {
     const { columns, primaryKey } = reversal.table;
     this.#reversal = reversal;
     this.#comparison = comparison;
@@ -56,7 +56,7 @@ export class MovedRows {
       return candidates;
     }
     const rows = await this.#read(this.#comparison.past.reader, unrestored);
-    const stayed = await this.#takeStayed(rows);
+    const stayed = await this.#takeUnmoved(rows);
     const copies = await this.#takeCopies(rows);
     this.#missing = [...this.#missing, ...stayed.keys(), ...rows.keys()];
     // The entry may have changed the value that seems to have stayed while it moved the row, and reused the key.
@@ -73,7 +73,7 @@ export class MovedRows {
     return this.#missing.splice(0);
   }
 
-  #read(reader: Reader, ids: Iterable<RowId>): Promise<Map<RowId, Row>> {
+  #read(reader: RowReader, ids: Iterable<RowId>): Promise<Map<RowId, UndoRow>> {
     return rowsById(reader, this.#reversal.table, this.#columns, ids);
   }
 
@@ -81,13 +81,13 @@ export class MovedRows {
    * Removes and returns the updated rows that have a unique string in a column which the entry did not update. A row that
    * moved would have taken that string along.
    */
-  async #takeStayed(rows: Map<RowId, Row>): Promise<Map<RowId, Row>> {
+  async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
     const { inserted, updated, columns: written } = this.#reversal.original;
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
-    const stringsOf = ([id, row]: [RowId, Row]): string[] =>
+    const stringsOf = ([id, row]: [RowId, UndoRow]): string[] =>
       updated.has(id) ? cellsOf(row, (value, i) => isUnwritten[i]! && isString(value)) : [];
     const unique = await this.#onlyHolders(this.#after, RowIds.of(inserted, updated), [...rows].flatMap(stringsOf));
-    const stayed = new Map<RowId, Row>();
+    const stayed = new Map<RowId, UndoRow>();
     for (const [id, row] of rows) {
       if (!stringsOf([id, row]).some(cell => unique.has(cell))) continue;
       stayed.set(id, row);
@@ -97,7 +97,7 @@ export class MovedRows {
   }
 
   /** Returns the live rows that differ from one of `rows` only in their keys, and removes the latter from `rows`. */
-  async #takeCopies(rows: Map<RowId, Row>): Promise<RowIds> {
+  async #takeCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { table, original } = this.#reversal;
     if (rows.size === 0) return new RowIds();
     const counts = new Map<string, number>();
@@ -121,7 +121,7 @@ export class MovedRows {
   }
 
   /** Removes the deleted rows that a unique string identifies in both versions. Returns the rows that have their unique values. */
-  async #takeEdited(rows: Map<RowId, Row>): Promise<RowIds> {
+  async #takeEdited(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { inserted, deleted, updated } = this.#reversal.original;
     const holders = new RowIds();
     const sought = [...rows].filter(([id]) => deleted.has(id) && inserted.length > 0);
@@ -138,7 +138,7 @@ export class MovedRows {
   }
 
   /** Maps each of `cells` that exactly one of the rows has to that row. */
-  async #onlyHolders(reader: Reader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
+  async #onlyHolders(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
     const [unseen, holders] = [new Set(cells), new Map<string, RowId>()];
     for await (const batch of readRows(reader, this.#reversal.table, this.#columns, cells.length > 0 ? ids : [])) {
       for (const { id, values } of batch) {
@@ -152,15 +152,15 @@ export class MovedRows {
   }
 
   /** Returns the candidates that got a value which one of `rows` lost, or that nothing distinguishes from a deleted one. */
-  async #findSimilar(rows: ReadonlyMap<RowId, Row>, candidates: RowIds): Promise<RowIds> {
+  async #findSimilar(rows: ReadonlyMap<RowId, UndoRow>, candidates: RowIds): Promise<RowIds> {
     if (rows.size === 0 || candidates.length === 0) return new RowIds();
     const { inserted, deleted, columns: written } = this.#reversal.original;
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
-    const unwritten = (row: Row): string => idOf(row.filter((_value, i) => isUnwritten[i]));
+    const unwritten = (row: UndoRow): string => idOf(row.filter((_value, i) => isUnwritten[i]));
     // Numbers coincide after `SET n = n + 1`. Rows that only swapped keys would have taken the other columns along.
-    const groupOf = (row: Row, i: number): string =>
+    const groupOf = (row: UndoRow, i: number): string =>
       inserted.length + deleted.length === 0 && typeof row[i] !== 'object' ? unwritten(row) : '';
-    const differing = (row: Row, other: Row | undefined): string[] =>
+    const differing = (row: UndoRow, other: UndoRow | undefined): string[] =>
       row.flatMap((value, i) =>
         value === null || (other !== undefined && isSameValue(value, other[i]!))
           ? []
@@ -177,7 +177,7 @@ export class MovedRows {
     const found = new RowIds();
     for (const batch of batches(candidates)) {
       const later = await this.#read(this.#after, batch);
-      const hasLostValue = (id: RowId, earlier?: Row): boolean =>
+      const hasLostValue = (id: RowId, earlier?: UndoRow): boolean =>
         differing(later.get(id)!, earlier).some(value => lost.has(value));
       const suspects = batch.filter(id => hasLostValue(id));
       const earlier = await this.#read(this.#comparison.past.reader, suspects);

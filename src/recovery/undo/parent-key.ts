@@ -5,11 +5,11 @@ import { SourceText, textOf, type SourceValue } from '../transfer/source-databas
 import type { Comparison } from './comparison.ts';
 import { readCounters } from './counters.ts';
 import { hasRowid, type TableHistory } from './key-history.ts';
-import type { Row } from './reader.ts';
+import type { UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type Side } from './schema.ts';
 
 /**
  * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.
@@ -20,11 +20,11 @@ import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } fro
  * - `edited`: the key comes from AUTOINCREMENT, and at least half of the values match.
  * - `rewritten`: the key comes from AUTOINCREMENT, but most values differ or a counter is known to have been lowered.
  */
-export type Likeness = 'same' | 'absent' | 'similar' | 'changed' | 'replaced' | 'edited' | 'rewritten';
+export type RowSimilarity = 'same' | 'absent' | 'similar' | 'changed' | 'replaced' | 'edited' | 'rewritten';
 
 export interface RowComparison {
   readonly id: RowId | undefined;
-  readonly likeness: Likeness;
+  readonly likeness: RowSimilarity;
   readonly isMoved: boolean;
   /** The row's foreign keys that have different values in the two states. */
   readonly changedKeys: readonly ForeignKey[];
@@ -32,7 +32,7 @@ export interface RowComparison {
 
 interface Parent {
   readonly side: Side;
-  readonly table: Table;
+  readonly table: UndoTable;
   readonly key: readonly KeyColumn[];
 }
 
@@ -54,7 +54,7 @@ export class ParentKey {
   /** The columns that exist in both states, with their names in the own and the other state. */
   readonly #columns: readonly (readonly [string, string])[];
   #history: Promise<TableHistory | undefined> | undefined = undefined;
-  #newest: Row[] | undefined = undefined;
+  #newest: UndoRow[] | undefined = undefined;
 
   /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
   constructor(comparison: Comparison, state: 'past' | 'present', foreignKey: ForeignKey, reversal?: Reversal) {
@@ -89,13 +89,13 @@ export class ParentKey {
   }
 
   /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
-  async references({ columns }: ForeignKey, tuples: readonly Row[]): Promise<(Row | undefined)[]> {
+  async references({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
     const rows = await rowsIn(this.#own, tuples, columns);
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
   }
 
   /** Takes one batch of keys. */
-  async compare(tuples: readonly Row[]): Promise<RowComparison[]> {
+  async compare(tuples: readonly UndoRow[]): Promise<RowComparison[]> {
     const columns = this.#columns.map(([name]) => name);
     const otherColumns = this.#columns.map(([, name]) => name);
     const [owns, others] = [await rowsIn(this.#own, tuples, columns), await rowsIn(this.#other, tuples, otherColumns)];
@@ -115,7 +115,7 @@ export class ParentKey {
       const kept = columns.filter((name, i) => own.values[i] !== null && !changed.includes(fold(name))).map(fold);
       found.push({
         id: own.id,
-        likeness: await this.#likeness(own.id, tuple, kept, changed),
+        likeness: await this.#similarity(own.id, tuple, kept, changed),
         isMoved: own.id !== other.id,
         changedKeys: this.foreignKeys.filter(key => key.columns.some(name => changed.includes(fold(name)))),
       });
@@ -123,7 +123,7 @@ export class ParentKey {
     return found;
   }
 
-  async #revertedIds(tuples: readonly Row[]): Promise<(RowId | undefined)[]> {
+  async #revertedIds(tuples: readonly UndoRow[]): Promise<(RowId | undefined)[]> {
     const reversal = this.#reversal;
     if (reversal === undefined || reversal.updated.length === 0 || this.#own === undefined) return [];
     const holders = await lookUp(this.#own.side.reader, reversal.table, this.#own.key, tuples, []);
@@ -131,14 +131,14 @@ export class ParentKey {
   }
 
   /** Returns the keys of the unchanged rows with the highest rowids that have existed all along, highest first. */
-  async newestKept(): Promise<Row[]> {
+  async newestKept(): Promise<UndoRow[]> {
     const history = await this.readHistory();
     if (history === undefined) return [];
     const { updated } = await this.#comparison.changes(this.#table);
     return (this.#newest ??= await this.#newestExcept(RowIds.of(history.vacated, updated)));
   }
 
-  async #newestExcept(excluded: RowIds): Promise<Row[]> {
+  async #newestExcept(excluded: RowIds): Promise<UndoRow[]> {
     const { side, table, key } = this.#own!;
     const rowid = quoteName(table.key[0]!.name);
     const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + NEWEST_ROWS}`;
@@ -148,7 +148,12 @@ export class ParentKey {
   }
 
   /** `kept` and `changed` are case-folded column names. A column that is NULL in both states is in neither. */
-  async #likeness(id: RowId, tuple: Row, kept: readonly string[], changed: readonly string[]): Promise<Likeness> {
+  async #similarity(
+    id: RowId,
+    tuple: UndoRow,
+    kept: readonly string[],
+    changed: readonly string[],
+  ): Promise<RowSimilarity> {
     const { table, key } = this.#own!;
     const isReference = ({ name }: KeyColumn): boolean =>
       table.foreignKeys.some(({ columns }) => columns.some(column => fold(column) === fold(name)));
@@ -168,7 +173,7 @@ export class ParentKey {
 }
 
 /** A column whose position is taken by a new one counts as renamed. It may be the only one that tells two rows apart. */
-function commonColumns(own: Table, other: Table): [string, string][] {
+function commonColumns(own: UndoTable, other: UndoTable): [string, string][] {
   return own.columns.flatMap((name, position): [string, string][] => {
     if (hasColumn(other, name)) return [[name, name]];
     const renamed = other.columns[position];
@@ -187,7 +192,7 @@ function parentIn(side: Side, { parent, parentColumns, columns }: ForeignKey): P
 
 async function rowsIn(
   parent: Parent | undefined,
-  tuples: readonly Row[],
+  tuples: readonly UndoRow[],
   columns: readonly string[],
 ): Promise<(StoredRow | undefined)[]> {
   if (parent === undefined) return [];

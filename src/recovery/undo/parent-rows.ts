@@ -1,14 +1,14 @@
 /** Decides whether a referenced key belongs to the same row in both states (design rules, "Undo"). */
 
 import type { Comparison } from './comparison.ts';
-import { ParentKey, type Likeness } from './parent-key.ts';
-import type { Row } from './reader.ts';
+import { ParentKey, type RowSimilarity } from './parent-key.ts';
+import type { UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, idOf } from './rows.ts';
 import type { ForeignKey } from './schema.ts';
 
-export interface Verdict {
+export interface ParentVerdict {
   /** The parent row in the state that the child row was read from. */
   readonly parent: RowId | undefined;
   /**
@@ -20,9 +20,9 @@ export interface Verdict {
 
 interface ParentRow {
   readonly key: ParentKey;
-  readonly tuple: Row;
+  readonly tuple: UndoRow;
   id: RowId | undefined;
-  likeness: Likeness;
+  likeness: RowSimilarity;
   /** Whether the row that has the key in the other state has another rowid. */
   isMoved: boolean;
   /** The rows that it refers to in both states. */
@@ -51,7 +51,7 @@ export class ParentRows {
   }
 
   /** Returns a verdict for each value of the foreign key, or undefined if it refers to the same row in both states. */
-  async judge(foreignKey: ForeignKey, tuples: readonly Row[]): Promise<(Verdict | undefined)[]> {
+  async judge(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentVerdict | undefined)[]> {
     const rows = await this.#load(this.#keyOf(foreignKey), tuples);
     const replaced = await this.#replaced(false);
     const unproven = await this.#replaced(true);
@@ -74,10 +74,10 @@ export class ParentRows {
   }
 
   /** Finds all ancestors first, which takes no request to the cluster, so that even a long chain is compared in batches. */
-  async #load(first: ParentKey, tuples: readonly Row[]): Promise<ParentRow[]> {
+  async #load(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
     const unread = new Map<ParentKey, ParentRow[]>();
     const added = new Map<ParentKey, ParentRow[]>();
-    const rowOf = (key: ParentKey, tuple: Row): ParentRow => {
+    const rowOf = (key: ParentKey, tuple: UndoRow): ParentRow => {
       const known = this.#rows.get(key)!.get(idOf(tuple));
       if (known !== undefined) return known;
       const row: ParentRow = { key, tuple, id: undefined, likeness: 'same', isMoved: false, parents: [] };
@@ -171,7 +171,7 @@ export class ParentRows {
 /** The literal of the lowest integer is an expression in parentheses. */
 const rowidOf = (id: RowId): bigint => (id.startsWith('(') ? -(2n ** 63n) : BigInt(id));
 
-const tuplesOf = (rows: readonly ParentRow[]): Row[] => rows.map(({ tuple }) => tuple);
+const tuplesOf = (rows: readonly ParentRow[]): UndoRow[] => rows.map(({ tuple }) => tuple);
 
 function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {
   if (lists.get(key)?.push(item) === undefined) lists.set(key, [item]);

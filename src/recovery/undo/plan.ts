@@ -3,20 +3,20 @@
 import { quoteName } from '../../base/sql/quote.ts';
 import { isUnchanged, type Comparison } from './comparison.ts';
 import { PRAGMAS, readCounters } from './counters.ts';
-import { cascadeNotes, checkReferences, type Findings } from './foreign-keys.ts';
+import { cascadeNotes, checkReferences, type UndoFindings } from './foreign-keys.ts';
 import { MissingRows } from './missing-rows.ts';
 import type { Reversal } from './reversal.ts';
-import type { Table } from './schema.ts';
+import type { UndoTable } from './schema.ts';
 import { scopeOf, type Scope, type UndoOptions } from './scope.ts';
 import { planIndexes, type IndexStep } from './virtual-tables.ts';
 
-export interface Plan extends Findings {
+export interface UndoPlan extends UndoFindings {
   readonly comparison: Comparison;
   readonly scope: Scope;
   /** The tables that are restored exactly. */
-  readonly copied: readonly Table[];
+  readonly copied: readonly UndoTable[];
   /** The tables in which only missing rows are restored, and those rows. */
-  readonly completed: readonly Table[];
+  readonly completed: readonly UndoTable[];
   readonly missingRows: MissingRows;
   /** The tables in which the rows of one log entry are reverted. */
   readonly reverted: readonly Reversal[];
@@ -26,18 +26,18 @@ export interface Plan extends Findings {
   readonly subjects: readonly string[] | undefined;
   readonly indexes: readonly IndexStep[];
   /** The AUTOINCREMENT counters to set. An undefined value removes the counter. */
-  readonly sequences: ReadonlyMap<Table, bigint | undefined>;
+  readonly sequences: ReadonlyMap<UndoTable, bigint | undefined>;
   readonly pragmas: ReadonlyMap<string, number>;
 }
 
 /** Rejects with DqliteError CONFIGURATION before reading any rows if the schemas make the undo impossible. */
-export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<Plan> {
+export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<UndoPlan> {
   const { missing = false } = options;
   const isWhole = options.tables === undefined;
   const scope = scopeOf(comparison.past.schema, comparison.present.schema, options);
-  const findings: Findings = { notes: [...scope.notes], objections: [] };
+  const findings: UndoFindings = { notes: [...scope.notes], objections: [] };
   const tables = [...scope.named].filter(
-    (object): object is Table => object.type === 'table' && object.kind === 'ordinary',
+    (object): object is UndoTable => object.type === 'table' && object.kind === 'ordinary',
   );
   const names = new Set(tables.map(({ owner }) => owner));
   const missingRows = await MissingRows.find(comparison, missing ? tables : [], options);
@@ -62,7 +62,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
   }
 
   const indexes = await planIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
-  const indexesBy = (method: IndexStep['method']): Table[] =>
+  const indexesBy = (method: IndexStep['method']): UndoTable[] =>
     indexes.filter(step => step.method === method).map(({ table }) => comparison.past.schema.table(table.name)!);
   await missingRows.addTables(indexesBy('complete'));
   return {
@@ -78,7 +78,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
 export function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
   const views = result.objects.filter(({ type }) => type === 'view').map(({ owner }) => owner);
   return [...changed].flatMap(owner => {
-    const isLeft = (table: Table | undefined): table is Table =>
+    const isLeft = (table: UndoTable | undefined): table is UndoTable =>
       table !== undefined &&
       !named.has(past.schema.named(table.name)!) &&
       (table.kind === 'ordinary' || !result.sources(table).includes(owner));
@@ -110,7 +110,7 @@ function droppedViewNotes({ past }: Comparison, { result }: Scope, changed: Read
   );
 }
 
-function adviceFor({ name, kind }: Table): string {
+function adviceFor({ name, kind }: UndoTable): string {
   if (kind === 'ordinary' || kind === 'opaque') return '';
   if (kind === 'external') return ` (run INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild'))`;
   return kind === 'stored' ? ` (restore ${name} too)` : ' (reindex the restored rows, or restore the whole database)';
@@ -119,13 +119,13 @@ function adviceFor({ name, kind }: Table): string {
 async function planCounters(
   { past, present }: Comparison,
   { created }: Scope,
-  tables: readonly Table[],
+  tables: readonly UndoTable[],
   options: UndoOptions,
-  { notes }: Findings,
-): Promise<Pick<Plan, 'sequences' | 'pragmas'>> {
+  { notes }: UndoFindings,
+): Promise<Pick<UndoPlan, 'sequences' | 'pragmas'>> {
   const isWhole = options.tables === undefined;
   const [then, now] = [await readCounters(past.reader), await readCounters(present.reader)];
-  const sequences = new Map<Table, bigint | undefined>();
+  const sequences = new Map<UndoTable, bigint | undefined>();
   for (const table of tables) {
     const [before, after] = [then.sequences.get(table.owner), now.sequences.get(table.owner)];
     // Other tables or systems may still hold keys assigned after the restore point, so never lower a counter.

@@ -1,33 +1,39 @@
 /** Keeps a plan up to date while others write, so that little is left to do under the write lock. */
 
 import type { VersionPair } from '../archive/index.ts';
-import type { Server } from '../transfer/server.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { Comparison } from './comparison.ts';
 import { KeyHistory } from './key-history.ts';
 import { LivePages, type UndoTarget } from './live-pages.ts';
-import type { Plan } from './plan.ts';
+import type { UndoPlan } from './plan.ts';
 import { serverReader, sourceReader } from './reader.ts';
 
-export type MakePlan = (comparison: Comparison) => Promise<Plan>;
+export type MakePlan = (comparison: Comparison) => Promise<UndoPlan>;
 
 /** Each round covers the commits made during the previous one, so the rounds get shorter. */
 const CATCH_UP_ROUNDS = 3;
 
 /** Methods reject with DqliteError. The caller must call `close`. */
-export class Planner {
+export class UndoPlanner {
   readonly #source: SourceDatabase;
-  readonly #server: Server;
+  readonly #server: ServerConnection;
   readonly #live: LivePages;
   readonly #history: KeyHistory;
   readonly #make: MakePlan;
   #isStarted = false;
   /** Whether the plan's comparison has taken in commits that the plan does not reflect. */
   #isStale = false;
-  #plan: Plan | undefined = undefined;
+  #plan: UndoPlan | undefined = undefined;
 
   /** `entry` is the commit to revert, if any. */
-  constructor(source: SourceDatabase, server: Server, target: UndoTarget, make: MakePlan, entry?: VersionPair) {
+  constructor(
+    source: SourceDatabase,
+    server: ServerConnection,
+    target: UndoTarget,
+    make: MakePlan,
+    entry?: VersionPair,
+  ) {
     this.#source = source;
     this.#server = server;
     this.#live = new LivePages(source, server, target);
@@ -49,7 +55,7 @@ export class Planner {
   }
 
   /** Returns a plan that reflects all earlier commits. It is exact only if no one else can write meanwhile. */
-  async plan(): Promise<Plan> {
+  async plan(): Promise<UndoPlan> {
     const last = this.#plan;
     const change = await last?.comparison.catchUp(relatedTables(last));
     if (change === 'nothing' && !this.#isStale) return last!;
@@ -88,7 +94,7 @@ export class Planner {
 }
 
 /** Returns the tables that a plan may have read: all that foreign keys and search indexes connect with its subjects. */
-function relatedTables({ subjects, comparison: { past, present } }: Plan): Set<string> | undefined {
+function relatedTables({ subjects, comparison: { past, present } }: UndoPlan): Set<string> | undefined {
   if (subjects === undefined) return undefined;
   const groups = [past.schema, present.schema].flatMap(schema =>
     schema.tables.map(table => [

@@ -1,26 +1,26 @@
 /** A common interface for reading exact values from the restore point and from the live database. */
 
 import type { Value } from '../../client/index.ts';
-import type { Server } from '../transfer/server.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
 import { SourceText, textOf, type SourceDatabase, type SourceValue } from '../transfer/source-database.ts';
 
-export type Row = SourceValue[];
+export type UndoRow = SourceValue[];
 
-export interface Reader {
+export interface RowReader {
   /** Runs `SELECT <expressions> <rest>`. */
-  select(expressions: readonly string[], rest: string): Promise<Row[]>;
+  select(expressions: readonly string[], rest: string): Promise<UndoRow[]>;
   /** Creates or drops a temporary table. */
   exec(sql: string): Promise<void>;
 }
 
-export function sourceReader(source: SourceDatabase): Reader {
+export function sourceReader(source: SourceDatabase): RowReader {
   return {
     select: (expressions, rest) => source.fetching(() => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)]),
     exec: sql => source.fetching(() => source.exec(sql)),
   };
 }
 
-export function serverReader(server: Server): Reader {
+export function serverReader(server: ServerConnection): RowReader {
   return {
     async select(expressions, rest) {
       const rows = await server.rows(`SELECT ${expressions.map(tagged).join(', ')} ${rest}`);
@@ -42,10 +42,14 @@ function untagged(value: Value): SourceValue {
 }
 
 /** Returns small values as strings, and NULL as the empty string. */
-export async function selectTexts(reader: Reader, expressions: readonly string[], rest: string): Promise<string[][]> {
+export async function selectTexts(
+  reader: RowReader,
+  expressions: readonly string[],
+  rest: string,
+): Promise<string[][]> {
   return (await reader.select(expressions, rest)).map(row => row.map(textOf));
 }
 
-export async function countOf(reader: Reader, from: string): Promise<number> {
+export async function countOf(reader: RowReader, from: string): Promise<number> {
   return Number((await reader.select(['n'], `FROM (SELECT count(*) AS n FROM ${from})`))[0]![0]);
 }

@@ -1,16 +1,16 @@
 /** Checks whether foreign keys refer to the same parent rows at the restore point and in the live database. */
 
 import type { Comparison } from './comparison.ts';
-import { ParentRows, type Verdict } from './parent-rows.ts';
-import type { Row } from './reader.ts';
+import { ParentRows, type ParentVerdict } from './parent-rows.ts';
+import type { UndoRow } from './reader.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, isSameRow, readRows, rowsById, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type Table, type Side } from './schema.ts';
+import { hasColumn, type ForeignKey, type UndoTable, type Side } from './schema.ts';
 
-export interface BrokenReference extends Verdict {
+export interface BrokenReference extends ParentVerdict {
   readonly row: RowId;
   /** The values of the foreign key. */
-  readonly values: Row;
+  readonly values: UndoRow;
   /** Whether the child row is missing from the other state, or has different foreign key values there. */
   readonly isNew: boolean;
 }
@@ -20,13 +20,13 @@ const GROUP_ROWS = 25_000;
 
 /** One foreign key of a child table, as one of the two states defines it. */
 export class References {
-  readonly child: Table;
+  readonly child: UndoTable;
   readonly foreignKey: ForeignKey;
   readonly #own: Side;
   readonly #other: Side;
   readonly #parents: () => ParentRows;
 
-  constructor(comparison: Comparison, state: 'past' | 'present', child: Table, foreignKey: ForeignKey) {
+  constructor(comparison: Comparison, state: 'past' | 'present', child: UndoTable, foreignKey: ForeignKey) {
     this.child = child;
     this.foreignKey = foreignKey;
     this.#own = comparison[state];
@@ -57,7 +57,7 @@ export class References {
     });
   }
 
-  async #otherValues(ids: readonly RowId[]): Promise<Map<RowId, Row>> {
+  async #otherValues(ids: readonly RowId[]): Promise<Map<RowId, UndoRow>> {
     const { columns } = this.foreignKey;
     const table = this.#other.schema.table(this.child.name);
     if (table?.key.length !== this.child.key.length || !columns.every(name => hasColumn(table, name))) return new Map();

@@ -2,16 +2,16 @@
 
 import { fold, quoteName } from '../../base/sql/quote.ts';
 import type { Comparison } from './comparison.ts';
-import type { Reader, Row } from './reader.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
-import { columnsOf, type Table } from './schema.ts';
+import { columnsOf, type UndoTable } from './schema.ts';
 
 /** A reverted row whose values change in some columns. Undefined stands for no row, or for a NULL among the values. */
-export interface Move {
+export interface ValueChange {
   readonly id: RowId;
-  readonly from: Row | undefined;
-  readonly to: Row | undefined;
+  readonly from: UndoRow | undefined;
+  readonly to: UndoRow | undefined;
 }
 
 export const TAKEN = 'their keys or UNIQUE values are already in use';
@@ -34,7 +34,7 @@ interface OriginalChanges {
 export interface ReversalOptions {
   readonly comparison: Comparison;
   /** The state after the entry. */
-  readonly after: Reader;
+  readonly after: RowReader;
   readonly merge: boolean;
   /** Whether a VACUUM may have run since the entry. */
   readonly mayBeVacuumed: boolean;
@@ -42,7 +42,7 @@ export interface ReversalOptions {
 
 export class Reversal {
   /** Its `key` is the declared primary key if there is one, because REPLACE and VACUUM change hidden rowids. */
-  readonly table: Table;
+  readonly table: UndoTable;
   /** The columns of `rows`. */
   readonly columns: readonly string[];
   /** The rows that the entry inserted, deleted and updated, without the conflicts. */
@@ -59,17 +59,17 @@ export class Reversal {
     updated: new RowIds(),
     columns: new Set(),
   };
-  readonly #stored: Table;
+  readonly #stored: UndoTable;
   /** Its `past` is the state before the entry. */
   readonly #comparison: Comparison;
-  readonly #after: Reader;
+  readonly #after: RowReader;
   /** The rows that differ from their state before the entry: they keep later values, or need another hidden rowid. */
-  readonly #overrides = new Map<RowId, Row>();
+  readonly #overrides = new Map<RowId, UndoRow>();
   readonly #updatedColumns = new Set<string>();
   /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
   #unrestored = new RowIds();
 
-  private constructor(table: Table, isKeyed: boolean, comparison: Comparison, after: Reader) {
+  private constructor(table: UndoTable, isKeyed: boolean, comparison: Comparison, after: RowReader) {
     this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
     this.columns = columnsOf(table);
     this.#stored = table;
@@ -79,13 +79,13 @@ export class Reversal {
 
   /** `ids` must include the rows that the entry changed. They are primary keys if `isKeyed`. */
   static async of(
-    { table, ids, isKeyed }: { readonly table: Table; readonly ids: RowIds; readonly isKeyed: boolean },
+    { table, ids, isKeyed }: { readonly table: UndoTable; readonly ids: RowIds; readonly isKeyed: boolean },
     options: ReversalOptions,
   ): Promise<Reversal> {
     const { comparison, after } = options;
     const reversal = new Reversal(table, isKeyed, comparison, after);
     for (const batch of batches(ids)) {
-      const read = (reader: Reader): Promise<Map<RowId, Row>> =>
+      const read = (reader: RowReader): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, reversal.table, reversal.columns, batch);
       const states = [await read(comparison.past.reader), await read(after), await read(comparison.present.reader)];
       for (const id of batch) reversal.#classify(id, options, ...states.map(rows => rows.get(id)));
@@ -111,7 +111,7 @@ export class Reversal {
   }
 
   /** Yields the rows to insert. */
-  async *rows(): AsyncGenerator<Row[]> {
+  async *rows(): AsyncGenerator<UndoRow[]> {
     const ids = RowIds.of(this.deleted, this.updated);
     for await (const rows of readRows(this.#comparison.past.reader, this.table, this.columns, ids)) {
       yield rows.filter(({ id }) => ids.has(id)).map(({ id, values }) => this.#overrides.get(id) ?? values);
@@ -123,7 +123,7 @@ export class Reversal {
   }
 
   /** Returns the values that a row gets, given those that it had in these columns before the entry. */
-  revertedValues(id: RowId, columns: readonly string[], before: Row): Row {
+  revertedValues(id: RowId, columns: readonly string[], before: UndoRow): UndoRow {
     const override = this.#overrides.get(id);
     if (override === undefined) return before;
     return columns.map((name, i) => {
@@ -133,14 +133,14 @@ export class Reversal {
   }
 
   /** Yields batches of the reverted rows whose values in these columns change. */
-  async *moves(columns: readonly string[]): AsyncGenerator<Move[]> {
+  async *moves(columns: readonly string[]): AsyncGenerator<ValueChange[]> {
     const { past, present } = this.#comparison;
     const isGenerated = (name: string): boolean => !this.columns.some(other => fold(other) === fold(name));
     const mayDiffer = columns.some(name => isGenerated(name) || this.#updatedColumns.has(fold(name)));
     for (const batch of batches(RowIds.of(this.inserted, this.deleted, mayDiffer ? this.updated : []))) {
       const then = await rowsById(past.reader, this.table, columns, batch);
       const now = await rowsById(present.reader, this.table, columns, batch);
-      const moves = batch.map((id): Move => {
+      const moves = batch.map((id): ValueChange => {
         const to = then.has(id) ? this.revertedValues(id, columns, then.get(id)!) : undefined;
         const from = this.deleted.has(id) ? undefined : now.get(id);
         return { id, from: from?.includes(null) ? undefined : from, to: to?.includes(null) ? undefined : to };
@@ -178,7 +178,7 @@ export class Reversal {
     return notes;
   }
 
-  #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (Row | undefined)[]): void {
+  #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
     // A hidden rowid is not a value of the row.
     const hidden = Number(this.table.hasHiddenKey);
     const [before, after, live] = rows.map(row => row?.slice(hidden));
@@ -214,7 +214,7 @@ export class Reversal {
     }
   }
 
-  #noteOriginal(id: RowId, before: Row | undefined, after: Row | undefined): void {
+  #noteOriginal(id: RowId, before: UndoRow | undefined, after: UndoRow | undefined): void {
     const { inserted, deleted, updated, columns } = this.original;
     if (before === undefined) inserted.add(id);
     else if (after === undefined) deleted.add(id);
@@ -280,5 +280,5 @@ export class Reversal {
   }
 }
 
-const isSame = (a: Row | undefined, b: Row | undefined): boolean =>
+const isSame = (a: UndoRow | undefined, b: UndoRow | undefined): boolean =>
   a === undefined || b === undefined ? a === b : isSameRow(a, b);

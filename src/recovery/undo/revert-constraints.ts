@@ -9,12 +9,12 @@ import { LostValues } from './lost-values.ts';
 import { withOtherParent, withoutParent } from './missing-rows.ts';
 import { MovedRows } from './moved-rows.ts';
 import { ParentRows } from './parent-rows.ts';
-import type { Reader, Row } from './reader.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import { unprovenParents } from './references.ts';
-import { TAKEN, type Move, type Reversal } from './reversal.ts';
+import { TAKEN, type ValueChange, type Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { idOf, isSameRow, lookUp, nameRows, readRows, rowsById, rowsWith } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type Table, type Side } from './schema.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type Side } from './schema.ts';
 
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
@@ -27,7 +27,7 @@ const movedFrom = (table: string): string =>
   `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
 
 /** What is not restored in the tables that are not reverted. */
-export interface LeftOut {
+export interface Unrestored {
   /** A table that is missing rows which the entry deleted. */
   readonly missing?: string | undefined;
   readonly overwritten: readonly LostValues[];
@@ -35,9 +35,9 @@ export interface LeftOut {
 
 interface ConstraintOptions {
   /** The state after the entry. */
-  readonly after: Reader;
+  readonly after: RowReader;
   readonly trustKeys: boolean;
-  readonly leftOut: LeftOut;
+  readonly leftOut: Unrestored;
 }
 
 export class RevertConstraints {
@@ -150,7 +150,7 @@ export class RevertConstraints {
   }
 
   /** A row that gets another value of a foreign key needs the parent that it had before the entry. */
-  async #checkParents(child: Table, foreignKey: ForeignKey, trustKeys: boolean): Promise<void> {
+  async #checkParents(child: UndoTable, foreignKey: ForeignKey, trustKeys: boolean): Promise<void> {
     const reversal = this.#reversals.get(child.owner);
     if (reversal === undefined) return;
     const parents = this.#reversals.get(foreignKey.parent);
@@ -181,7 +181,7 @@ export class RevertConstraints {
   }
 
   /** A row can give up a referenced key only if its children do too, or if the earlier row with that key returns. */
-  async #checkChildren(child: Table, foreignKey: ForeignKey): Promise<void> {
+  async #checkChildren(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
     if (reversal === undefined || key === undefined) return;
@@ -212,7 +212,7 @@ export class RevertConstraints {
   }
 
   /** A deleted row and a new one with its key look like an update. The new row's children must not get the old one. */
-  async #checkRewritten(child: Table, foreignKey: ForeignKey): Promise<void> {
+  async #checkRewritten(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
     if (reversal === undefined || key === undefined) return;
@@ -229,7 +229,7 @@ export class RevertConstraints {
       // A child that has not changed shows that its parent was never deleted.
       const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
       const isComparable = past.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
-      const read = ({ reader }: Side): Promise<Map<RowId, Row>> =>
+      const read = ({ reader }: Side): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, table, child.columns, isComparable ? ids : []);
       const [then, now] = [await read(past), await read(present)];
       const kept = new Set(
@@ -248,7 +248,7 @@ export class RevertConstraints {
   async #earlierHolders(
     parents: Reversal,
     foreignKey: ForeignKey,
-    tuples: readonly Row[],
+    tuples: readonly UndoRow[],
   ): Promise<(RowId | undefined)[]> {
     const key = referencedKey(parents.table, foreignKey);
     const holders = key === undefined ? [] : await lookUp(this.#comparison.past.reader, parents.table, key, tuples, []);
@@ -257,10 +257,10 @@ export class RevertConstraints {
 
   /** Returns pairs of a live parent row and a row that refers to it. A join compares them as SQLite's own check does. */
   async #referrers(
-    parent: Table,
+    parent: UndoTable,
     key: readonly KeyColumn[],
     ids: readonly RowId[],
-    child: Table,
+    child: UndoTable,
     { columns }: ForeignKey,
   ): Promise<[RowId, RowId][]> {
     const selected = [...parent.key, ...key].map(({ name }, position) => `t.${quoteName(name)} AS c${position}`);
@@ -278,10 +278,10 @@ export class RevertConstraints {
 }
 
 const namesOf = (key: readonly KeyColumn[]): string[] => key.map(({ name }) => name);
-const targetsOf = (moves: readonly Move[]): Row[] => moves.map(({ to }) => to!);
+const targetsOf = (moves: readonly ValueChange[]): UndoRow[] => moves.map(({ to }) => to!);
 
 /** Returns undefined if the foreign key does not match its parent table. */
-function referencedKey(parent: Table, { columns, parentColumns }: ForeignKey): readonly KeyColumn[] | undefined {
+function referencedKey(parent: UndoTable, { columns, parentColumns }: ForeignKey): readonly KeyColumn[] | undefined {
   const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : parent.primaryKey;
   return key.length === columns.length && key.every(({ name }) => hasColumn(parent, name)) ? key : undefined;
 }

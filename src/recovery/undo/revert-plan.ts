@@ -9,16 +9,16 @@ import { tableFilter } from '../history/history.ts';
 import { StepDiffer, tableOf } from '../history/step-differ.ts';
 import { affectedIds, keyValues, ownerOf } from './changed-rows.ts';
 import type { Comparison } from './comparison.ts';
-import type { Findings } from './foreign-keys.ts';
+import type { UndoFindings } from './foreign-keys.ts';
 import { LostValues } from './lost-values.ts';
 import { MissingRows } from './missing-rows.ts';
-import { triggerNotes, type Plan } from './plan.ts';
+import { triggerNotes, type UndoPlan } from './plan.ts';
 import { selectTexts } from './reader.ts';
 import { Reversal, type ReversalOptions } from './reversal.ts';
-import { RevertConstraints, type LeftOut } from './revert-constraints.ts';
+import { RevertConstraints, type Unrestored } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
 import { idOf } from './rows.ts';
-import { hasRows, isSameDefinition, type Schema, type SchemaObject, type Side } from './schema.ts';
+import { hasRows, isSameDefinition, type UndoSchema, type UndoSchemaObject, type Side } from './schema.ts';
 import { isSameSql } from './sql-text.ts';
 import { planIndexes } from './virtual-tables.ts';
 
@@ -42,7 +42,7 @@ interface EntryKeys {
   balance: number;
 }
 
-export interface Entry {
+export interface RevertedEntry {
   readonly index: number;
   readonly after: Side;
   /** By case-folded name of the table or virtual table. */
@@ -52,7 +52,7 @@ export interface Entry {
 /** A message that was delivered cannot be taken back, and the holder of a lock would not know that it has lost it. */
 const KEPT_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
-export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<Entry> {
+export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<RevertedEntry> {
   const diff = await new StepDiffer().of(versions);
   const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
   const tables = new Map<string, EntryKeys>();
@@ -90,9 +90,13 @@ export async function readEntry(index: number, versions: VersionPair, after: Sid
 }
 
 /** `comparison.past` is the state before the entry. Rejects with DqliteError CONFIGURATION. */
-export async function planRevert(comparison: Comparison, entry: Entry, options: RevertOptions): Promise<Plan> {
+export async function planRevert(
+  comparison: Comparison,
+  entry: RevertedEntry,
+  options: RevertOptions,
+): Promise<UndoPlan> {
   const { past, present } = comparison;
-  const findings: Findings = { notes: [], objections: [] };
+  const findings: UndoFindings = { notes: [], objections: [] };
   const subjects = selectTables(comparison, entry, options, findings);
   const all: Reversal[] = [];
   // VACUUM changes the schema version.
@@ -102,7 +106,7 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   for (const name of subjects) all.push(await reversalOf(name, entry, shared));
   const trustKeys = options.trustKeys === true;
   const mayRemoveMoved = !trustKeys && all.some(({ inserted, updated }) => inserted.length + updated.length > 0);
-  const leftOut = mayRemoveMoved ? await findLeftOut(entry, subjects, shared) : { overwritten: [] };
+  const leftOut = mayRemoveMoved ? await findUnrestored(entry, subjects, shared) : { overwritten: [] };
   findings.notes.push(
     ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, leftOut })),
   );
@@ -114,7 +118,7 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   const changed = new Set(
     reverted.map(({ table }) => table.owner).filter(name => present.schema.table(name)!.kind === 'ordinary'),
   );
-  const scopeOf = (names: Iterable<string>): Plan['scope'] => ({
+  const scopeOf = (names: Iterable<string>): UndoPlan['scope'] => ({
     named: new Set([...names].map(name => past.schema.named(name)!)),
     ...{ dropped: new Set(), created: new Set(), result: present.schema, notes: [] },
   });
@@ -131,14 +135,18 @@ export async function planRevert(comparison: Comparison, entry: Entry, options: 
   };
 }
 
-function reversalOf(name: string, entry: Entry, options: ReversalOptions): Promise<Reversal> {
+function reversalOf(name: string, entry: RevertedEntry, options: ReversalOptions): Promise<Reversal> {
   const { rowids, primary } = entry.tables.get(name)!;
   const table = options.comparison.present.schema.table(name)!;
   return Reversal.of({ table, ids: primary ?? rowids, isKeyed: primary !== undefined }, options);
 }
 
 /** Examines the tables that are not reverted for rows which the entry deleted or overwrote, and which are still missing. */
-async function findLeftOut(entry: Entry, subjects: readonly string[], options: ReversalOptions): Promise<LeftOut> {
+async function findUnrestored(
+  entry: RevertedEntry,
+  subjects: readonly string[],
+  options: ReversalOptions,
+): Promise<Unrestored> {
   const { past, present } = options.comparison;
   const overwritten: LostValues[] = [];
   let missing: string | undefined;
@@ -170,9 +178,9 @@ async function schemaVersion({ reader }: Side): Promise<string> {
 /** Returns the tables whose rows are reverted, and reports what else the entry changed. */
 function selectTables(
   { past, present }: Comparison,
-  entry: Entry,
+  entry: RevertedEntry,
   { tables }: RevertOptions,
-  findings: Findings,
+  findings: UndoFindings,
 ): string[] {
   const { schema: after } = entry.after;
   const isWanted = tables === undefined ? (name: string): boolean => !KEPT_TABLES.has(name) : tableFilter(tables);
@@ -212,8 +220,8 @@ function selectTables(
   return subjects;
 }
 
-function redefinedObjects(before: Schema, after: Schema): SchemaObject[] {
-  const isKept = (object: SchemaObject): boolean => {
+function redefinedObjects(before: UndoSchema, after: UndoSchema): UndoSchemaObject[] {
+  const isKept = (object: UndoSchemaObject): boolean => {
     const other = after.counterpart(object);
     return other !== undefined && isSameDefinition(object, other);
   };

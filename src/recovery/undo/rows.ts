@@ -4,13 +4,13 @@ import { moduleOf } from '../../base/sql/virtual-table.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { literal, sizeOf } from '../transfer/insert.ts';
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
-import type { Reader, Row } from './reader.ts';
+import type { RowReader, UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import type { KeyColumn, Table } from './schema.ts';
+import type { KeyColumn, UndoTable } from './schema.ts';
 
 export interface StoredRow {
   readonly id: RowId;
-  readonly values: Row;
+  readonly values: UndoRow;
 }
 
 /** Never occurs inside a literal. */
@@ -37,13 +37,13 @@ const column = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
-function isAfter({ key }: Table, id: RowId): string {
+function isAfter({ key }: UndoTable, id: RowId): string {
   const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
   return `(${key.map(({ name }) => column(name)).join(', ')}) > (${values.join(', ')})`;
 }
 
 /** Returns `table AS t WHERE ...` for one batch of rows. */
-export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
+export function rowsWith({ name, key }: UndoTable, ids: readonly RowId[]): string {
   const from = `${quoteName(name)} AS t WHERE`;
   if (key.length === 1) return `${from} ${collated(column(key[0]!.name), key[0]!)} IN (${ids.join(', ')})`;
   // This form uses the primary key index, whereas a chain of ORs would cause a full table scan.
@@ -52,9 +52,15 @@ export function rowsWith({ name, key }: Table, ids: readonly RowId[]): string {
   return `${from} (${key.map(part => column(part.name)).join(', ')}) IN (${wanted})`;
 }
 
-const orderOf = ({ key }: Table): string => `ORDER BY ${key.map(part => collated(column(part.name), part)).join(', ')}`;
+const orderOf = ({ key }: UndoTable): string =>
+  `ORDER BY ${key.map(part => collated(column(part.name), part)).join(', ')}`;
 
-async function select(reader: Reader, table: Table, columns: readonly string[], rest: string): Promise<StoredRow[]> {
+async function select(
+  reader: RowReader,
+  table: UndoTable,
+  columns: readonly string[],
+  rest: string,
+): Promise<StoredRow[]> {
   const { length } = table.key;
   const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(column), rest);
   return rows.map(row => ({ id: idOf(row.slice(0, length)), values: row.slice(length) }));
@@ -62,8 +68,8 @@ async function select(reader: Reader, table: Table, columns: readonly string[], 
 
 /** Yields the requested rows, skipping any that do not exist. */
 export async function* readRows(
-  reader: Reader,
-  table: Table,
+  reader: RowReader,
+  table: UndoTable,
   columns: readonly string[],
   ids: Iterable<RowId>,
 ): AsyncGenerator<StoredRow[]> {
@@ -72,14 +78,18 @@ export async function* readRows(
   }
 }
 
-export async function rowsById(...query: Parameters<typeof readRows>): Promise<Map<RowId, Row>> {
-  const found = new Map<RowId, Row>();
+export async function rowsById(...query: Parameters<typeof readRows>): Promise<Map<RowId, UndoRow>> {
+  const found = new Map<RowId, UndoRow>();
   for await (const rows of readRows(...query)) for (const { id, values } of rows) found.set(id, values);
   return found;
 }
 
 /** Yields rows in the order of their keys. */
-export async function* scanRows(reader: Reader, table: Table, columns: readonly string[]): AsyncGenerator<StoredRow[]> {
+export async function* scanRows(
+  reader: RowReader,
+  table: UndoTable,
+  columns: readonly string[],
+): AsyncGenerator<StoredRow[]> {
   let after: RowId | undefined;
   for (let pageRows = FIRST_PAGE_ROWS; ;) {
     const bound = after === undefined ? 1 : isAfter(table, after);
@@ -94,13 +104,13 @@ export async function* scanRows(reader: Reader, table: Table, columns: readonly 
 }
 
 /** Reads an R-Tree through its ordered `_rowid` shadow table, to avoid a full scan and sort for each page. */
-function orderedSource({ name, sql, key }: Table): string {
+function orderedSource({ name, sql, key }: UndoTable): string {
   if (moduleOf(sql)?.startsWith('rtree') !== true) return quoteName(name);
   const tables = `${quoteName(`${name}_rowid`)} AS k CROSS JOIN ${quoteName(name)} AS r ON r.${key[0]!.name} = k.rowid`;
   return `(SELECT k.rowid AS ${key[0]!.name}, r.* FROM ${tables})`;
 }
 
-export async function allIds(reader: Reader, table: Table): Promise<RowIds> {
+export async function allIds(reader: RowReader, table: UndoTable): Promise<RowIds> {
   const ids = new RowIds();
   if (table.key.length === 0) return ids;
   for await (const page of scanRows(reader, table, [])) for (const { id } of page) ids.add(id);
@@ -109,10 +119,10 @@ export async function allIds(reader: Reader, table: Table): Promise<RowIds> {
 
 /** For each tuple in a batch, returns the rows whose `key` columns match it under SQL comparison rules. */
 export async function lookUp(
-  reader: Reader,
-  table: Table,
+  reader: RowReader,
+  table: UndoTable,
   key: readonly KeyColumn[],
-  tuples: readonly Row[],
+  tuples: readonly UndoRow[],
   columns: readonly string[],
 ): Promise<StoredRow[][]> {
   const found = tuples.map((): StoredRow[] => []);
@@ -137,7 +147,8 @@ export function isSameValue(a: SourceValue, b: SourceValue): boolean {
   return Object.is(a, b);
 }
 
-export const isSameRow = (a: Row, b: Row): boolean => a.every((value, position) => isSameValue(value, b[position]!));
+export const isSameRow = (a: UndoRow, b: UndoRow): boolean =>
+  a.every((value, position) => isSameValue(value, b[position]!));
 
 const NAMED_ROWS = 20;
 const VALUE_CHARACTERS = 60;
@@ -147,10 +158,10 @@ const VALUE_CHARACTERS = 60;
  * that `reader` does not have.
  */
 export async function nameRows(
-  reader: Reader,
-  table: Table,
+  reader: RowReader,
+  table: UndoTable,
   ids: readonly RowId[] | RowIds,
-  fallback?: Reader,
+  fallback?: RowReader,
 ): Promise<string> {
   const columns = table.primaryKey.length > 0 ? table.primaryKey.map(({ name }) => name) : table.columns;
   const [first = []] = batches(ids, NAMED_ROWS);

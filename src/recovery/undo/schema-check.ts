@@ -3,30 +3,30 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
-import type { Server } from '../transfer/server.ts';
-import type { Findings } from './foreign-keys.ts';
-import type { SchemaObject } from './schema.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { UndoFindings } from './foreign-keys.ts';
+import type { UndoSchemaObject } from './schema.ts';
 import type { Scope } from './scope.ts';
 
 interface Probe {
-  readonly object: SchemaObject;
+  readonly object: UndoSchemaObject;
   /** Describes the operation that would fail if `sql` does not compile. */
   readonly what: string;
   readonly sql: string;
 }
 
 export class SchemaCheck {
-  readonly #server: Server;
+  readonly #server: ServerConnection;
   readonly #scope: Scope;
   /** The probes that compiled before the change, or whose object did not exist. */
   readonly #probes: Probe[] = [];
 
-  private constructor(server: Server, scope: Scope) {
+  private constructor(server: ServerConnection, scope: Scope) {
     this.#server = server;
     this.#scope = scope;
   }
 
-  static async before(server: Server, scope: Scope): Promise<SchemaCheck> {
+  static async before(server: ServerConnection, scope: Scope): Promise<SchemaCheck> {
     const check = new SchemaCheck(server, scope);
     if (scope.created.size + scope.dropped.size === 0) return check;
     for (const probe of probesOf(scope)) {
@@ -35,9 +35,9 @@ export class SchemaCheck {
     return check;
   }
 
-  async after({ notes, objections }: Findings): Promise<void> {
+  async after({ notes, objections }: UndoFindings): Promise<void> {
     const { created, dropped } = this.#scope;
-    const broken = new Set<SchemaObject>();
+    const broken = new Set<UndoSchemaObject>();
     for (const probe of this.#probes) {
       const { object, what } = probe;
       const failure = broken.has(object) ? undefined : await this.#failure(probe);

@@ -5,7 +5,7 @@ import { wordsOf, type Word } from '../../base/sql/words.ts';
 import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
-import { countOf, selectTexts, type Reader } from './reader.ts';
+import { countOf, selectTexts, type RowReader } from './reader.ts';
 import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
 
 interface Definition {
@@ -29,7 +29,7 @@ export interface ForeignKey {
   readonly parentColumns: readonly string[];
 }
 
-export interface Table extends Definition {
+export interface UndoTable extends Definition {
   readonly type: 'table';
   /**
    * Virtual tables: `stored` ones hold their rows (R-Tree, plain FTS5), `external` and `contentless` ones are FTS5 indexes
@@ -58,41 +58,41 @@ export interface Trigger extends Definition {
   readonly body: TriggerBody;
 }
 
-export type SchemaObject = Table | Trigger | (Definition & { readonly type: 'index' | 'view' });
+export type UndoSchemaObject = UndoTable | Trigger | (Definition & { readonly type: 'index' | 'view' });
 
 /** Triggers have their own namespace. */
-const keyOf = ({ type, name }: Pick<SchemaObject, 'type' | 'name'>): string =>
+const keyOf = ({ type, name }: Pick<UndoSchemaObject, 'type' | 'name'>): string =>
   `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
 
-export function isSameDefinition(a: SchemaObject, b: SchemaObject): boolean {
+export function isSameDefinition(a: UndoSchemaObject, b: UndoSchemaObject): boolean {
   if (a.type === 'table' && b.type === 'table' && a.settings.join() !== b.settings.join()) return false;
   return a.type === b.type && isSameSql(a.sql, b.sql);
 }
 
-export const hasRows = ({ kind }: Table): boolean => kind === 'ordinary' || kind === 'stored';
+export const hasRows = ({ kind }: UndoTable): boolean => kind === 'ordinary' || kind === 'stored';
 
 const ROWID_NAMES = ['rowid', '_rowid_', 'oid'];
 
 /** Returns whether a SELECT can read a column with this name. */
-export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: Table, name: string): boolean {
+export function hasColumn({ columns, generatedColumns, key, hasHiddenKey }: UndoTable, name: string): boolean {
   const isRowid = ROWID_NAMES.includes(fold(name)) && (hasHiddenKey || ROWID_NAMES.includes(key[0]?.name ?? ''));
   return isRowid || [...columns, ...generatedColumns].some(column => fold(column) === fold(name));
 }
 
 /** Returns the columns that reproduce a row. They include the rowid unless a column aliases it. */
-export function columnsOf({ columns, key, primaryKey, hasHiddenKey }: Table): string[] {
+export function columnsOf({ columns, key, primaryKey, hasHiddenKey }: UndoTable): string[] {
   const needsRowid = hasHiddenKey || primaryKey.some(({ name }) => !columns.includes(name));
   return [...(needsRowid ? key.map(({ name }) => name) : []), ...columns];
 }
 
-export class Schema {
+export class UndoSchema {
   /** In the order of creation, without SQLite's internal tables and the shadow tables of known modules. */
-  readonly objects: readonly SchemaObject[];
-  readonly tables: readonly Table[];
+  readonly objects: readonly UndoSchemaObject[];
+  readonly tables: readonly UndoTable[];
   readonly triggers: readonly Trigger[];
-  readonly #byKey: ReadonlyMap<string, SchemaObject>;
+  readonly #byKey: ReadonlyMap<string, UndoSchemaObject>;
 
-  constructor(objects: readonly SchemaObject[]) {
+  constructor(objects: readonly UndoSchemaObject[]) {
     this.objects = objects;
     this.tables = objects.filter(object => object.type === 'table');
     this.triggers = objects.filter(object => object.type === 'trigger');
@@ -100,39 +100,39 @@ export class Schema {
   }
 
   /** Returns the object with the same name as `other`. Its type may differ. */
-  counterpart(other: Pick<SchemaObject, 'type' | 'name'>): SchemaObject | undefined {
+  counterpart(other: Pick<UndoSchemaObject, 'type' | 'name'>): UndoSchemaObject | undefined {
     return this.#byKey.get(keyOf(other));
   }
 
   /** Returns the table, view or index with this name. */
-  named(name: string): SchemaObject | undefined {
+  named(name: string): UndoSchemaObject | undefined {
     return this.counterpart({ type: 'table', name });
   }
 
-  table(name: string): Table | undefined {
+  table(name: string): UndoTable | undefined {
     const object = this.named(name);
     return object?.type === 'table' ? object : undefined;
   }
 
   /** Returns the indexes and triggers of a table or view. */
-  dependents(parent: SchemaObject): SchemaObject[] {
+  dependents(parent: UndoSchemaObject): UndoSchemaObject[] {
     return this.objects.filter(object => object.owner === fold(parent.name) && object !== parent);
   }
 
   /** Returns the triggers that write to a virtual table, excluding triggers on views. */
-  feeders(index: Table): Trigger[] {
+  feeders(index: UndoTable): Trigger[] {
     return this.triggers.filter(
       trigger => this.table(trigger.owner) !== undefined && this.statementsFor(index, trigger).length > 0,
     );
   }
 
   /** Returns the statements of a trigger that write to a virtual table, directly or through a view that does nothing else. */
-  statementsFor(index: Table, { body }: Trigger): TriggerBody['statements'] {
+  statementsFor(index: UndoTable, { body }: Trigger): TriggerBody['statements'] {
     return body.statements.filter(({ target }) => this.#leadsTo(index, target, []));
   }
 
   /** A view qualifies if writing to it reads and writes only the index, so that the write can be repeated at any time. */
-  #leadsTo(index: Table, name: string | undefined, views: readonly string[]): boolean {
+  #leadsTo(index: UndoTable, name: string | undefined, views: readonly string[]): boolean {
     if (name === index.owner) return true;
     if (name === undefined || views.includes(name) || this.named(name)?.type !== 'view') return false;
     const bodies = this.triggers.filter(({ owner }) => owner === name).map(({ body }) => body);
@@ -163,7 +163,7 @@ export class Schema {
   }
 
   /** Returns the case-folded names of the tables whose rows a virtual table indexes. */
-  sources(table: Table): string[] {
+  sources(table: UndoTable): string[] {
     const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);
     for (const name of names) for (const read of this.reads(this.named(name))) names.add(read);
     for (const { owner } of this.feeders(table)) names.add(owner);
@@ -171,7 +171,7 @@ export class Schema {
   }
 
   /** Returns the case-folded names of the tables and views that a view reads. */
-  reads(view: SchemaObject | undefined): string[] {
+  reads(view: UndoSchemaObject | undefined): string[] {
     if (view?.type !== 'view') return [];
     return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.named(name)?.owner === name);
   }
@@ -179,29 +179,29 @@ export class Schema {
 
 /** One version of the database. */
 export interface Side {
-  readonly reader: Reader;
-  readonly schema: Schema;
+  readonly reader: RowReader;
+  readonly schema: UndoSchema;
 }
 
 /** Rejects with DqliteError. */
-export async function readSchema(reader: Reader): Promise<Schema> {
+export async function readSchema(reader: RowReader): Promise<UndoSchema> {
   const rows = await selectTexts(
     reader,
     ['type', 'name', 'tbl_name', 'sql'],
     "FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY rowid",
   );
   const shadows = new Set(rows.flatMap(([, name, , sql]) => shadowTables(name!, sql!)));
-  const objects: SchemaObject[] = [];
-  for (const [type, name, owner, sql] of rows as [SchemaObject['type'], string, string, string][]) {
+  const objects: UndoSchemaObject[] = [];
+  for (const [type, name, owner, sql] of rows as [UndoSchemaObject['type'], string, string, string][]) {
     const definition = { name, owner: fold(owner), sql };
     if (type === 'trigger') objects.push({ ...definition, type, body: parseTrigger(sql) });
     else if (type !== 'table') objects.push({ ...definition, type });
     else if (!shadows.has(fold(name))) objects.push(await readTable(reader, definition));
   }
-  return new Schema(objects);
+  return new UndoSchema(objects);
 }
 
-function kindOf(sql: string): Table['kind'] {
+function kindOf(sql: string): UndoTable['kind'] {
   const module = moduleOf(sql);
   if (module === undefined) return 'ordinary';
   if (!Object.hasOwn(COPYABLE_MODULES, module)) return 'opaque';
@@ -210,7 +210,7 @@ function kindOf(sql: string): Table['kind'] {
   return content === '' ? 'contentless' : 'external';
 }
 
-async function readTable(reader: Reader, definition: Definition): Promise<Table> {
+async function readTable(reader: RowReader, definition: Definition): Promise<UndoTable> {
   const { name, sql } = definition;
   const kind = kindOf(sql);
   // The module of an opaque table may be unavailable, in which case any access to the table fails.
@@ -254,7 +254,7 @@ async function readTable(reader: Reader, definition: Definition): Promise<Table>
 }
 
 async function readKeys(
-  reader: Reader,
+  reader: RowReader,
   table: string,
 ): Promise<{ primaryIndex: KeyColumn[] | undefined; isWithoutRowid: boolean; uniqueKeys: KeyColumn[][] }> {
   const rows = await selectTexts(
@@ -275,7 +275,7 @@ async function readKeys(
   };
 }
 
-async function readForeignKeys(reader: Reader, table: string): Promise<ForeignKey[]> {
+async function readForeignKeys(reader: RowReader, table: string): Promise<ForeignKey[]> {
   const from = `FROM pragma_foreign_key_list(${quoteText(table)}) AS k ORDER BY id, seq`;
   return groups(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
     parent: fold(parts[0]![1]!),

@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { quoteName } from '../../base/sql/quote.ts';
-import { isSameDefinition, Schema, type SchemaObject, type Table } from './schema.ts';
+import { isSameDefinition, UndoSchema, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
 export interface UndoOptions {
   /**
@@ -23,23 +23,23 @@ export interface UndoOptions {
 
 export interface Scope {
   /** The requested objects as of the restore point, or all objects if the whole database is restored. */
-  readonly named: ReadonlySet<SchemaObject>;
+  readonly named: ReadonlySet<UndoSchemaObject>;
   /** The live objects to drop, including those that are dropped along with their table. */
-  readonly dropped: ReadonlySet<SchemaObject>;
+  readonly dropped: ReadonlySet<UndoSchemaObject>;
   /** The objects to recreate from the restore point, in creation order. */
-  readonly created: ReadonlySet<SchemaObject>;
+  readonly created: ReadonlySet<UndoSchemaObject>;
   /** The schema after the undo. */
-  readonly result: Schema;
+  readonly result: UndoSchema;
   readonly notes: readonly string[];
 }
 
 /** Throws DqliteError CONFIGURATION. */
-export function scopeOf(past: Schema, present: Schema, { tables, missing = false }: UndoOptions): Scope {
+export function scopeOf(past: UndoSchema, present: UndoSchema, { tables, missing = false }: UndoOptions): Scope {
   const named = new Set(tables === undefined ? past.objects : tables.map(name => objectNamed(past, name)));
   const covered = coveredBy(named, past, present);
   const dropped = new Set(tables === undefined ? present.objects.filter(o => past.counterpart(o) === undefined) : []);
-  const created = new Set<SchemaObject>();
-  const isReplaceable = (object: SchemaObject): boolean =>
+  const created = new Set<UndoSchemaObject>();
+  const isReplaceable = (object: UndoSchemaObject): boolean =>
     named.has(object) ||
     (object.type === 'table'
       ? past.sources(object).every(name => named.has(past.named(name)!))
@@ -58,7 +58,7 @@ export function scopeOf(past: Schema, present: Schema, { tables, missing = false
     created.add(object);
   }
   const kept = present.objects.filter(object => !dropped.has(object));
-  const result = new Schema([
+  const result = new UndoSchema([
     ...past.objects.flatMap(object => {
       const now = present.counterpart(object);
       if (created.has(object)) return [object];
@@ -71,11 +71,11 @@ export function scopeOf(past: Schema, present: Schema, { tables, missing = false
   return { ...scope, notes: tables === undefined ? [] : remainingDifferences(scope, covered, past) };
 }
 
-const isDependent = ({ type }: SchemaObject): boolean => type === 'index' || type === 'trigger';
+const isDependent = ({ type }: UndoSchemaObject): boolean => type === 'index' || type === 'trigger';
 
 const NAMED_TABLES = 30;
 
-function objectNamed(past: Schema, name: string): SchemaObject {
+function objectNamed(past: UndoSchema, name: string): UndoSchemaObject {
   const object = past.named(name) ?? past.counterpart({ type: 'trigger', name });
   if (object !== undefined) return object;
   const names = past.tables.map(table => table.name);
@@ -89,7 +89,7 @@ function objectNamed(past: Schema, name: string): SchemaObject {
 }
 
 /** Returns the named objects and everything that belongs to them. */
-function coveredBy(named: ReadonlySet<SchemaObject>, past: Schema, present: Schema): Set<SchemaObject> {
+function coveredBy(named: ReadonlySet<UndoSchemaObject>, past: UndoSchema, present: UndoSchema): Set<UndoSchemaObject> {
   const covered = new Set(named);
   const isThere = (name: string): boolean => covered.has(past.named(name)!) || present.named(name) !== undefined;
   const isCovered = (name: string): boolean => covered.has(past.named(name)!);
@@ -112,7 +112,7 @@ function coveredBy(named: ReadonlySet<SchemaObject>, past: Schema, present: Sche
   return covered;
 }
 
-function checkName(object: SchemaObject, now: SchemaObject, present: Schema): void {
+function checkName(object: UndoSchemaObject, now: UndoSchemaObject, present: UndoSchema): void {
   if (now.type === object.type && now.owner === object.owner) return;
   const { type, name } = object;
   if (now.type !== type) {
@@ -139,7 +139,7 @@ function checkName(object: SchemaObject, now: SchemaObject, present: Schema): vo
   );
 }
 
-function changedDefinition({ name, key }: Table): DqliteError {
+function changedDefinition({ name, key }: UndoTable): DqliteError {
   const reason = key.length === 0 ? 'has no accessible rowid' : 'was altered after the restore point';
   return new DqliteError('CONFIGURATION', `${name} ${reason}, so individual rows cannot be restored`, {
     hint: 'copy the database at the restore point with "dqlite-node fork", and take the rows from the copy',
@@ -148,7 +148,7 @@ function changedDefinition({ name, key }: Table): DqliteError {
 
 type Changes = Omit<Scope, 'notes'>;
 
-function checkDependencies({ named, dropped, created, result }: Changes, past: Schema, present: Schema): void {
+function checkDependencies({ named, dropped, created, result }: Changes, past: UndoSchema, present: UndoSchema): void {
   for (const { type, name, owner } of created) {
     if (result.named(owner) !== undefined) continue;
     throw new DqliteError('CONFIGURATION', `cannot restore the ${type} ${name}: ${owner} is missing`, {
@@ -168,9 +168,13 @@ function checkDependencies({ named, dropped, created, result }: Changes, past: S
 }
 
 /** Lists the related objects that will still differ from the restore point. */
-function remainingDifferences({ named, result }: Changes, covered: ReadonlySet<SchemaObject>, past: Schema): string[] {
+function remainingDifferences(
+  { named, result }: Changes,
+  covered: ReadonlySet<UndoSchemaObject>,
+  past: UndoSchema,
+): string[] {
   const isNamed = (name: string): boolean => named.has(past.named(name)!);
-  const isRelated = (object: SchemaObject): boolean => {
+  const isRelated = (object: UndoSchemaObject): boolean => {
     if (covered.has(object) || object.type !== 'table') return covered.has(object) || past.reads(object).some(isNamed);
     return [...object.foreignKeys.map(({ parent }) => parent), ...past.sources(object)].some(isNamed);
   };

@@ -6,12 +6,12 @@
 import { fold, quoteName } from '../../base/sql/quote.ts';
 import type { Word } from '../../base/sql/words.ts';
 import { inserts } from '../transfer/insert.ts';
-import type { Server } from '../transfer/server.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
-import type { Reader } from './reader.ts';
+import type { RowReader } from './reader.ts';
 import type { RowId, RowIds } from './row-ids.ts';
 import { batches, isSameValue, readRows, scanRows } from './rows.ts';
-import { hasColumn, type Schema, type Table, type Trigger } from './schema.ts';
+import { hasColumn, type UndoSchema, type UndoTable, type Trigger } from './schema.ts';
 import { namesRead, type TriggerBody } from './sql-text.ts';
 
 /** The values of a row, keyed by case-folded column name. */
@@ -25,13 +25,13 @@ interface Change {
 /** Each trigger is copied to this view as an INSTEAD OF trigger, which reads OLD and NEW from the inserted row. */
 const VIEW = '"dqlite-node undo"';
 
-const wordsFor = (schema: Schema, index: Table, trigger: Trigger): Word[] => [
+const wordsFor = (schema: UndoSchema, index: UndoTable, trigger: Trigger): Word[] => [
   ...trigger.body.condition,
   ...schema.statementsFor(index, trigger).flatMap(({ words }) => words),
 ];
 
 /** Returns the tables that a trigger reads to compute what it writes to the index. */
-export function tablesRead(schema: Schema, index: Table, trigger: Trigger): string[] {
+export function tablesRead(schema: UndoSchema, index: UndoTable, trigger: Trigger): string[] {
   const targets = schema.statementsFor(index, trigger).map(({ target }) => target);
   return namesRead(wordsFor(schema, index, trigger)).filter(
     name => name !== index.owner && !targets.includes(name) && schema.named(name)?.owner === name,
@@ -39,7 +39,7 @@ export function tablesRead(schema: Schema, index: Table, trigger: Trigger): stri
 }
 
 /** Returns whether a trigger's writes to the index depend on its other statements or on the INSERT that fired it. */
-export function needsOtherStatements(schema: Schema, index: Table, trigger: Trigger): boolean {
+export function needsOtherStatements(schema: UndoSchema, index: UndoTable, trigger: Trigger): boolean {
   const own = schema.statementsFor(index, trigger);
   const others = trigger.body.statements.filter(statement => !own.includes(statement)).map(({ target }) => target);
   const usesRowid = wordsFor(schema, index, trigger).some(({ keyword }) => keyword === 'last_insert_rowid');
@@ -58,17 +58,17 @@ function rewritten(words: readonly Word[], replace: (row: keyof Change, column: 
 }
 
 export class TriggerReplay {
-  readonly #server: Server;
-  readonly #reader: Reader;
-  readonly #schema: Schema;
-  readonly index: Table;
-  readonly #source: Table;
+  readonly #server: ServerConnection;
+  readonly #reader: RowReader;
+  readonly #schema: UndoSchema;
+  readonly index: UndoTable;
+  readonly #source: UndoTable;
   readonly #triggers: readonly Trigger[];
   readonly #columns = new Set<string>();
   readonly #old = new Map<RowId, Values>();
 
   /** `schema` is the schema after the undo. `reader` must read from `server`. */
-  constructor(server: Server, reader: Reader, schema: Schema, index: Table, source: Table) {
+  constructor(server: ServerConnection, reader: RowReader, schema: UndoSchema, index: UndoTable, source: UndoTable) {
     this.#server = server;
     this.#reader = reader;
     this.#schema = schema;
@@ -88,7 +88,7 @@ export class TriggerReplay {
   }
 
   /** Saves the currently indexed values of rows that will be deleted or updated. Call it before they change. */
-  async remember(reader: Reader, table: Table | undefined, ids: Iterable<RowId>): Promise<void> {
+  async remember(reader: RowReader, table: UndoTable | undefined, ids: Iterable<RowId>): Promise<void> {
     if (table !== undefined) for (const [id, values] of await this.#read(reader, table, ids)) this.#old.set(id, values);
   }
 
@@ -143,7 +143,7 @@ export class TriggerReplay {
     }
   }
 
-  async #read(reader: Reader, table: Table, ids: Iterable<RowId>): Promise<Map<RowId, Values>> {
+  async #read(reader: RowReader, table: UndoTable, ids: Iterable<RowId>): Promise<Map<RowId, Values>> {
     const columns = [...this.#columns].filter(name => hasColumn(table, name));
     const found = new Map<RowId, Values>();
     for await (const rows of readRows(reader, table, columns, ids)) {

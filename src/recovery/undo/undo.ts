@@ -4,17 +4,17 @@ import type { VersionStep } from '../archive/index.ts';
 import { DqliteError, messageOf, TOO_SLOW } from '../../base/lib/errors.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
-import { connectServer, type DatabaseAddress, type Server } from '../transfer/server.ts';
+import { connectServer, type DatabaseAddress, type ServerConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isSendable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
 import { differencesOf, type TableDifference } from './differences.ts';
 import type { UndoTarget } from './live-pages.ts';
-import { planUndo, type Plan } from './plan.ts';
-import { Planner, type MakePlan } from './planner.ts';
+import { planUndo, type UndoPlan } from './plan.ts';
+import { UndoPlanner, type MakePlan } from './planner.ts';
 import { sourceReader } from './reader.ts';
 import { planRevert, readEntry, type RevertOptions } from './revert-plan.ts';
-import { readSchema, type SchemaObject } from './schema.ts';
+import { readSchema, type UndoSchemaObject } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
 export interface UndoPreview {
@@ -26,7 +26,7 @@ export interface UndoPreview {
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
 }
 
-type Work<Result> = (server: Server, planner: Planner, options: UndoOptions) => Promise<Result>;
+type UndoOperation<Result> = (server: ServerConnection, planner: UndoPlanner, options: UndoOptions) => Promise<Result>;
 
 /** Takes no write lock. Rejects with DqliteError. */
 export async function previewUndo(
@@ -69,7 +69,7 @@ async function withEntry<Result>(
   step: VersionStep,
   target: UndoTarget,
   options: RevertOptions,
-  work: Work<Result>,
+  work: UndoOperation<Result>,
 ): Promise<Result> {
   const { tables, force } = options;
   tableFilter(tables);
@@ -100,11 +100,11 @@ async function withPlanner<Result>(
   target: UndoTarget,
   options: UndoOptions,
   make: MakePlan,
-  work: Work<Result>,
+  work: UndoOperation<Result>,
   entry?: VersionStep,
 ): Promise<Result> {
   const server = await connectServer(target);
-  const planner = new Planner(source, server, target, make, entry);
+  const planner = new UndoPlanner(source, server, target, make, entry);
   try {
     return await planner.recovering(() => work(server, planner, options));
   } finally {
@@ -113,9 +113,9 @@ async function withPlanner<Result>(
   }
 }
 
-async function preview(_server: Server, planner: Planner, options: UndoOptions): Promise<UndoPreview> {
+async function preview(_server: ServerConnection, planner: UndoPlanner, options: UndoOptions): Promise<UndoPreview> {
   const plan = await planner.plan();
-  const refusal = refusalOf(plan, options);
+  const refusal = rejectionOf(plan, options);
   return {
     differences: await differencesOf(plan),
     notes: await notesOf(plan, options),
@@ -123,12 +123,12 @@ async function preview(_server: Server, planner: Planner, options: UndoOptions):
   };
 }
 
-async function commit(server: Server, planner: Planner, options: UndoOptions): Promise<string[]> {
+async function commit(server: ServerConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
   // Otherwise deleting a row would cascade to other tables.
   await server.exec('PRAGMA foreign_keys = OFF');
   const deferred = new Map<string, string>();
   for (; ; planner.forget()) {
-    let building: SchemaObject | undefined;
+    let building: UndoSchemaObject | undefined;
     try {
       const notes = await transaction(server, planner, options, new Set(deferred.keys()), index => (building = index));
       return [...notes, ...(await createDeferred(server, deferred))];
@@ -140,14 +140,14 @@ async function commit(server: Server, planner: Planner, options: UndoOptions): P
   }
 }
 
-function refusalOf({ objections }: Plan, { force }: UndoOptions): DqliteError | undefined {
+function rejectionOf({ objections }: UndoPlan, { force }: UndoOptions): DqliteError | undefined {
   const [first] = objections;
   if (first === undefined || force === true) return undefined;
   const message = objections.map(objection => objection.message).join('; also, ');
   return new DqliteError(first.code, message, { hint: first.hint });
 }
 
-async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
+async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]> {
   const forced =
     force === true ? plan.objections.map(({ message }) => `the undo was forced even though ${message}`) : [];
   return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
@@ -155,16 +155,16 @@ async function notesOf(plan: Plan, { force }: UndoOptions): Promise<string[]> {
 
 /** All checks run before the commit, so a failed check leaves the database unchanged. */
 async function transaction(
-  server: Server,
-  planner: Planner,
+  server: ServerConnection,
+  planner: UndoPlanner,
   options: UndoOptions,
   deferred: ReadonlySet<string>,
-  onIndex: (index: SchemaObject | undefined) => void,
+  onIndex: (index: UndoSchemaObject | undefined) => void,
 ): Promise<string[]> {
-  let plan: Plan | undefined;
+  let plan: UndoPlan | undefined;
   let notes: string[];
   const check = (): void => {
-    const refusal = refusalOf(plan!, options);
+    const refusal = rejectionOf(plan!, options);
     if (refusal !== undefined) throw refusal;
   };
   try {
@@ -188,7 +188,7 @@ async function transaction(
 }
 
 /** The restored rows satisfied the unique indexes at the restore point, so a newer index is the likely cause. */
-function constraintHint(error: unknown, { scope, comparison, reverted }: Plan): string | undefined {
+function constraintHint(error: unknown, { scope, comparison, reverted }: UndoPlan): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
   if (reverted.length > 0) return 'change or delete the newer rows that have the same values, and run the undo again';
   const { schema: past } = comparison.past;
@@ -211,7 +211,7 @@ function withOutcome(error: unknown, committed: false | 'unknown', hint?: string
   });
 }
 
-async function createDeferred(server: Server, indexes: ReadonlyMap<string, string>): Promise<string[]> {
+async function createDeferred(server: ServerConnection, indexes: ReadonlyMap<string, string>): Promise<string[]> {
   const notes: string[] = [];
   for (const [name, sql] of indexes) {
     await server.exec(sql).catch((error: unknown) => {

@@ -5,14 +5,14 @@ import { quoteName } from '../../base/sql/quote.ts';
 import { optionOf } from '../../base/sql/virtual-table.ts';
 import { isUnchanged, type Comparison } from './comparison.ts';
 import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
-import type { Findings } from './foreign-keys.ts';
-import { isSameDefinition, type Schema, type Table } from './schema.ts';
+import type { UndoFindings } from './foreign-keys.ts';
+import { isSameDefinition, type UndoSchema, type UndoTable } from './schema.ts';
 import type { Scope } from './scope.ts';
 import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
 
 export interface IndexStep {
   /** The definition after the undo. */
-  readonly table: Table;
+  readonly table: UndoTable;
   /**
    * - `copy`: copy its rows from the restore point, then replay its triggers for source rows that still differ.
    * - `complete`: restore its missing rows.
@@ -38,7 +38,7 @@ export interface TableEffects {
 }
 
 /** Returns whether `rebuild` fills an index through its triggers, which apply conditions and computed values. */
-export function isFilledByTriggers(schema: Schema, table: Table): boolean {
+export function isFilledByTriggers(schema: UndoSchema, table: UndoTable): boolean {
   const owners = schema.feeders(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
   if (schema.feeders(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
   const content = table.kind === 'external' ? optionOf(table.sql, 'content') : undefined;
@@ -49,7 +49,7 @@ export async function planIndexes(
   comparison: Comparison,
   scope: Scope,
   effects: TableEffects,
-  findings: Findings,
+  findings: UndoFindings,
 ): Promise<IndexStep[]> {
   const steps: IndexStep[] = [];
   for (const table of scope.result.tables.filter(({ kind }) => kind !== 'ordinary')) {
@@ -77,12 +77,12 @@ class Index {
   readonly #scope: Scope;
   readonly #missing: boolean;
   readonly #isRevert: boolean;
-  readonly #table: Table;
+  readonly #table: UndoTable;
   readonly #sources: readonly string[];
   readonly #isNamed: boolean;
   readonly #isCreated: boolean;
   /** Whether its definition after the undo matches the restore point. */
-  readonly #isAsThen: boolean;
+  readonly #matchesRestorePoint: boolean;
   /** Whether its triggers have been in place since the restore point, as far as the two schemas show. */
   readonly #hasTriggersIntact: boolean;
   readonly #changedSources: readonly string[];
@@ -91,7 +91,7 @@ class Index {
     comparison: Comparison,
     scope: Scope,
     { missing, isRevert = false, exact, changed }: TableEffects,
-    table: Table,
+    table: UndoTable,
   ) {
     const { named, created, result } = scope;
     const { schema: past } = comparison.past;
@@ -104,7 +104,7 @@ class Index {
     this.#sources = result.sources(table);
     this.#isNamed = named.has(then!);
     this.#isCreated = created.has(table);
-    this.#isAsThen = then !== undefined && isSameDefinition(then, table);
+    this.#matchesRestorePoint = then !== undefined && isSameDefinition(then, table);
     this.#hasTriggersIntact = !result.feeders(table).some(trigger => created.has(trigger));
     this.#changedSources = this.#sources.filter(name => changed.has(name));
     this.isAffected =
@@ -113,7 +113,9 @@ class Index {
       !this.#hasTriggersIntact ||
       this.#sources.some(name => named.has(past.named(name)!));
     this.isExact =
-      this.#isAsThen && this.#sources.every(name => exact.has(name)) && (this.#sources.length > 0 || !missing);
+      this.#matchesRestorePoint &&
+      this.#sources.every(name => exact.has(name)) &&
+      (this.#sources.length > 0 || !missing);
   }
 
   get #hasChangedSource(): boolean {
@@ -129,7 +131,7 @@ class Index {
     if (this.isExact) return (await isEqual()) ? undefined : this.#rebuild();
     if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#rebuild();
     if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#rebuild();
-    const isSuspect = this.#isAsThen && (this.#isNamed || (await this.#areSourcesUnchanged()));
+    const isSuspect = this.#matchesRestorePoint && (this.#isNamed || (await this.#areSourcesUnchanged()));
     return isSuspect && !(await isEqual()) ? this.#rebuild() : undefined;
   }
 
@@ -169,7 +171,7 @@ class Index {
       }
     }
     if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
-    if (!this.#isAsThen) return undefined;
+    if (!this.#matchesRestorePoint) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
     // The missing entries may belong to rows that were deleted or edited on purpose.
     if (this.#isNamed) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
@@ -198,14 +200,14 @@ class Index {
     const { past, present } = this.#comparison;
     if (this.#table.kind !== 'external' || (await isCompleteIndex(present, this.#table)) !== false) return false;
     // An index that was already incomplete at the restore point is assumed to be intentionally partial.
-    return !this.#isAsThen || (await isCompleteIndex(past, this.#table)) === true;
+    return !this.#matchesRestorePoint || (await isCompleteIndex(past, this.#table)) === true;
   }
 
   #replay(): 'replay' | DqliteError {
     const { result } = this.#scope;
     const trigger = result.feeders(this.#table).find(feeder => needsOtherStatements(result, this.#table, feeder));
     if (trigger === undefined) return 'replay';
-    return this.#objection(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
+    return this.#rejection(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
   }
 
   async #rebuild(): Promise<'rebuild' | DqliteError> {
@@ -214,17 +216,17 @@ class Index {
     if (table.kind === 'external') {
       const content = optionOf(table.sql, 'content')!;
       return result.named(content) === undefined
-        ? this.#objection(`its content table ${content} is missing`)
+        ? this.#rejection(`its content table ${content} is missing`)
         : 'rebuild';
     }
-    if (!isFilledByTriggers(result, table)) return this.#objection('it is contentless, and no trigger can rebuild it');
+    if (!isFilledByTriggers(result, table)) return this.#rejection('it is contentless, and no trigger can rebuild it');
     // Rows that the application has added directly would be lost. An exact rebuild is verified afterwards.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
       return 'rebuild';
-    return this.#objection('it is contentless, and may be out of sync with the tables that it indexes');
+    return this.#rejection('it is contentless, and may be out of sync with the tables that it indexes');
   }
 
-  #objection(reason: string): DqliteError {
+  #rejection(reason: string): DqliteError {
     const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} in full, or `;
     return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
       hint: `restore ${tables}the whole database. The "force" option leaves ${this.#table.name} unchanged`,

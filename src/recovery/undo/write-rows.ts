@@ -2,22 +2,25 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
-import type { Server } from '../transfer/server.ts';
-import type { Plan } from './plan.ts';
-import type { Row } from './reader.ts';
+import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { UndoPlan } from './plan.ts';
+import type { UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { batches, readRows, rowsById, rowsWith, scanRows } from './rows.ts';
-import { columnsOf, type Table } from './schema.ts';
+import { columnsOf, type UndoTable } from './schema.ts';
 
 /** The current ids of the written rows, keyed by case-folded table name. */
 export type Written = ReadonlyMap<string, RowIds>;
 
-async function deleteRows(server: Server, table: Table, ids: Iterable<RowId>): Promise<void> {
+async function deleteRows(server: ServerConnection, table: UndoTable, ids: Iterable<RowId>): Promise<void> {
   for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
 }
 
 /** Removes the rows that are newer than the restore point or have changed. */
-export async function removeRows(server: Server, { copied, reverted, scope, comparison }: Plan): Promise<void> {
+export async function removeRows(
+  server: ServerConnection,
+  { copied, reverted, scope, comparison }: UndoPlan,
+): Promise<void> {
   for (const { table, removed } of reverted) await deleteRows(server, table, removed);
   for (const table of copied.filter(other => !scope.created.has(other))) {
     const { inserted, updated } = await comparison.changes(table.owner);
@@ -25,7 +28,7 @@ export async function removeRows(server: Server, { copied, reverted, scope, comp
   }
 }
 
-export async function writeRows(server: Server, plan: Plan): Promise<Written> {
+export async function writeRows(server: ServerConnection, plan: UndoPlan): Promise<Written> {
   const { comparison, scope, missingRows } = plan;
   const { present } = comparison;
   const written = new Map<string, RowIds>();
@@ -39,7 +42,7 @@ export async function writeRows(server: Server, plan: Plan): Promise<Written> {
     if (!scope.created.has(table)) await copyRows(server, plan, table, written.get(table.owner)!, 'ABORT');
     else await copyTable(server, plan, table);
   }
-  const targets = new Map<Table, (id: RowId) => RowId>();
+  const targets = new Map<UndoTable, (id: RowId) => RowId>();
   const tried = new Map(plan.completed.map(table => [table, RowIds.of(missingRows.restorable(table))]));
   for (const [table, ids] of tried) {
     const target = await rowidsFor(plan, table, ids);
@@ -63,7 +66,7 @@ export async function writeRows(server: Server, plan: Plan): Promise<Written> {
 }
 
 /** Missing rows keep their hidden rowids if all are free. Otherwise they are appended in order. */
-async function rowidsFor({ comparison }: Plan, table: Table, ids: RowIds): Promise<(id: RowId) => RowId> {
+async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds): Promise<(id: RowId) => RowId> {
   const { updated: taken } = await comparison.changes(table.owner);
   const all = table.hasHiddenKey && taken.length > 0 ? [...ids] : [];
   if (!all.some(id => taken.has(id))) return id => id;
@@ -77,10 +80,10 @@ async function rowidsFor({ comparison }: Plan, table: Table, ids: RowIds): Promi
 }
 
 async function insertRows(
-  server: Server,
-  table: Table,
+  server: ServerConnection,
+  table: UndoTable,
   onConflict: string,
-  rows: readonly Row[],
+  rows: readonly UndoRow[],
   columns: readonly string[] = columnsOf(table),
 ): Promise<void> {
   // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
@@ -91,9 +94,9 @@ async function insertRows(
 }
 
 async function copyRows(
-  server: Server,
-  { comparison }: Plan,
-  table: Table,
+  server: ServerConnection,
+  { comparison }: UndoPlan,
+  table: UndoTable,
   ids: RowIds,
   onConflict: 'ABORT' | 'IGNORE',
   target: (id: RowId) => RowId = id => id,
@@ -104,7 +107,7 @@ async function copyRows(
   }
 }
 
-async function copyTable(server: Server, { comparison }: Plan, table: Table): Promise<void> {
+async function copyTable(server: ServerConnection, { comparison }: UndoPlan, table: UndoTable): Promise<void> {
   const { reader } = comparison.past;
   if (table.key.length === 0) {
     const rows = await reader.select(table.columns.map(quoteName), `FROM ${quoteName(table.name)}`);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
 import { nodeHost } from '../../../src/base/host/index.ts';
-import type { VersionPages, VersionStep } from '../../../src/recovery/archive/index.ts';
+import type { ArchivedVersionPages, VersionStep } from '../../../src/recovery/archive/index.ts';
 import { clusterStatus } from '../../../src/client/cluster/index.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import {
@@ -117,7 +117,7 @@ export class UndoScene {
 
 const noFetch = (): never => assert.fail('all pages are in memory');
 
-function pagesOf(source: SourceDatabase): VersionPages {
+function pagesOf(source: SourceDatabase): ArchivedVersionPages {
   const bytes = new Uint8Array(source.size);
   source.read(bytes, 0);
   const page = (number: number): Uint8Array => bytes.subarray((number - 1) * PAGE_SIZE, number * PAGE_SIZE);

@@ -13,7 +13,7 @@ import { DqliteError, messageOf } from '../../lib/errors.ts';
 import type { CertificateFiles, Connection, Credentials, PeerKind } from '../types.ts';
 import { clientOfKey, publicKeyBytes } from './certificate.ts';
 import { CLIENT_CERTIFICATES } from './client-certificates.ts';
-import { defectText } from './defects.ts';
+import { certificateErrorText } from './defects.ts';
 import { nodeTls } from './node-tls.ts';
 import { pemBlocks, pemText } from './pem.ts';
 import type { SecretKeys } from './secret.ts';
@@ -26,7 +26,7 @@ export class SecretCredentials implements Credentials {
   readonly publicKey: Buffer;
   readonly #keys: SecretKeys;
   readonly #position: number;
-  readonly #shown: tls.SecureContextOptions;
+  readonly #visible: tls.SecureContextOptions;
   readonly #isMember: boolean;
   readonly #memberKeys: readonly Buffer[];
   readonly #clientKeys: readonly Buffer[];
@@ -40,7 +40,7 @@ export class SecretCredentials implements Credentials {
     const own = member[position] ?? client[position]!;
     this.#keys = keys;
     this.#position = position;
-    this.#shown = { ...own, minVersion: 'TLSv1.3' };
+    this.#visible = { ...own, minVersion: 'TLSv1.3' };
     this.#isMember = member.length > 0;
     this.publicKey = publicKeyOf(own.cert);
     this.#memberKeys = memberCertificates.map(publicKeyOf);
@@ -49,7 +49,7 @@ export class SecretCredentials implements Credentials {
   }
 
   server(): tls.TlsOptions {
-    if (this.#isMember) return { ...this.#shown, ...CLIENT_CERTIFICATES };
+    if (this.#isMember) return { ...this.#visible, ...CLIENT_CERTIFICATES };
     throw new DqliteError('CONFIGURATION', 'this is a client secret, not the cluster secret', {
       hint: 'start the node with the file created by "dqlite-node secret" without --client',
     });
@@ -57,7 +57,7 @@ export class SecretCredentials implements Credentials {
 
   client(): tls.ConnectionOptions {
     // OpenSSL's check would refuse self-signed certificates. `identify` compares the keys instead.
-    return { ...this.#shown, rejectUnauthorized: false, checkServerIdentity: () => undefined };
+    return { ...this.#visible, rejectUnauthorized: false, checkServerIdentity: () => undefined };
   }
 
   mayServe(): boolean {
@@ -92,7 +92,7 @@ export class SecretCredentials implements Credentials {
 
 export class CertificateCredentials implements Credentials {
   readonly #own: X509Certificate;
-  readonly #shown: tls.SecureContextOptions;
+  readonly #visible: tls.SecureContextOptions;
   readonly expiresMs: number;
   readonly publicKey: Buffer;
   readonly #dnsName: string | undefined;
@@ -113,14 +113,14 @@ export class CertificateCredentials implements Credentials {
       throw new DqliteError('CONFIGURATION', `the private key cannot be used: ${messageOf(error)}`);
     }
     // `allowPartialTrustChain`: accept an authority of the list even if another authority has signed it, as Go does.
-    this.#shown = {
+    this.#visible = {
       ...shown,
       ca: all,
       minVersion: 'TLSv1.2',
       allowPartialTrustChain: true,
     };
     try {
-      nodeTls().createSecureContext(this.#shown);
+      nodeTls().createSecureContext(this.#visible);
     } catch (error) {
       const reason = messageOf(error).replace(/^error:.*::/, '');
       throw new DqliteError('CONFIGURATION', `OpenSSL rejected the certificates: ${reason}`, { cause: error });
@@ -131,12 +131,12 @@ export class CertificateCredentials implements Credentials {
   }
 
   server(): tls.TlsOptions {
-    return { ...this.#shown, ...CLIENT_CERTIFICATES };
+    return { ...this.#visible, ...CLIENT_CERTIFICATES };
   }
 
   client(host: string): tls.ConnectionOptions {
     return {
-      ...this.#shown,
+      ...this.#visible,
       rejectUnauthorized: true,
       ...(isIP(host) === 0 ? { servername: host } : {}),
       // In a cluster with one certificate for all members, its first DNS name counts for every address.
@@ -169,7 +169,7 @@ export class CertificateCredentials implements Credentials {
     const client = clientOfKey(certificate.publicKey);
     if (!socket.authorized) {
       const code = String(socket.authorizationError);
-      throw new Error(defectText(code) ?? `its certificate was rejected: ${code}`);
+      throw new Error(certificateErrorText(code) ?? `its certificate was rejected: ${code}`);
     }
     if (this.#memberAuthorities === undefined) return { kind: 'member' };
     // Follow the signatures from each certificate to its issuer. Names prove nothing here.

@@ -28,7 +28,7 @@ const WORDS: Readonly<Record<string, string>> = {
 };
 
 export function handshakeText(error: unknown): string {
-  return defectText(codeOf(error)) ?? systemText(error);
+  return certificateErrorText(codeOf(error)) ?? systemText(error);
 }
 
 /** Returns what to do when this side has refused a server's certificate; undefined for other errors. */
@@ -41,6 +41,6 @@ export function handshakeHint(error: unknown): string | undefined {
 }
 
 /** Returns what is wrong with a certificate, by OpenSSL's error code; undefined for unknown codes. */
-export function defectText(code: string): string | undefined {
+export function certificateErrorText(code: string): string | undefined {
   return WORDS[code];
 }

@@ -6,7 +6,7 @@
 
 import type { Clock, Timer } from '../../../base/host/types.ts';
 import { assert } from '../../../base/lib/assert.ts';
-import type { Observer } from '../../../base/lib/observer.ts';
+import type { DurationObserver } from '../../../base/lib/observer.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
@@ -60,9 +60,9 @@ export class WriteLock {
   /** The lock is not granted while this set has entries. */
   readonly #pauseReasons = new Set<PauseReason>();
 
-  readonly #observer: () => Observer | undefined;
+  readonly #observer: () => DurationObserver | undefined;
 
-  constructor(clock: Clock, timeoutMs: number, pause: Pause, observer: () => Observer | undefined) {
+  constructor(clock: Clock, timeoutMs: number, pause: Pause, observer: () => DurationObserver | undefined) {
     this.#observer = observer;
     this.#clock = clock;
     this.#timeoutMs = timeoutMs;

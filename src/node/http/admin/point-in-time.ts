@@ -3,7 +3,7 @@
 import type { Engine } from '../../../core/engine/index.ts';
 import { parseRestorePoint, realClock, timeText } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import type { PastMoment, PastProgress, PastTask } from '../../../recovery/point-in-time/past-question.ts';
+import type { RestorePointText, PastProgress, PastTask } from '../../../recovery/point-in-time/past-question.ts';
 import type { Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
@@ -16,7 +16,7 @@ const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
 
 export interface PastReader {
   /** Resolves with JSON, rejects with DqliteError. */
-  ask(at: PastMoment | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
+  ask(at: RestorePointText | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
 }
 
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
@@ -88,7 +88,7 @@ function taskOf(database: string, fields: Fields): PastTask {
 }
 
 /** Throws Failure. */
-function momentOf(fields: Fields, name: string): PastMoment {
+function momentOf(fields: Fields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
   if (typeof at !== 'string') {

@@ -12,7 +12,7 @@ export const MAX_CHUNK_ENTRIES = 2048;
 export const ENTRY_TYPES: readonly RaftEntryType[] = ['command', 'barrier', 'change'];
 
 /** From this entry on, up to the next moment, entries were committed at this time. */
-export interface Moment {
+export interface CommitTime {
   readonly index: Index;
   readonly ms: number;
 }
@@ -21,7 +21,7 @@ export interface Chunk {
   readonly first: Index;
   readonly previousTerm: Term;
   /** Times ascend. The first moment is that of the first entry. */
-  readonly moments: readonly Moment[];
+  readonly moments: readonly CommitTime[];
   readonly entries: readonly RaftEntry[];
 }
 
@@ -54,7 +54,7 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
   const previousTerm = reader.safeUint64('term');
   const momentCount = countOf(reader, 16, 'commit times');
   const entryCount = countOf(reader, 24, 'entries');
-  const moments: Moment[] = [];
+  const moments: CommitTime[] = [];
   for (let i = 0; i < momentCount; i++) {
     moments.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
   }
@@ -83,7 +83,7 @@ export function termInChunk({ first, previousTerm, entries }: Chunk, index: Inde
 }
 
 /** Returns a function that looks up an entry's commit time. It is fastest for nearly sequential lookups. */
-export function commitTimes(moments: readonly Moment[]): (index: Index) => number {
+export function commitTimes(moments: readonly CommitTime[]): (index: Index) => number {
   let position = 0;
   return index => {
     while (position > 0 && moments[position]!.index > index) position--;

@@ -6,7 +6,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { decodeCommand, framesSize, type FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
-import { ENTRY_TYPES, type Moment } from './chunk.ts';
+import { ENTRY_TYPES, type CommitTime } from './chunk.ts';
 import { applyDelta, writeDelta } from './delta.ts';
 import {
   encodeCommits,
@@ -63,7 +63,7 @@ export class MergedBuilder {
   readonly #first: Index;
   readonly #terms: { starts: Index[]; values: Term[] };
   readonly #databases = new Map<string, DatabaseHistory>();
-  readonly #moments: Moment[] = [];
+  readonly #moments: CommitTime[] = [];
   readonly #kinds: number[] = [];
   readonly #counts: number[] = [];
   readonly #pages: number[] = [];

@@ -6,7 +6,7 @@
 import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
-import { ENTRY_TYPES, type Moment } from './chunk.ts';
+import { ENTRY_TYPES, type CommitTime } from './chunk.ts';
 import {
   readBytes,
   readCount,
@@ -47,7 +47,7 @@ export interface DatabaseIndex {
 }
 
 /** Entries from `starts[i]` onward have the term `values[i]`. `starts[0]` is the entry just before the object. */
-export interface Terms {
+export interface TermRanges {
   readonly starts: readonly Index[];
   readonly values: readonly Term[];
 }
@@ -59,7 +59,7 @@ export interface MergedIndex {
   readonly sum: number;
   /** `entrySum` of the last entry alone. */
   readonly lastSum: number;
-  readonly terms: Terms;
+  readonly terms: TermRanges;
   /** The stored sizes of the commit table and of the page blocks, which follow the index in this order. */
   readonly commitsSize: number;
   readonly blockSizes: readonly number[];
@@ -67,7 +67,7 @@ export interface MergedIndex {
 }
 
 export interface CommitTable {
-  readonly moments: readonly Moment[];
+  readonly moments: readonly CommitTime[];
   /** For each entry, its index in `ENTRY_TYPES`. For a FRAMES command, `FIRST_DATABASE` plus the database's index. */
   readonly kinds: readonly number[];
   /** The page count of each FRAMES command. `pages` has all their page numbers, in order. */
@@ -103,7 +103,7 @@ export function entrySum({ term, type, data }: RaftEntry, previous = 0): number 
   return crc32(data, crc32(header.written(), previous));
 }
 
-export function termIn({ starts, values }: Terms, index: Index): Term | undefined {
+export function termIn({ starts, values }: TermRanges, index: Index): Term | undefined {
   return values[starts.findLastIndex(start => start <= index)];
 }
 

@@ -35,7 +35,7 @@ export interface MergedName extends LogRange {
   readonly indexSize: number;
 }
 
-export interface SnapshotName {
+export interface BaseSnapshotName {
   readonly index: Index;
   readonly term: Term;
   /** A time at which the entry was already committed. */
@@ -96,11 +96,11 @@ function rangeOf(match: RegExpExecArray, first: Index, last: Index): LogRange | 
 }
 
 /** Returns the name of the directory that holds the snapshot's parts. */
-export function formatSnapshot({ index, term, timeMs, node }: SnapshotName): string {
+export function formatSnapshot({ index, term, timeMs, node }: BaseSnapshotName): string {
   return `${[sortKey(index), term, timeMs, node].join('-')}/`;
 }
 
-export function parseSnapshot(name: string): SnapshotName | undefined {
+export function parseSnapshot(name: string): BaseSnapshotName | undefined {
   const match = /^(\d{16})-(\d+)-(\d+)-(\d+)\/$/.exec(name);
   if (match === null) return undefined;
   return { index: Number(match[1]), term: Number(match[2]), timeMs: Number(match[3]), node: BigInt(match[4]!) };

@@ -13,7 +13,7 @@ import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
 import { changesBetween, type Change, type Selection } from './changes.ts';
 import { newestExtent } from './clusters.ts';
-import { entryAt, SKEW_MS } from './moments.ts';
+import { entryAt, SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader } from './reader.ts';
 import { oldestObjects, spansOf, type Span } from './spans.ts';

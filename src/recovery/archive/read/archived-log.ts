@@ -7,7 +7,7 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { SnapshotSink } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
-import type { Packed, Replayed } from '../jobs.ts';
+import type { PackedObject, ReplayResult } from '../jobs.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import { chainOf, clipped, gapsIn, type Gap, type Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
@@ -15,7 +15,7 @@ import { isDamage, MissingError, type ArchiveReader } from './reader.ts';
 import { extentOf, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
-export interface Progress {
+export interface ReadProgress {
   /** The last entry that was read. */
   readonly entry: Index;
   /** The fraction of the stored bytes read so far, from 0 to 1. */
@@ -23,16 +23,16 @@ export interface Progress {
 }
 
 /** The callback can return a promise to pause reading. */
-export type OnProgress = (progress: Progress) => Promise<void> | void;
+export type OnProgress = (progress: ReadProgress) => Promise<void> | void;
 
 /** The newest usable snapshot up to an entry, and the log after it. Without a snapshot, the log must start at 1. */
-export interface Basis {
+export interface RestoreBasis {
   readonly snapshot: BaseSnapshot | undefined;
   readonly chain: readonly Slice[];
 }
 
 /** With `last` = Infinity, the chain ends with the newest entry. */
-export async function basisOf(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<Basis> {
+export async function basisOf(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<RestoreBasis> {
   for await (const snapshot of timeline.snapshotsUpTo(last)) {
     const chain = reader.unreadable.has(snapshot.path) ? undefined : await logAfter(reader, timeline, snapshot, last);
     if (chain !== undefined) return { snapshot, chain };
@@ -71,7 +71,7 @@ export class ArchivedLog {
   readonly chain: readonly Slice[];
   readonly reader: ArchiveReader;
 
-  private constructor(reader: ArchiveReader, timeline: Timeline, { snapshot, chain }: Basis, lastIndex: Index) {
+  private constructor(reader: ArchiveReader, timeline: Timeline, { snapshot, chain }: RestoreBasis, lastIndex: Index) {
     this.timeline = timeline;
     this.lastIndex = lastIndex;
     this.snapshot = snapshot;
@@ -154,7 +154,7 @@ export class ArchivedLog {
 
   /** Yields what `decode` returns for each object after the snapshot. It decodes one object at a time, on demand. */
   async *decoded<Entries>(
-    decode: (packed: Packed, slice: Slice) => Promise<Replayed<Entries>>,
+    decode: (packed: PackedObject, slice: Slice) => Promise<ReplayResult<Entries>>,
   ): AsyncGenerator<[Slice, Entries]> {
     const reader = this.reader;
     let next = this.chain[0]?.first ?? this.lastIndex + 1;

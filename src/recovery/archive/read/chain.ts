@@ -5,9 +5,9 @@
 
 import type { Index, Term } from '../../../core/raft/index.ts';
 import type { ChunkName, LogRange, MergedName } from '../format/names.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 
-export type LogObject = Stored<ChunkName> | Stored<MergedName>;
+export type LogObject = StoredObject<ChunkName> | StoredObject<MergedName>;
 
 /** The range of entries to read from one object. */
 export interface Slice {

@@ -12,7 +12,7 @@ import type { ChunkName } from '../format/names.ts';
 import { clipped, type Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
 /** The name of one database, or a test for names. */
@@ -146,7 +146,7 @@ const memoryOf = ({ object }: Slice): number =>
 async function commandsIn(
   reader: ArchiveReader,
   slice: Slice,
-  chunkIndex: Stored<ChunkName> | undefined,
+  chunkIndex: StoredObject<ChunkName> | undefined,
   isWanted: NameTest,
 ): Promise<Command[]> {
   const { object } = slice;

@@ -4,7 +4,7 @@ import type { Objects } from '../../../base/host/types.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { readRecord, type Origin } from '../cluster-record.ts';
 import type { LogRange } from '../format/names.ts';
-import type { SortedFolder } from './sorted-folder.ts';
+import type { SortedListing } from './sorted-listing.ts';
 import { extentOf, type Extent } from './spans.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 
@@ -74,7 +74,7 @@ async function describe(objects: Objects, cluster: string): Promise<ArchivedClus
   };
 }
 
-async function logBytes(folder: SortedFolder<LogRange>, last: Index): Promise<number> {
+async function logBytes(folder: SortedListing<LogRange>, last: Index): Promise<number> {
   const { items, next } = await folder.page();
   const bytes = items.reduce((sum, { size }) => sum + size, 0);
   if (next === undefined || items.length === 0) return bytes;

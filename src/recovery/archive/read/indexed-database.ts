@@ -6,7 +6,7 @@ import type { Boundary } from '../format/merged-index.ts';
 import type { DatabaseSlots } from './snapshot-pages.ts';
 
 /** A transaction that set the size of the database, and thereby dropped all pages after it. */
-interface Cut {
+interface Truncation {
   readonly entry: Index;
   readonly size: number;
 }
@@ -31,7 +31,7 @@ export class IndexedDatabase {
   /** The entry that created the database, or 0 if it is from the snapshot. */
   createdAt: Index = 0;
   /** Ascending in entry and size. A cut replaces earlier ones of the same or a larger size. */
-  #cuts: Cut[] = [];
+  #truncations: Truncation[] = [];
   #parts: Boundary[] = [];
   /** The parts of transactions that have not taken effect. */
   #unfinished: Set<Index> | undefined = undefined;
@@ -46,7 +46,7 @@ export class IndexedDatabase {
   /** Returns the state for a fork at this entry, which must follow all boundaries so far. */
   copyAt(entry: Index): IndexedDatabase {
     const copy = new IndexedDatabase(this.key, this, entry);
-    [copy.slots, copy.#origin, copy.#cuts] = [this.slots, this.#origin, [...this.#cuts]];
+    [copy.slots, copy.#origin, copy.#truncations] = [this.slots, this.#origin, [...this.#truncations]];
     copy.#unfinished = new Set(this.#unfinished);
     this.copiedAt = entry;
     return copy;
@@ -60,12 +60,12 @@ export class IndexedDatabase {
 
   /** The size that the last boundary or else the snapshot has set. Undefined if the database never existed. */
   get lastSize(): number | undefined {
-    return this.#cuts.at(-1)?.size ?? this.baseSize;
+    return this.#truncations.at(-1)?.size ?? this.baseSize;
   }
 
   /** A deletion looks like a cut to one page. Only page 1 distinguishes them. */
   get mayBeDeleted(): boolean {
-    return this.#cuts.at(-1)?.size === 1;
+    return this.#truncations.at(-1)?.size === 1;
   }
 
   /** Boundaries must be added in the order of the log. A fork has an `origin`, the result of `copyAt`. */
@@ -84,21 +84,21 @@ export class IndexedDatabase {
     if (origin !== undefined) {
       this.#origin = origin;
       // All earlier pages are gone, but not the page 1 that the fork writes.
-      this.#cuts = [{ entry: boundary.entry - 1, size: 0 }];
+      this.#truncations = [{ entry: boundary.entry - 1, size: 0 }];
     }
-    while ((this.#cuts.at(-1)?.size ?? 0) >= size) this.#cuts.pop();
-    this.#cuts.push({ entry: boundary.entry, size });
+    while ((this.#truncations.at(-1)?.size ?? 0) >= size) this.#truncations.pop();
+    this.#truncations.push({ entry: boundary.entry, size });
   }
 
   /** Returns the last entry that dropped a page, or 0. */
   droppedAt(page: number): Index {
-    let [low, high] = [0, this.#cuts.length];
+    let [low, high] = [0, this.#truncations.length];
     while (low < high) {
       const middle = (low + high) >> 1;
-      if (this.#cuts[middle]!.size < page) low = middle + 1;
+      if (this.#truncations[middle]!.size < page) low = middle + 1;
       else high = middle;
     }
-    return low === 0 ? 0 : this.#cuts[low - 1]!.entry;
+    return low === 0 ? 0 : this.#truncations[low - 1]!.entry;
   }
 
   /** Returns false for a part of a transaction that had not committed at the restore point, and after `until`. */

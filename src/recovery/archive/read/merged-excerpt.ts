@@ -8,7 +8,7 @@ import { decoding } from '../jobs.ts';
 import { readBlocks } from './blocks.ts';
 import type { Slice } from './chain.ts';
 import type { ArchiveReader } from './reader.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 
 /** An object with fewer blocks is not worth the additional requests. */
 const MIN_BLOCKS = 4;
@@ -18,7 +18,7 @@ const MIN_BLOCKS = 4;
  */
 export async function excerptOf(
   reader: ArchiveReader,
-  object: Stored<MergedName>,
+  object: StoredObject<MergedName>,
   index: MergedIndex,
   database: number,
   slice: Slice,

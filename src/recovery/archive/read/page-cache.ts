@@ -4,20 +4,20 @@ import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
 import { PAGE_SIZE, setValidSize, statedSize } from '../../../core/pages/index.ts';
 import type { PageRun, PageSink } from './page-lookup.ts';
-import type { VersionPages } from './page-overlay.ts';
+import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { PageReader } from './page-reader.ts';
 import { PageSpool } from './page-spool.ts';
 
 /** One read of the archive fetches at most this many pages (16 MiB). It is also the limit of read-ahead. */
 const WINDOW_PAGES = 4096;
 /** A stream yields at most this many pages at a time. */
-const PIECE_PAGES = 256;
+const RANGE_PAGES = 256;
 
 /** The state of a page. Values from `FIRST_SLOT` on stand for the slots of the spool. */
 const [ABSENT, ZEROS, CONSUMED, FIRST_SLOT] = [0, 1, 2, 3];
 
 /** Consecutive pages of a database. The consumer may keep and change `bytes`. */
-export interface PagePiece {
+export interface PageRange {
   readonly key: string;
   readonly first: number;
   readonly bytes: Uint8Array;
@@ -53,7 +53,7 @@ export class ArchivePageCache {
    * Yields all pages of some databases in order. The next window is fetched while the consumer works. Later pages that
    * arrive in the same blocks wait in the spool, so that no block of the log is fetched twice.
    */
-  static async *stream(reader: PageReader, keys: readonly string[]): AsyncGenerator<PagePiece> {
+  static async *stream(reader: PageReader, keys: readonly string[]): AsyncGenerator<PageRange> {
     const cache = new ArchivePageCache(reader);
     try {
       const windows = windowsOf(keys, await cache.open(keys));
@@ -84,7 +84,7 @@ export class ArchivePageCache {
   }
 
   /** Opens a database. If it did not exist, the result has no pages. */
-  async version(key: string): Promise<VersionPages> {
+  async version(key: string): Promise<ArchivedVersionPages> {
     const [size = 0] = await this.open(this.exists(key) ? [key] : []);
     return {
       size,
@@ -164,10 +164,10 @@ export class ArchivePageCache {
     }
   }
 
-  *#consume({ key, first, count }: PageRun): Generator<PagePiece> {
+  *#consume({ key, first, count }: PageRun): Generator<PageRange> {
     const { states } = this.#databases.get(key)!;
-    for (let start = first; start < first + count; start += PIECE_PAGES) {
-      const bytes = new Uint8Array(Math.min(PIECE_PAGES, first + count - start) * PAGE_SIZE);
+    for (let start = first; start < first + count; start += RANGE_PAGES) {
+      const bytes = new Uint8Array(Math.min(RANGE_PAGES, first + count - start) * PAGE_SIZE);
       for (let page = start, offset = 0; offset < bytes.length; page++, offset += PAGE_SIZE) {
         const isFetched = this.read(key, page, bytes.subarray(offset, offset + PAGE_SIZE));
         assert(isFetched, 'a lookup delivers every page of its runs');

@@ -19,7 +19,7 @@ import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.
 import type { ChunkName } from '../format/names.ts';
 import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
 import { checkedChunk, decoding } from '../jobs.ts';
-import type { ArchivedLog, Progress } from './archived-log.ts';
+import type { ArchivedLog, ReadProgress } from './archived-log.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import type { BlockRange } from './blocks.ts';
 import type { LogObject, Slice } from './chain.ts';
@@ -28,7 +28,7 @@ import { PageSpool, type SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import { DatabaseSlots, SnapshotPages } from './snapshot-pages.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot } from './timeline.ts';
 
 /** The part of an object with an index that lies between the snapshot and the restore point. */
@@ -57,7 +57,7 @@ export class PageIndex {
   /** For each record, the next older one of the same page, or 0. */
   readonly #older = new IntTable();
   /** For each record, the number of its block, or the bitwise complement of its slot in the spool. */
-  readonly #places = new IntTable();
+  readonly #locations = new IntTable();
   /** For the current run of chunks. */
   readonly #finders = new Map<IndexedDatabase, BoundaryFinder>();
 
@@ -69,7 +69,7 @@ export class PageIndex {
   static async of(
     logs: readonly ArchivedLog[],
     spool: SpoolOptions,
-    onProgress: (progress: Progress) => void,
+    onProgress: (progress: ReadProgress) => void,
   ): Promise<PageIndex> {
     const index = new PageIndex(spool);
     const { reader, snapshot } = logs[0]!;
@@ -99,7 +99,7 @@ export class PageIndex {
     let record = after === 0 ? database.newest.get(page) : this.#older.get(after);
     const droppedAt = record === 0 ? 0 : database.droppedAt(page);
     for (; record !== 0; record = this.#older.get(record)) {
-      const place = this.#places.get(record);
+      const place = this.#locations.get(record);
       const entry = place < 0 ? this.#spooledEntries[~place]! : this.#blocks[place]!.slice.last;
       if (entry <= droppedAt) return 0;
       if (place < 0 ? database.hasTakenEffect(entry) : this.#blocks[place]!.slice.first <= database.until)
@@ -110,12 +110,12 @@ export class PageIndex {
 
   /** Returns undefined if the record is spooled, or is 0. */
   blockOf(record: number): MergedBlock | undefined {
-    const place = this.#places.get(record);
+    const place = this.#locations.get(record);
     return record === 0 || place < 0 ? undefined : this.#blocks[place];
   }
 
   readSpooled(record: number, target: Uint8Array): void {
-    this.#spool.read(~this.#places.get(record), target);
+    this.#spool.read(~this.#locations.get(record), target);
   }
 
   close(): void {
@@ -239,7 +239,7 @@ export class PageIndex {
 
   /** A version that `isFinal` has taken effect, so it can overwrite the previous one, unless a fork needs that. */
   #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
-    let slot = ~this.#places.get(database.newest.get(page));
+    let slot = ~this.#locations.get(database.newest.get(page));
     if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.copiedAt) this.#spool.write(slot, bytes);
     else {
       slot = this.#spool.add(bytes);
@@ -249,8 +249,8 @@ export class PageIndex {
   }
 
   #addRecord(database: IndexedDatabase, page: number, place: number): void {
-    const record = Math.max(1, this.#places.length);
-    this.#places.set(record, place);
+    const record = Math.max(1, this.#locations.length);
+    this.#locations.set(record, place);
     this.#older.set(record, database.newest.get(page));
     database.newest.set(page, record);
   }
@@ -263,11 +263,11 @@ export class PageIndex {
 }
 
 /** By the path of the chunk. */
-type ChunkIndexes = ReadonlyMap<string, Stored<ChunkName>>;
+type ChunkIndexes = ReadonlyMap<string, StoredObject<ChunkName>>;
 
 /** A chunk whose index is missing or damaged is read whole. */
 async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexes> {
-  const found = new Map<string, Stored<ChunkName>>();
+  const found = new Map<string, StoredObject<ChunkName>>();
   for (const { reader, timeline, chain } of logs) {
     for (const [path, index] of await reader.chunkIndexes(timeline, chain)) found.set(path, index);
   }

@@ -32,7 +32,7 @@ interface Versions {
   image(position: number): Uint8Array;
 }
 
-interface Wanted {
+interface WantedRange {
   /** The database whose page is wanted, and the one to search. They differ if the page comes from a fork. */
   readonly target: IndexedDatabase;
   readonly database: IndexedDatabase;
@@ -43,7 +43,7 @@ interface Wanted {
 
 /** Rejects with DqliteError or `FileError`. */
 export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], sink: PageSink): Promise<void> {
-  let pending: Wanted[] = [];
+  let pending: WantedRange[] = [];
   for (const { key, first, count } of runs) {
     const database = index.databases.get(key);
     for (let page = first; page < first + count; page++) {
@@ -52,10 +52,10 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
       else pending.push(locate(index, database, page));
     }
   }
-  const inSnapshot: (Wanted & { readonly slot: number })[] = [];
+  const inSnapshot: (WantedRange & { readonly slot: number })[] = [];
   const image = new Uint8Array(PAGE_SIZE);
   while (pending.length > 0) {
-    const inBlocks = new Map<MergedBlock, Wanted[]>();
+    const inBlocks = new Map<MergedBlock, WantedRange[]>();
     for (const wanted of pending) {
       const { target, database, page, record } = wanted;
       const block = index.blockOf(record);
@@ -76,7 +76,7 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
 }
 
 /** Returns the next record to try: the newest one, or the one before `tried`. Follows forks to their sources. */
-function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: Wanted): Wanted {
+function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: WantedRange): WantedRange {
   let database = tried?.database ?? target;
   let record = index.find(database, page, tried?.record);
   for (let origin; record === 0 && (origin = database.originOf(page)) !== undefined; database = origin) {
@@ -91,10 +91,10 @@ const snapshotSlot = (database: IndexedDatabase, page: number): number | undefin
 /** Returns the pages whose block has no version that counts, each with its next older record. */
 async function fromMerged(
   index: PageIndex,
-  inBlocks: ReadonlyMap<MergedBlock, readonly Wanted[]>,
+  inBlocks: ReadonlyMap<MergedBlock, readonly WantedRange[]>,
   sink: PageSink,
-): Promise<Wanted[]> {
-  const older: Wanted[] = [];
+): Promise<WantedRange[]> {
+  const older: WantedRange[] = [];
   const use = (block: MergedBlock, content: Uint8Array): void => {
     const stored = new Map<IndexedDatabase | undefined, Map<number, Versions>>();
     for (const versions of versionsIn(block, content)) {
@@ -175,7 +175,7 @@ function newestImage({ slice }: MergedBlock, database: IndexedDatabase, versions
 
 function fromSnapshot(
   index: PageIndex,
-  wanted: readonly (Wanted & { readonly slot: number })[],
+  wanted: readonly (WantedRange & { readonly slot: number })[],
   sink: PageSink,
 ): Promise<void> {
   return index.snapshot!.read(wanted, (items, pageIn) => {

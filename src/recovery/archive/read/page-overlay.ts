@@ -7,7 +7,7 @@ import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 
 /** One version of a database. Only pages that SQLite uses are exact: a free page may have older content. */
-export interface VersionPages {
+export interface ArchivedVersionPages {
   /** In pages. It is 0 if the database does not exist. */
   readonly size: number;
   /** Returns undefined if the page has to be fetched first. */
@@ -16,24 +16,24 @@ export interface VersionPages {
   fetch(page: number, minPages?: number): Promise<void>;
 }
 
-export interface ChangedPages extends Iterable<number> {
+export interface ChangedPageSet extends Iterable<number> {
   readonly size: number;
   has(page: number): boolean;
 }
 
 /** Two versions of a database, and a superset of the pages in which they differ. */
 export interface VersionPair {
-  readonly before: VersionPages;
-  readonly after: VersionPages;
-  readonly changed: ChangedPages;
+  readonly before: ArchivedVersionPages;
+  readonly after: ArchivedVersionPages;
+  readonly changed: ChangedPageSet;
   /** Fetches the page that `before` or `after` could not return. Rejects with DqliteError. */
   fetch(): Promise<void>;
 }
 
 /** Returns a pair of unrelated versions, in which every page counts as changed. */
-export function wholePair(before: VersionPages, after: VersionPages): VersionPair {
+export function wholePair(before: ArchivedVersionPages, after: ArchivedVersionPages): VersionPair {
   let fetch = (): Promise<void> => Promise.resolve();
-  const watched = (version: VersionPages): VersionPages => ({
+  const watched = (version: ArchivedVersionPages): ArchivedVersionPages => ({
     ...version,
     page: page => {
       const bytes = version.page(page);
@@ -53,7 +53,7 @@ export function wholePair(before: VersionPages, after: VersionPages): VersionPai
 }
 
 /** Maps page numbers to slots of the spool, in 8 bytes per page. */
-class PageSlots implements ChangedPages {
+class PageSlots implements ChangedPageSet {
   size = 0;
   readonly #slots = new IntTable();
   readonly #pages = new IntTable();
@@ -84,7 +84,7 @@ class PageSlots implements ChangedPages {
 
 /** A transaction is staged first, so that the versions before and after it can be compared. Methods throw like a spool's. */
 export class PageOverlay {
-  readonly #base: VersionPages;
+  readonly #base: ArchivedVersionPages;
   readonly #spool: PageSpool;
   readonly #committed = new PageSlots();
   readonly #staged = new PageSlots();
@@ -93,7 +93,7 @@ export class PageOverlay {
   #missed = 0;
 
   /** Overlays can share a spool. Its owner then closes it, instead of calling `close`. */
-  constructor(base: VersionPages, spool: SpoolOptions | PageSpool) {
+  constructor(base: ArchivedVersionPages, spool: SpoolOptions | PageSpool) {
     this.#base = base;
     this.#spool = spool instanceof PageSpool ? spool : new PageSpool(spool);
     this.#size = this.#stagedSize = base.size;
@@ -168,11 +168,11 @@ export class PageOverlay {
     this.#spool.close();
   }
 
-  #pair(before: VersionPages, after: VersionPages, changed: ChangedPages): VersionPair {
+  #pair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: ChangedPageSet): VersionPair {
     return { before, after, changed, fetch: () => this.#base.fetch(this.#missed) };
   }
 
-  #view(size: number, ...layers: PageSlots[]): VersionPages {
+  #view(size: number, ...layers: PageSlots[]): ArchivedVersionPages {
     return {
       size,
       page: page => this.#read(page, layers) ?? this.#readBase(page),

@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { sizeField, statedSize } from '../../../core/pages/index.ts';
-import type { ArchivedLog, Progress } from './archived-log.ts';
+import type { ArchivedLog, ReadProgress } from './archived-log.ts';
 import type { IndexedDatabase } from './indexed-database.ts';
 import { PageIndex } from './page-index.ts';
 import { lookUpPages, type PageRun, type PageSink } from './page-lookup.ts';
@@ -33,7 +33,7 @@ export class PageReader {
   static async open(
     logs: readonly ArchivedLog[],
     spool: SpoolOptions,
-    onProgress: (progress: Progress) => void = () => {},
+    onProgress: (progress: ReadProgress) => void = () => {},
   ): Promise<PageReader> {
     const reader = new PageReader(logs, spool);
     try {
@@ -80,7 +80,7 @@ export class PageReader {
 
   #attempt<Result>(
     work: (index: PageIndex) => Promise<Result>,
-    onProgress: (progress: Progress) => void = () => {},
+    onProgress: (progress: ReadProgress) => void = () => {},
   ): Promise<Result> {
     const run = async (): Promise<Result> => {
       const retries = this.#logs.map(({ reader }) => reader.retries());
@@ -101,7 +101,7 @@ export class PageReader {
   }
 
   /** After a failure the previous index stays, because it may still serve other pages. */
-  async #buildIndex(isStale: boolean, onProgress: (progress: Progress) => void): Promise<void> {
+  async #buildIndex(isStale: boolean, onProgress: (progress: ReadProgress) => void): Promise<void> {
     if (isStale) this.#logs = await Promise.all(this.#logs.map(log => log.relisted()));
     const index = await PageIndex.of(this.#logs, this.spool, progress => {
       this.#checkOpen();

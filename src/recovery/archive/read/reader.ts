@@ -4,13 +4,13 @@ import type { ByteRange, Clock, Objects } from '../../../base/host/types.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import { decodeChunkIndex, type ChunkIndex } from '../format/chunk-index.ts';
-import { termInChunk, type Chunk, type Moment } from '../format/chunk.ts';
+import { termInChunk, type Chunk, type CommitTime } from '../format/chunk.ts';
 import { checkedIndex } from '../format/merged-content.ts';
 import { decodeCommits, termIn, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName, MergedName } from '../format/names.ts';
-import { checkedChunk, decoding, type Packed, type RunJob } from '../jobs.ts';
+import { checkedChunk, decoding, type PackedObject, type RunJob } from '../jobs.ts';
 import { chainOf, termByName, type LogObject, type Slice } from './chain.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
 /** Pauses between listings while an object or an entry is missing. A listing may lag, or race with a merge. */
@@ -60,7 +60,7 @@ export class ArchiveReader {
     return chainOf(await timeline.logBetween(first, last), this.unreadable);
   }
 
-  async fetch(path: string, range?: ByteRange): Promise<Packed> {
+  async fetch(path: string, range?: ByteRange): Promise<PackedObject> {
     const source = `${this.objects.name}/${path}`;
     const bytes = await this.objects.read(path, range);
     if (bytes !== undefined) return { source, bytes, keys: this.#keys };
@@ -133,29 +133,29 @@ export class ArchiveReader {
     });
   }
 
-  chunk(object: Stored<ChunkName>): Promise<Chunk> {
+  chunk(object: StoredObject<ChunkName>): Promise<Chunk> {
     return this.decoded(object.path, undefined, content => checkedChunk(object, content));
   }
 
   /** Returns the readable indexes that the chunks among `slices` have, by the path of their chunk. */
-  async chunkIndexes(timeline: Timeline, slices: readonly Slice[]): Promise<Map<string, Stored<ChunkName>>> {
+  async chunkIndexes(timeline: Timeline, slices: readonly Slice[]): Promise<Map<string, StoredObject<ChunkName>>> {
     const listed = await timeline.indexesOf(slices.map(({ object }) => object));
     return new Map([...listed].filter(([, index]) => !this.unreadable.has(index.path)));
   }
 
-  chunkIndex(index: Stored<ChunkName>): Promise<ChunkIndex> {
+  chunkIndex(index: StoredObject<ChunkName>): Promise<ChunkIndex> {
     return this.decoded(index.path, undefined, content => decodeChunkIndex(index, content));
   }
 
-  index(object: Stored<MergedName>): Promise<MergedIndex> {
+  index(object: StoredObject<MergedName>): Promise<MergedIndex> {
     return this.decoded(object.path, { offset: 0, size: object.indexSize }, content => checkedIndex(object, content));
   }
 
-  commits(object: Stored<MergedName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
+  commits(object: StoredObject<MergedName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
     return this.decoded(object.path, { offset: object.indexSize, size: commitsSize }, decodeCommits);
   }
 
-  async moments(object: LogObject): Promise<readonly Moment[]> {
+  async moments(object: LogObject): Promise<readonly CommitTime[]> {
     return (object.kind === 'chunk' ? await this.chunk(object) : await this.commits(object, await this.index(object)))
       .moments;
   }

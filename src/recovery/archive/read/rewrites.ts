@@ -7,7 +7,7 @@ import type { Archive } from './archive.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
 import { commitsBetween, isSameName, type Commit } from './changes.ts';
-import type { VersionPages } from './page-overlay.ts';
+import type { ArchivedVersionPages } from './page-overlay.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import { openVersion, type DatabaseLog } from './versions.ts';
@@ -18,7 +18,7 @@ const MIN_PAGES = 1024;
 export interface Rewrite {
   readonly entry: Index;
   /** The database after that entry. Its pages are fetched on demand. */
-  readonly version: VersionPages;
+  readonly version: ArchivedVersionPages;
   close(): void;
 }
 

@@ -1,9 +1,9 @@
 /** Determines which entries of a timeline can be restored. */
 
 import type { Index } from '../../../core/raft/index.ts';
-import type { SnapshotName } from '../format/names.ts';
+import type { BaseSnapshotName } from '../format/names.ts';
 import { chainOf, type LogObject } from './chain.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 /** A contiguous range of log entries that can be restored. */
@@ -54,7 +54,7 @@ export async function extentOf(timeline: Timeline): Promise<Extent | undefined> 
   return { first: start.first, last: end.last, fromMs: Math.min(start.fromMs, end.toMs), toMs: end.toMs };
 }
 
-function extentOfSnapshot({ index, timeMs }: SnapshotName): Extent {
+function extentOfSnapshot({ index, timeMs }: BaseSnapshotName): Extent {
   return { first: index, last: index, fromMs: timeMs, toMs: timeMs };
 }
 
@@ -98,7 +98,7 @@ export async function spansOf(timeline: Timeline): Promise<Span[]> {
 
 async function firstComplete(
   timeline: Timeline,
-  names: readonly Stored<SnapshotName>[],
+  names: readonly StoredObject<BaseSnapshotName>[],
 ): Promise<BaseSnapshot | undefined> {
   for (const name of names) {
     const snapshot = await timeline.complete(name);

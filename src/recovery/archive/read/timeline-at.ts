@@ -5,7 +5,7 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { SKEW_MS } from './moments.ts';
+import { SKEW_MS } from './restore-points.ts';
 import type { ArchiveReader } from './reader.ts';
 import { extentOf } from './spans.ts';
 import type { Timeline } from './timeline.ts';

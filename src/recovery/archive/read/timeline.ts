@@ -20,10 +20,10 @@ import {
   type ChunkName,
   type MergedName,
   type PartKind,
-  type SnapshotName,
+  type BaseSnapshotName,
 } from '../format/names.ts';
 import { chainOf, type LogObject, type Slice } from './chain.ts';
-import { SortedFolder, type Stored } from './sorted-folder.ts';
+import { SortedListing, type StoredObject } from './sorted-listing.ts';
 
 export interface TimelineStart {
   /** Restore points before this time belong to the previous timeline, unless a clock was wrong (`timelineAt`). */
@@ -39,7 +39,7 @@ export interface SnapshotPart {
 }
 
 /** A base snapshot whose objects all exist. `size` is their total size in bytes. */
-export interface BaseSnapshot extends Stored<SnapshotName> {
+export interface BaseSnapshot extends StoredObject<BaseSnapshotName> {
   readonly parts: readonly SnapshotPart[];
   /** Undefined for format 1. */
   readonly indexPath: string | undefined;
@@ -50,11 +50,11 @@ export class Timeline {
   readonly cluster: string;
   readonly number: number;
   readonly start: TimelineStart;
-  readonly chunks: SortedFolder<ChunkName>;
+  readonly chunks: SortedListing<ChunkName>;
   /** Each has the name of its chunk. */
-  readonly chunkIndexes: SortedFolder<ChunkName>;
-  readonly merged: SortedFolder<MergedName>;
-  readonly snapshots: SortedFolder<SnapshotName>;
+  readonly chunkIndexes: SortedListing<ChunkName>;
+  readonly merged: SortedListing<MergedName>;
+  readonly snapshots: SortedListing<BaseSnapshotName>;
 
   constructor(objects: Objects, cluster: string, number = 0, start: TimelineStart = { beganMs: 0, firstEntry: 0 }) {
     this.objects = objects;
@@ -62,10 +62,10 @@ export class Timeline {
     this.number = number;
     this.start = start;
     const folder = number === 0 ? `${cluster}/` : `${cluster}/timelines/${numbered(number)}/`;
-    this.chunks = new SortedFolder(objects, `${folder}log/`, parseChunk);
-    this.chunkIndexes = new SortedFolder(objects, `${folder}log-index/`, parseChunk);
-    this.merged = new SortedFolder(objects, `${folder}merged/`, parseMerged);
-    this.snapshots = new SortedFolder(objects, `${folder}state/`, parseSnapshot);
+    this.chunks = new SortedListing(objects, `${folder}log/`, parseChunk);
+    this.chunkIndexes = new SortedListing(objects, `${folder}log-index/`, parseChunk);
+    this.merged = new SortedListing(objects, `${folder}merged/`, parseMerged);
+    this.snapshots = new SortedListing(objects, `${folder}state/`, parseSnapshot);
   }
 
   get recordPath(): string {
@@ -107,7 +107,7 @@ export class Timeline {
   }
 
   /** Returns the indexes that some objects have, by the path of their chunk. */
-  async indexesOf(objects: readonly LogObject[]): Promise<Map<string, Stored<ChunkName>>> {
+  async indexesOf(objects: readonly LogObject[]): Promise<Map<string, StoredObject<ChunkName>>> {
     const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
     if (large.length === 0) return new Map();
     const firsts = large.map(({ first }) => first).sort((a, b) => a - b);
@@ -130,7 +130,7 @@ export class Timeline {
   /** Yields the complete snapshots taken at or before `last`, newest first. */
   async *snapshotsUpTo(last: Index): AsyncGenerator<BaseSnapshot> {
     for (let limit = last; ;) {
-      const isEarly = ({ index }: SnapshotName): boolean => index <= limit;
+      const isEarly = ({ index }: BaseSnapshotName): boolean => index <= limit;
       const names = (await this.snapshots.around(isEarly)).filter(isEarly);
       if (names.length === 0) return;
       for (const name of names.toReversed()) {
@@ -142,7 +142,7 @@ export class Timeline {
   }
 
   /** Returns undefined if the snapshot's upload has not finished, or if retention has begun to remove it. */
-  async complete(name: Stored<SnapshotName>): Promise<BaseSnapshot | undefined> {
+  async complete(name: StoredObject<BaseSnapshotName>): Promise<BaseSnapshot | undefined> {
     const sizes = new Map((await this.objects.list(name.path)).map(listed => [listed.name, listed.size]));
     for (const ending of ['index', 'last'] as const) {
       const final = [...sizes.keys()].find(part => new RegExp(`^\\d{5,}\\.${ending}$`).test(part));

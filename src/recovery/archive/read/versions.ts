@@ -4,11 +4,11 @@ import { unpack } from '../../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
-import { commitTimes, type Moment } from '../format/chunk.ts';
+import { commitTimes, type CommitTime } from '../format/chunk.ts';
 import { framesOf } from '../format/merged-builder.ts';
 import { MergedContent } from '../format/merged-content.ts';
 import type { ChunkName } from '../format/names.ts';
-import { checkedChunk, decoding, type Packed } from '../jobs.ts';
+import { checkedChunk, decoding, type PackedObject } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
 import {
@@ -22,12 +22,12 @@ import {
 } from './changes.ts';
 import { excerptOf } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
-import { PageOverlay, wholePair, type VersionPages, type VersionPair } from './page-overlay.ts';
+import { PageOverlay, wholePair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
-import type { Stored } from './sorted-folder.ts';
+import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
 /** One commit. Its versions are valid until the next step is requested. */
@@ -74,7 +74,7 @@ export async function* stepsOf(
   spool: SpoolOptions,
   onPages: (count: number) => void = () => {},
 ): AsyncGenerator<VersionStep & { readonly database: string }> {
-  const walk = new Walk(await openCache(base, spool), spool);
+  const walk = new VersionCursor(await openCache(base, spool), spool);
   try {
     for await (const batch of batchesOf(log, false)) {
       const small = batch.flatMap(({ command }) => (isLarge(command) ? [] : [command]));
@@ -120,7 +120,7 @@ interface DatabaseState {
 }
 
 /** The current versions of the databases, which share one restore point so that the archive is indexed only once. */
-class Walk {
+class VersionCursor {
   readonly #spool: SpoolOptions;
   readonly #states = new Map<string, DatabaseState>();
   /** The newest one is last. */
@@ -204,7 +204,7 @@ export async function openVersion(
   logs: readonly ArchivedLog[],
   database: string,
   spool: SpoolOptions,
-): Promise<OpenCache & { readonly version: VersionPages }> {
+): Promise<OpenCache & { readonly version: ArchivedVersionPages }> {
   const opened = await openCache(logs, spool);
   try {
     return { ...opened, version: await opened.cache.version(keyOf(encodeUtf8(database))) };
@@ -258,7 +258,7 @@ async function* readBatches(
     try {
       const { chain } = await ArchivedLog.after(reader, timeline, done, last);
       const indexes = await reader.chunkIndexes(timeline, chain);
-      const fetch = (slice: Slice): Promise<Fetched | undefined> =>
+      const fetch = (slice: Slice): Promise<FetchedObject | undefined> =>
         fetchSlice(reader, slice, indexes.get(slice.object.path), isWanted);
       for (const [slice, pending] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
         const fetched = await pending;
@@ -279,15 +279,15 @@ async function* readBatches(
   }
 }
 
-type Fetched = Packed | MergedContent;
+type FetchedObject = PackedObject | MergedContent;
 
 /** Returns undefined if an index shows that the object has no commands of the wanted databases. */
 async function fetchSlice(
   reader: ArchiveReader,
   slice: Slice,
-  chunkIndex: Stored<ChunkName> | undefined,
+  chunkIndex: StoredObject<ChunkName> | undefined,
   isWanted: NameTest,
-): Promise<Fetched | undefined> {
+): Promise<FetchedObject | undefined> {
   const { object } = slice;
   if (object.kind === 'merged') {
     const index = await reader.index(object);
@@ -301,7 +301,12 @@ async function fetchSlice(
 }
 
 /** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
-function* batchesIn(fetched: Fetched, slice: Slice, isWanted: NameTest, isCombined: boolean): Generator<Written[]> {
+function* batchesIn(
+  fetched: FetchedObject,
+  slice: Slice,
+  isWanted: NameTest,
+  isCombined: boolean,
+): Generator<Written[]> {
   const { moments, entries } = entriesIn(fetched, slice, isCombined);
   const timeOf = commitTimes(moments);
   let [entry, batch, pages] = [slice.first - 1, [] as Written[], 0];
@@ -318,10 +323,10 @@ function* batchesIn(fetched: Fetched, slice: Slice, isWanted: NameTest, isCombin
 }
 
 function entriesIn(
-  fetched: Fetched,
+  fetched: FetchedObject,
   { object, first, last }: Slice,
   isCombined: boolean,
-): { moments: readonly Moment[]; entries: Iterable<RaftEntry> } {
+): { moments: readonly CommitTime[]; entries: Iterable<RaftEntry> } {
   const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
     moments: content.commits.moments,
     entries: content[isCombined ? 'combined' : 'entries'](first, last),

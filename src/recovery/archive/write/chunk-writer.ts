@@ -20,7 +20,7 @@ import { ensureKeys, type Keys } from '../keys.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
 import { landmarkOf, relationByTerm, relationOf, type Landmark } from './history-check.ts';
-import type { Stamps } from './stamps.ts';
+import type { CommitTimestamps } from './timestamps.ts';
 
 /** The target amount of entry data per chunk. */
 const CHUNK_BYTES = 4 * 1024 * 1024;
@@ -43,7 +43,7 @@ export class ChunkWriter {
   isStale = true;
   gap: ArchiveReport['gap'] = undefined;
   readonly #options: ArchiverOptions;
-  readonly #stamps: Stamps;
+  readonly #timestamps: CommitTimestamps;
   readonly #run: RunJob;
   readonly #needsSnapshot: (index: Index) => void;
   #endTerm: Term = 0;
@@ -58,14 +58,14 @@ export class ChunkWriter {
   constructor(
     options: ArchiverOptions,
     cluster: string,
-    stamps: Stamps,
+    stamps: CommitTimestamps,
     run: RunJob,
     needsSnapshot: (index: Index) => void,
   ) {
     this.cluster = cluster;
     this.timelines = [new Timeline(options.objects, cluster)];
     this.#options = options;
-    this.#stamps = stamps;
+    this.#timestamps = stamps;
     this.#run = run;
     this.#needsSnapshot = needsSnapshot;
   }
@@ -118,7 +118,7 @@ export class ChunkWriter {
     this.#unchecked = [head && landmarkOf(head), snapshot, suspect].filter(landmark => landmark !== undefined);
     [this.end, this.#endTerm, this.#hint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
     [this.isStale, this.#suspect] = [false, undefined];
-    if (!node.isLeading) this.#stamps.forget(Math.min(this.end, node.appliedIndex));
+    if (!node.isLeading) this.#timestamps.forget(Math.min(this.end, node.appliedIndex));
   }
 
   /** Archives the entries applied so far. Returns false if the archive is ahead of this node. */
@@ -168,7 +168,7 @@ export class ChunkWriter {
     const firstEntry = firstIndex === 1 ? 0 : snapshot!.index;
     await writeFormatMarker(objects, this.cluster);
     this.timelines.push(
-      await this.timeline.branch({ firstEntry, beganMs: this.#stamps.firstMs ?? Math.floor(clock.wallMs()) }),
+      await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
     [this.end, this.#endTerm, this.#hint, this.#unchecked, this.#hasBranched] = [0, 0, 0, [], true];
     logger.warn(
@@ -192,7 +192,7 @@ export class ChunkWriter {
 
   async #writeChunk(first: Index): Promise<void> {
     const { objects, node, clock } = this.#options;
-    const stamps = this.#stamps;
+    const stamps = this.#timestamps;
     const isLate = first < stamps.first;
     const limit = Math.min(node.appliedIndex, first + MAX_CHUNK_ENTRIES - 1, isLate ? stamps.first - 1 : Infinity);
     const all = await node.log.readEntries(first, limit, CHUNK_BYTES);

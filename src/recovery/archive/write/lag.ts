@@ -2,7 +2,7 @@
 
 import type { Index } from '../../../core/raft/index.ts';
 import type { ArchiverOptions } from '../archived-node.ts';
-import { Stamps } from './stamps.ts';
+import { CommitTimestamps } from './timestamps.ts';
 
 export interface Age {
   readonly ms: number;
@@ -10,17 +10,17 @@ export interface Age {
   readonly isKnown: boolean;
 }
 
-export class Lag {
+export class ArchiveLag {
   readonly #options: ArchiverOptions;
   /** Monotonic times, so that a wall clock that jumps neither hides nor invents a lag. */
-  readonly #applied: Stamps;
+  readonly #applied: CommitTimestamps;
   readonly #startMs: number;
   /** Entries up to this one may have been committed long before this node applied them, while it was down or cut off. */
   #inherited: Index = Infinity;
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
-    this.#applied = new Stamps(options.node.log.lastIndex);
+    this.#applied = new CommitTimestamps(options.node.log.lastIndex);
     this.#startMs = options.clock.monotonicMs();
   }
 

@@ -15,17 +15,17 @@ const MIN_BYTES = 80 * MIB;
 export const RESERVE_BYTES: number = 256 * MIB;
 const MEASURE_MS = 1000;
 
-type QueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
+type ArchiveQueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
   readonly node: { readonly log: Pick<ArchivedNode['log'], 'firstIndex' | 'lastIndex' | 'bytesAfter'> };
 };
 
-export class Queue {
-  readonly #options: QueueOptions;
+export class ArchiveQueue {
+  readonly #options: ArchiveQueueOptions;
   /** The log's size plus the free space. Appends do not change this sum, so it stays valid under any write load. */
   #spaceBytes = Infinity;
   #nextMeasureMs = -Infinity;
 
-  constructor(options: QueueOptions) {
+  constructor(options: ArchiveQueueOptions) {
     this.#options = options;
   }
 

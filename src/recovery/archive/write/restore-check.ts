@@ -4,7 +4,7 @@
  * an older copy.
  *
  * A check lists what a restore lists: the newest base snapshot and the log after it. Its cost therefore does not depend
- * on the length of the history. Damage inside an object is left to verification (`upkeep/proofs.ts`).
+ * on the length of the history. Damage inside an object is left to verification (`maintenance/verifier.ts`).
  */
 
 import type { Timer } from '../../../base/host/types.ts';
@@ -13,7 +13,7 @@ import type { Index, Term } from '../../../core/raft/index.ts';
 import { BACKGROUND_REQUESTS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { decodeSnapshotIndex } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
-import { basisOf, type Basis } from '../read/archived-log.ts';
+import { basisOf, type RestoreBasis } from '../read/archived-log.ts';
 import { gapsIn, type Gap } from '../read/chain.ts';
 import { ArchiveReader, isDamage, isMissing } from '../read/reader.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
@@ -28,7 +28,7 @@ const VALID_MS = 90_000;
 const CONFIRM_MS = 10_000;
 const RETRY_MS = 2000;
 
-export interface RestoreCheckLinks {
+export interface RestoreCheckDependencies {
   readonly run: RunJob;
   readonly isSnapshotWanted: () => boolean;
   readonly wantSnapshot: (index: Index) => void;
@@ -43,7 +43,7 @@ export class RestoreCheck {
   shortfall: Gap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
-  readonly #links: RestoreCheckLinks;
+  readonly #links: RestoreCheckDependencies;
   /** The term in which this node is on duty. */
   #term: Term | undefined = undefined;
   /** Changes whenever the result of a running check becomes outdated. */
@@ -61,7 +61,7 @@ export class RestoreCheck {
   #isRunning = false;
   #pauseMs = 0;
 
-  constructor(options: ArchiverOptions, writer: ChunkWriter, links: RestoreCheckLinks) {
+  constructor(options: ArchiverOptions, writer: ChunkWriter, links: RestoreCheckDependencies) {
     this.#options = options;
     this.#writer = writer;
     this.#links = links;
@@ -119,7 +119,7 @@ export class RestoreCheck {
     let delayMs = 0;
     try {
       const basis = await this.#usableBasis();
-      if (version === this.#version) delayMs = this.#judge(basis, end, startMs);
+      if (version === this.#version) delayMs = this.#evaluate(basis, end, startMs);
       [this.#failure, this.#pauseMs] = [undefined, 0];
     } catch (error) {
       this.#failure = messageOf(error);
@@ -137,7 +137,7 @@ export class RestoreCheck {
   }
 
   /** Returns what a restore of the newest entry would read, without the objects that it could not use. */
-  async #usableBasis(): Promise<Basis> {
+  async #usableBasis(): Promise<RestoreBasis> {
     const { objects, clock, node } = this.#options;
     const { timeline, timelines } = this.#writer;
     // The first two also write back the keys and the timeline records if they are missing.
@@ -165,7 +165,7 @@ export class RestoreCheck {
   }
 
   /** Decrypts one object of each new base. If the key was lost, the node has created another, and no name shows that. */
-  async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: Basis): Promise<boolean> {
+  async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: RestoreBasis): Promise<boolean> {
     const { indexPath, parts = [] } = snapshot ?? {};
     const path = snapshot?.path ?? chain[0]?.object.path;
     if (parts.some(({ size }) => size === 0)) return false;
@@ -187,7 +187,7 @@ export class RestoreCheck {
   }
 
   /** `end`: the last archived entry when the check began. Returns the time until the next check. */
-  #judge({ snapshot, chain }: Basis, end: Index, startMs: number): number {
+  #evaluate({ snapshot, chain }: RestoreBasis, end: Index, startMs: number): number {
     const { node, logger } = this.#options;
     const base = snapshot?.index ?? 0;
     const last = Math.max(end, chain.at(-1)?.last ?? base);

@@ -1,13 +1,13 @@
 /** When entries were seen committed. */
 
 import type { Index } from '../../../core/raft/index.ts';
-import type { Moment } from '../format/chunk.ts';
+import type { CommitTime } from '../format/chunk.ts';
 
 /** Limits the number of unarchived commit times in memory. Beyond this limit, their resolution is reduced. */
 const MAX_MOMENTS = 100_000;
 
-export class Stamps {
-  #moments: Moment[] = [];
+export class CommitTimestamps {
+  #moments: CommitTime[] = [];
   /** The newest entry that was seen committed. */
   #last: Index;
   /**
@@ -32,7 +32,7 @@ export class Stamps {
     }
   }
 
-  #append(moment: Moment): void {
+  #append(moment: CommitTime): void {
     const newest = this.#moments.at(-1);
     const intervalMs = this.#intervalMs;
     if (newest === undefined || Math.floor(newest.ms / intervalMs) !== Math.floor(moment.ms / intervalMs)) {
@@ -53,7 +53,7 @@ export class Stamps {
   }
 
   /** Returns the moments of the entries from `first` to `last`. All of them must have been seen. */
-  between(first: Index, last: Index): Moment[] {
+  between(first: Index, last: Index): CommitTime[] {
     const before = this.#moments.findLastIndex(({ index }) => index <= first);
     return this.#moments
       .slice(Math.max(before, 0))

@@ -11,16 +11,16 @@ import { sortKey } from '../format/names.ts';
 /** The maximum number of names that S3 returns per request. */
 const PAGE_NAMES = 1000;
 
-export type Stored<Name> = Name & { readonly path: string; readonly size: number };
+export type StoredObject<Name> = Name & { readonly path: string; readonly size: number };
 
 export interface Page<Name> {
   /** Excludes names that the parser does not recognize. */
-  readonly items: Stored<Name>[];
+  readonly items: StoredObject<Name>[];
   /** Where the next page starts; undefined if this is the last one. */
   readonly next: string | undefined;
 }
 
-export class SortedFolder<Name> {
+export class SortedListing<Name> {
   readonly path: string;
   readonly #objects: Objects;
   readonly #parse: (name: string) => Name | undefined;
@@ -42,7 +42,7 @@ export class SortedFolder<Name> {
     return { items, next: listed.length < limit ? undefined : listed.at(-1)!.name };
   }
 
-  async *pages(start: Index | string = 0): AsyncGenerator<Stored<Name>[]> {
+  async *pages(start: Index | string = 0): AsyncGenerator<StoredObject<Name>[]> {
     for (let next: Index | string | undefined = start; next !== undefined;) {
       const page: Page<Name> = await this.page(next);
       yield page.items;
@@ -51,8 +51,8 @@ export class SortedFolder<Name> {
   }
 
   /** Returns the items of whole pages from `start` onward. Stops after a page whose last item fails `isWanted`. */
-  async from(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<Stored<Name>[]> {
-    const found: Stored<Name>[] = [];
+  async from(start: Index, isWanted: (item: Name) => boolean = () => true): Promise<StoredObject<Name>[]> {
+    const found: StoredObject<Name>[] = [];
     for await (const items of this.pages(start)) {
       found.push(...items);
       if (items.length > 0 && !isWanted(items.at(-1)!)) break;
@@ -61,11 +61,11 @@ export class SortedFolder<Name> {
   }
 
   /** Returns the items around the point where `isBefore` becomes false, including the nearest item on each side. */
-  async around(isBefore: (item: Name) => boolean, start: Index = 0): Promise<Stored<Name>[]> {
+  async around(isBefore: (item: Name) => boolean, start: Index = 0): Promise<StoredObject<Name>[]> {
     const continues = (page: Page<Name>): page is Page<Name> & { next: string } =>
       page.next !== undefined && (page.items.length === 0 || isBefore(page.items.at(-1)!));
     let page = await this.page(start);
-    let earlier: Stored<Name>[] = [];
+    let earlier: StoredObject<Name>[] = [];
     if (continues(page) && page.items.length > 0) {
       const [first, last] = [this.#keyOf(page.items[0]!), this.#keyOf(page.items.at(-1)!)];
       const span = Math.max(1, last - first);
@@ -92,7 +92,7 @@ export class SortedFolder<Name> {
     return low;
   }
 
-  #keyOf({ path }: Stored<Name>): Index {
+  #keyOf({ path }: StoredObject<Name>): Index {
     return Number.parseInt(path.slice(this.path.length), 10);
   }
 }

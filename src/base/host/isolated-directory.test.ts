@@ -7,7 +7,7 @@ import { test, type TestContext } from 'node:test';
 import { promisify } from 'node:util';
 import { checkObjectStore } from '../../../test/support/archive/object-store.ts';
 import { temporaryDirectory } from '../../../test/support/temporary.ts';
-import { IsolatedFolder } from './isolated-folder.ts';
+import { IsolatedDirectory } from './isolated-directory.ts';
 import { nodeHost } from './node.ts';
 import { FileError, type Clock } from './types.ts';
 
@@ -21,8 +21,8 @@ function hangingFolder(t: TestContext): string {
   return folder;
 }
 
-function open(t: TestContext, folder: string, clock = nodeHost().clock): IsolatedFolder {
-  const objects = new IsolatedFolder(folder, clock);
+function open(t: TestContext, folder: string, clock = nodeHost().clock): IsolatedDirectory {
+  const objects = new IsolatedDirectory(folder, clock);
   t.after(() => objects.close());
   return objects;
 }

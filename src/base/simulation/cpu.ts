@@ -9,7 +9,7 @@ import type { Scheduler } from './scheduler.ts';
 const PHASES = ['timer', 'io', 'deferred'] as const;
 export type Phase = (typeof PHASES)[number];
 
-export class Processor {
+export class SimulatedCpu {
   /** Returns how long the next callback uses the processor. */
   costMs: () => number = () => 0;
   readonly #scheduler: Scheduler;

@@ -10,7 +10,7 @@ import { extentOf, oldestObjects } from './spans.ts';
 import type { Timeline } from './timeline.ts';
 
 /** Consecutive entries that were all committed on the same side of the target time. */
-interface Stretch {
+interface TimeSegment {
   readonly first: Index;
   readonly last: Index;
   readonly isBefore: boolean;
@@ -19,9 +19,9 @@ interface Stretch {
 }
 
 /** A place in the log at which the commit times pass the target time. */
-interface Crossing {
-  readonly before: Stretch;
-  readonly after: Stretch | undefined;
+interface TimeCrossing {
+  readonly before: TimeSegment;
+  readonly after: TimeSegment | undefined;
 }
 
 /** Correct clocks differ by less than this. */
@@ -37,10 +37,10 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
   return reader.retrying(async () => {
     const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
     const objects = [...(await timeline.chunks.around(isBefore)), ...(await timeline.merged.around(isBefore))];
-    let stretches: Stretch[] = [];
+    let stretches: TimeSegment[] = [];
     for (const slice of chainOf(objects, reader.unreadable))
-      stretches = stretches.concat(await stretchesOf(reader, slice, timeMs));
-    const all = stretches.flatMap((before, i): Crossing[] => {
+      stretches = stretches.concat(await timeSegmentsOf(reader, slice, timeMs));
+    const all = stretches.flatMap((before, i): TimeCrossing[] => {
       const after = stretches[i + 1];
       return before.isBefore && after?.isBefore !== true ? [{ before, after }] : [];
     });
@@ -74,7 +74,12 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
  * A clock that is off by a year for a moment would make every time in that year ambiguous. So this drops the crossings
  * that involve an impossible date: one that is still in the future, or that precedes the timeline's first entry.
  */
-async function plausible(all: Crossing[], timeline: Timeline, timeMs: number, nowMs: number): Promise<Crossing[]> {
+async function plausible(
+  all: TimeCrossing[],
+  timeline: Timeline,
+  timeMs: number,
+  nowMs: number,
+): Promise<TimeCrossing[]> {
   const startMs = (await oldestObjects(timeline))[0]?.fromMs ?? Infinity;
   const isTooEarly = (ms: number): boolean => startMs <= timeMs && ms < startMs - SKEW_MS;
   const isTooLate = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + SKEW_MS;
@@ -82,7 +87,11 @@ async function plausible(all: Crossing[], timeline: Timeline, timeMs: number, no
   return kept.length > 0 ? kept : all;
 }
 
-async function stretchesOf(reader: ArchiveReader, { object, first, last }: Slice, timeMs: number): Promise<Stretch[]> {
+async function timeSegmentsOf(
+  reader: ArchiveReader,
+  { object, first, last }: Slice,
+  timeMs: number,
+): Promise<TimeSegment[]> {
   if (object.toMs <= timeMs) return [{ first, last, isBefore: true, ms: object.toMs }];
   if (object.fromMs > timeMs) return [{ first, last, isBefore: false, ms: object.fromMs }];
   const all = await reader.moments(object);

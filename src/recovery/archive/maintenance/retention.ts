@@ -8,12 +8,12 @@ import { encodeHex } from '../../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { DAY_MS, HOUR_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
-import type { SnapshotName } from '../format/names.ts';
+import { DAY_MS, HOUR_MS, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
+import type { BaseSnapshotName } from '../format/names.ts';
 import { logAfter } from '../read/archived-log.ts';
 import { checkSnapshot } from '../read/base-snapshot.ts';
 import { isDamage, type ArchiveReader } from '../read/reader.ts';
-import type { Stored } from '../read/sorted-folder.ts';
+import type { StoredObject } from '../read/sorted-listing.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { BaseSnapshot, Timeline } from '../read/timeline.ts';
 import { Remover } from './remover.ts';
@@ -30,7 +30,7 @@ import {
 /** Retries after a failure do not write a new record each time. */
 const RECORD_MS = HOUR_MS / 2;
 
-export class Retention {
+export class ArchiveRetention {
   readonly #options: ArchiverOptions;
   readonly #remover: Remover;
   #process: string | undefined = undefined;
@@ -65,7 +65,7 @@ export class Retention {
   }
 
   /** Removes one day or one snapshot per run, so a period that was shortened by mistake can be corrected in time. */
-  async run(reader: ArchiveReader, timelines: readonly Timeline[], members: readonly MemberAnswer[]): Promise<void> {
+  async run(reader: ArchiveReader, timelines: readonly Timeline[], members: readonly MemberResponse[]): Promise<void> {
     const record = await this.#record(timelines.at(-1)!, members);
     const expired = expiredSighting(record);
     if (expired === undefined || this.#silent.some(({ days }) => days === undefined)) return;
@@ -85,7 +85,7 @@ export class Retention {
     }
   }
 
-  async #record(timeline: Timeline, members: readonly MemberAnswer[]): Promise<RetentionRecord> {
+  async #record(timeline: Timeline, members: readonly MemberResponse[]): Promise<RetentionRecord> {
     const { objects, node, clock, random, days: own } = this.#options;
     if (this.#process === undefined) {
       const bytes = new Uint8Array(8);
@@ -163,8 +163,8 @@ export class Retention {
  * First come the snapshots within a day of the oldest, newest first, so that a run advances by a day. Later snapshots
  * follow, and the oldest comes last.
  */
-function byPreference(expired: readonly Stored<SnapshotName>[]): Stored<SnapshotName>[] {
+function byPreference(expired: readonly StoredObject<BaseSnapshotName>[]): StoredObject<BaseSnapshotName>[] {
   const [oldest, later] = [expired[0]!, expired.slice(1)];
-  const isNear = ({ timeMs }: SnapshotName): boolean => Math.abs(timeMs - oldest.timeMs) <= DAY_MS;
+  const isNear = ({ timeMs }: BaseSnapshotName): boolean => Math.abs(timeMs - oldest.timeMs) <= DAY_MS;
   return [...later.filter(isNear).toReversed(), ...later.filter(name => !isNear(name)), oldest];
 }

@@ -22,10 +22,10 @@ import { oldestObjects } from '../read/spans.ts';
 import type { Timeline } from '../read/timeline.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
 import { landmarkOf, relationByTerm } from '../write/history-check.ts';
-import { CopyWatch } from './copy-watch.ts';
+import { CloneDetector } from './clone-detector.ts';
 import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
 import { GRACE_MS, Merger } from './merger.ts';
-import { Retention } from './retention.ts';
+import { ArchiveRetention } from './retention.ts';
 import { isSnapshotDue } from './snapshot-policy.ts';
 import { SnapshotWriter } from './snapshot-writer.ts';
 
@@ -37,9 +37,9 @@ const GAP_MS = 10_000;
 const MIN_PAUSE_MS = 2000;
 const MAX_PAUSE_MS = 5 * MINUTE_MS;
 /** Failures are reported as a cluster problem once they have lasted this long. */
-const PATIENCE_MS = 15 * MINUTE_MS;
+const WAIT_LIMIT_MS = 15 * MINUTE_MS;
 
-export interface UpkeepLinks {
+export interface MaintenanceDependencies {
   readonly isOnDuty: () => boolean;
   readonly formats: MemberFormats;
   /** Requests that `tick` be called soon. */
@@ -53,13 +53,13 @@ interface Cycle {
   readonly key: Uint8Array | undefined;
 }
 
-export class Upkeep {
+export class ArchiveMaintenance {
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
-  readonly #links: UpkeepLinks;
-  readonly #retention: Retention;
+  readonly #links: MaintenanceDependencies;
+  readonly #retention: ArchiveRetention;
   readonly #snapshots: SnapshotWriter;
-  readonly #copies: CopyWatch;
+  readonly #copies: CloneDetector;
   readonly #unreadable = new Set<string>();
   #merger: Merger | undefined = undefined;
   #packer: Packer | undefined = undefined;
@@ -80,18 +80,18 @@ export class Upkeep {
   /** Why the archive cannot use format 2 yet. */
   #waitsFor: string | undefined = undefined;
 
-  constructor(options: ArchiverOptions, writer: ChunkWriter, links: UpkeepLinks) {
+  constructor(options: ArchiverOptions, writer: ChunkWriter, links: MaintenanceDependencies) {
     this.#options = options;
     this.#writer = writer;
     this.#links = links;
     this.#snapshots = new SnapshotWriter(options);
-    this.#retention = new Retention(options);
-    this.#copies = new CopyWatch(options, writer.cluster);
+    this.#retention = new ArchiveRetention(options);
+    this.#copies = new CloneDetector(options, writer.cluster);
   }
 
   get report(): Pick<ArchiveReport, 'upkeepProblem' | 'mergeWaitsFor'> {
     const { message, sinceMs = Infinity } = this.#failure ?? {};
-    const isLasting = this.#options.clock.monotonicMs() - sinceMs >= PATIENCE_MS;
+    const isLasting = this.#options.clock.monotonicMs() - sinceMs >= WAIT_LIMIT_MS;
     return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#waitsFor };
   }
 
@@ -117,10 +117,10 @@ export class Upkeep {
 
   /** Starts whatever is due. Returns the monotonic time at which to call it again. */
   tick(): number {
-    return Math.min(this.#tickCycle(), this.#watchesCopies ? this.#copies.tick() : Infinity);
+    return Math.min(this.#tickCycle(), this.#detectsClones ? this.#copies.tick() : Infinity);
   }
 
-  get #watchesCopies(): boolean {
+  get #detectsClones(): boolean {
     return !this.#isStopped && this.#links.isOnDuty();
   }
 
@@ -149,7 +149,7 @@ export class Upkeep {
   /** Never rejects. */
   async stop(): Promise<void> {
     // A cluster is often stopped soon after a copy of it was tried out.
-    const checked = this.#watchesCopies ? this.#copies.check() : undefined;
+    const checked = this.#detectsClones ? this.#copies.check() : undefined;
     this.#isStopped = true;
     this.#packer?.close();
     await this.#running;

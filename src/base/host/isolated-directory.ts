@@ -8,10 +8,10 @@ import { spawn, type ChildProcessByStdio } from 'node:child_process';
 import type { Socket } from 'node:net';
 import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../lib/errors.ts';
-import { HELPER_ARGUMENT, openFolder, type Response } from './folder-helper.ts';
-import type { FolderObjects } from './folder-objects.ts';
+import { HELPER_ARGUMENT, openFolder, type HelperResponse } from './folder-helper.ts';
+import type { DirectoryObjects } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
-import { errorOf, perform, RequestedObjects, type Request, type Result } from './object-requests.ts';
+import { errorOf, perform, RequestedObjects, type ObjectStoreRequest, type Result } from './object-requests.ts';
 import { firstModule } from './threads.ts';
 import { within } from './timers.ts';
 import type { Clock, Timer } from './types.ts';
@@ -29,8 +29,8 @@ const ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
 const INHERITED = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
 
 interface Call {
-  readonly owner: IsolatedFolder;
-  readonly request: Request;
+  readonly owner: IsolatedDirectory;
+  readonly request: ObjectStoreRequest;
   readonly body: Uint8Array | undefined;
   readonly resolve: (result: Result) => void;
   readonly reject: (error: unknown) => void;
@@ -39,7 +39,7 @@ interface Call {
 /** The stores of a thread share one helper for each directory. */
 const helpers = new Map<string, Helper>();
 
-export class IsolatedFolder extends RequestedObjects {
+export class IsolatedDirectory extends RequestedObjects {
   readonly #clock: Clock;
   #isClosed = false;
 
@@ -53,7 +53,7 @@ export class IsolatedFolder extends RequestedObjects {
     await helpers.get(this.name)?.release(this, closed(this.name));
   }
 
-  #call(request: Request, body?: Uint8Array): Promise<Result> {
+  #call(request: ObjectStoreRequest, body?: Uint8Array): Promise<Result> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) return reject(closed(this.name));
       if (!helpers.has(this.name)) helpers.set(this.name, new Helper(this.name, this.#clock));
@@ -69,7 +69,7 @@ const closed = (folder: string): DqliteError => new DqliteError('CLOSED', `the a
  * occupy only one thread of the pool.
  */
 class Helper {
-  readonly #folder: string;
+  readonly #directory: string;
   readonly #clock: Clock;
   readonly #calls = new Map<number, Call>();
   #child: Child | undefined;
@@ -79,11 +79,11 @@ class Helper {
   /** Resolves when the process has exited, and all calls that run in this process have returned. */
   #ended: Promise<void> = Promise.resolve();
   #timer: Timer | undefined = undefined;
-  #local: FolderObjects | undefined = undefined;
+  #local: DirectoryObjects | undefined = undefined;
   #lastId = 0;
 
   constructor(folder: string, clock: Clock) {
-    this.#folder = folder;
+    this.#directory = folder;
     this.#clock = clock;
     const child = (this.#child = startChild(folder));
     if (child === undefined) {
@@ -92,7 +92,7 @@ class Helper {
     }
     child.stdout.on(
       'data',
-      frameReader<Response>((response, body) => this.#received(response, body)),
+      frameReader<HelperResponse>((response, body) => this.#received(response, body)),
     );
     this.#ended = new Promise(resolve => child.once('exit', () => resolve(this.#exited())));
   }
@@ -105,7 +105,7 @@ class Helper {
   }
 
   /** Rejects the calls of one store, and stops unless another store is waiting. */
-  async release(owner: IsolatedFolder, error: Error): Promise<void> {
+  async release(owner: IsolatedDirectory, error: Error): Promise<void> {
     for (const [id, call] of this.#calls) if (call.owner === owner) this.#take(id)!.reject(error);
     if (this.#calls.size > 0) return;
     this.#stop(error);
@@ -116,7 +116,7 @@ class Helper {
 
   #send(id: number, { request, body }: Call): void {
     if (this.#child !== undefined) return writeFrame(this.#child.stdin, { id, ...request }, body);
-    const objects = (this.#local ??= openFolder(this.#folder, () => this.#restartTimer()));
+    const objects = (this.#local ??= openFolder(this.#directory, () => this.#restartTimer()));
     this.#ended = this.#ended.then(async () => {
       if (!this.#calls.has(id)) return;
       await perform(objects, request, body).then(
@@ -126,7 +126,7 @@ class Helper {
     });
   }
 
-  #received({ id, listed, hasBytes, isCreated, failure }: Response, body: Uint8Array): void {
+  #received({ id, listed, hasBytes, isCreated, failure }: HelperResponse, body: Uint8Array): void {
     if (this.#state === 'starting') this.#begin('running');
     if (id === undefined) this.#restartTimer();
     else if (failure !== undefined) this.#take(id)?.reject(errorOf(failure));
@@ -141,7 +141,7 @@ class Helper {
   #exited(): void {
     this.#child = undefined;
     if (this.#state === 'starting' && this.#calls.size > 0) return this.#begin('in-process');
-    this.#stop(new DqliteError('IO', `the helper process for ${this.#folder} was terminated`));
+    this.#stop(new DqliteError('IO', `the helper process for ${this.#directory} was terminated`));
     this.#forget();
   }
 
@@ -159,7 +159,7 @@ class Helper {
   }
 
   #timedOut(): void {
-    const error = new DqliteError('IO', `${this.#folder}: no response within ${SILENCE_MS / 1000} s`, {
+    const error = new DqliteError('IO', `${this.#directory}: no response within ${SILENCE_MS / 1000} s`, {
       hint: 'check the mount and its file server',
     });
     if (this.#calls.size === 0) this.#forget();
@@ -179,7 +179,7 @@ class Helper {
   }
 
   #forget(): void {
-    if (helpers.get(this.#folder) === this) helpers.delete(this.#folder);
+    if (helpers.get(this.#directory) === this) helpers.delete(this.#directory);
   }
 }
 

@@ -10,12 +10,12 @@ import { freeBuffers, largeBuffers } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
-import { termIn, type Terms } from '../format/merged-index.ts';
+import { termIn, type TermRanges } from '../format/merged-index.ts';
 import { formatMerged, type MergedName } from '../format/names.ts';
 import { chainOf, type LogObject, type Slice } from '../read/chain.ts';
 import { mergeSlices } from '../read/merge-slices.ts';
 import { isDamage, isMissing, type ArchiveReader } from '../read/reader.ts';
-import type { Stored } from '../read/sorted-folder.ts';
+import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { planMerges, replacedBy } from './merge-plan.ts';
 import { Remover } from './remover.ts';
@@ -141,10 +141,10 @@ export class Merger {
   async #removeReplaced(
     pass: MergePass,
     objects: readonly LogObject[],
-    merged: readonly Stored<MergedName>[],
+    merged: readonly StoredObject<MergedName>[],
   ): Promise<void> {
     const { reader } = pass;
-    const verified = new Map<string, Terms | undefined>();
+    const verified = new Map<string, TermRanges | undefined>();
     const removable: LogObject[] = [];
     for (const { object, by } of replacedBy(objects, merged)) {
       if (this.#foreign.has(object.path)) continue;
@@ -161,7 +161,7 @@ export class Merger {
     await this.#remover.remove(removable.flatMap(({ path }) => [indexes.get(path)?.path ?? [], path].flat()));
   }
 
-  async #verify(reader: ArchiveReader, object: Stored<MergedName>): Promise<Terms | undefined> {
+  async #verify(reader: ArchiveReader, object: StoredObject<MergedName>): Promise<TermRanges | undefined> {
     try {
       return await reader.using(object.path, async () => reader.run('verify', await reader.fetch(object.path), object));
     } catch (error) {

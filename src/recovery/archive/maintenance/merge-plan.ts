@@ -4,7 +4,7 @@ import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
 import type { MergedName } from '../format/names.ts';
 import { chainOf, clipped, gapsIn, type LogObject, type Slice } from '../read/chain.ts';
-import type { Stored } from '../read/sorted-folder.ts';
+import type { StoredObject } from '../read/sorted-listing.ts';
 
 export const SHORTEST_PERIOD_MS: number = 5 * MINUTE_MS;
 const PERIODS_MS = [DAY_MS, HOUR_MS, SHORTEST_PERIOD_MS];
@@ -16,7 +16,7 @@ const MAX_MERGED_LOAD = 50;
 export interface Replacement {
   readonly object: LogObject;
   /** The merged objects that together contain all entries of `object`. The last of them contains its last entry. */
-  readonly by: readonly Stored<MergedName>[];
+  readonly by: readonly StoredObject<MergedName>[];
 }
 
 /**
@@ -56,16 +56,18 @@ function periodOf(timeMs: number, nowMs: number): string | undefined {
  * with any delay. That is safe because replacement is a strict order: an object is only ever replaced by greater ones,
  * so the greatest object that contains an entry is never removed.
  */
-export function replacedBy(objects: readonly LogObject[], merged: readonly Stored<MergedName>[]): Replacement[] {
+export function replacedBy(objects: readonly LogObject[], merged: readonly StoredObject<MergedName>[]): Replacement[] {
   const cover = chainOf(merged);
   const replaced = objects.flatMap((object): Replacement[] => {
     if (object.kind === 'merged') {
-      const greater = cover.map(slice => slice.object as Stored<MergedName>).find(other => isGreater(other, object));
+      const greater = cover
+        .map(slice => slice.object as StoredObject<MergedName>)
+        .find(other => isGreater(other, object));
       return greater === undefined ? [] : [{ object, by: [greater] }];
     }
     const slices = clipped(cover, object.first, object.last);
     const isCovered = gapsIn(slices, object.first, object.last).length === 0;
-    return isCovered ? [{ object, by: slices.map(slice => slice.object as Stored<MergedName>) }] : [];
+    return isCovered ? [{ object, by: slices.map(slice => slice.object as StoredObject<MergedName>) }] : [];
   });
   // Keep the newest replaced chunk, so that a listing that misses a merged object shows a gap, not a shorter log.
   const chunks = replaced.filter(({ object }) => object.kind === 'chunk');
@@ -73,7 +75,7 @@ export function replacedBy(objects: readonly LogObject[], merged: readonly Store
   return replaced.filter(replacement => replacement !== newest);
 }
 
-function isGreater(a: Stored<MergedName>, b: Stored<MergedName>): boolean {
+function isGreater(a: StoredObject<MergedName>, b: StoredObject<MergedName>): boolean {
   if (a.first > b.first || a.last < b.last) return false;
   if (a.first < b.first || a.last > b.last) return true;
   return a.writtenMs === b.writtenMs ? a.path > b.path : a.writtenMs > b.writtenMs;

@@ -14,7 +14,7 @@ import { decryptionKeys } from '../keys.ts';
 import { Packer } from '../packer.ts';
 import { ArchiveReader, isDamage } from '../read/reader.ts';
 import { readTimelines } from '../read/timeline.ts';
-import { tryRestore, type Trial } from './trial.ts';
+import { tryRestore, type Verification } from './verification.ts';
 
 const INTERVAL_MS = DAY_MS;
 /** The first verification comes soon after startup, because the node does not remember earlier ones. */
@@ -24,7 +24,7 @@ const RETRY_MS = HOUR_MS;
 /** After a failed verification, how often to look for the base snapshot that repairs the archive. */
 const REPAIR_MS = MINUTE_MS;
 
-export interface ProofLinks {
+export interface VerifierDependencies {
   /** Whether the archive's current timeline is known to be this node's history. */
   readonly isOnTimeline: () => boolean;
   /** Called while the archive does not have the entry that is being verified. */
@@ -33,9 +33,9 @@ export interface ProofLinks {
   readonly onUnreadable: (index: Index) => void;
 }
 
-export class Proofs {
+export class Verifier {
   readonly #options: ArchiverOptions;
-  readonly #links: ProofLinks;
+  readonly #links: VerifierDependencies;
   #packer: Packer | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #running: Promise<ArchiveVerification> | undefined = undefined;
@@ -53,7 +53,7 @@ export class Proofs {
   #failure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
   last: ArchiveVerification | undefined = undefined;
 
-  constructor(options: ArchiverOptions, links: ProofLinks) {
+  constructor(options: ArchiverOptions, links: VerifierDependencies) {
     this.#options = options;
     this.#links = links;
     // The ID staggers the followers' samples.
@@ -101,7 +101,7 @@ export class Proofs {
   #begin(sample: number | undefined): Promise<ArchiveVerification> {
     if (this.#running !== undefined) return this.#running;
     this.#isSampling = sample !== undefined;
-    return (this.#running = this.#prove(sample).finally(() => {
+    return (this.#running = this.#verifyArchive(sample).finally(() => {
       this.#running = undefined;
       this.#schedule();
     }));
@@ -148,7 +148,7 @@ export class Proofs {
     return (await timeline.snapshotsUpTo(Infinity).next()).value?.path;
   }
 
-  async #prove(sample: number | undefined): Promise<ArchiveVerification> {
+  async #verifyArchive(sample: number | undefined): Promise<ArchiveVerification> {
     const { objects, clock, logger, node, secrets, threads } = this.#options;
     const { isOnTimeline, onMissing, onUnreadable } = this.#links;
     const cluster = node.clusterId ?? node.provisionalId;
@@ -160,7 +160,7 @@ export class Proofs {
     const { index: entry } = pinned;
     const at = new Date(clock.wallMs()).toISOString();
     let defect: string | undefined;
-    let trial: Trial | undefined;
+    let trial: Verification | undefined;
     // Use a dedicated thread, so that decoding large objects does not delay new chunks.
     const packer = (this.#packer = new Packer(threads));
     try {

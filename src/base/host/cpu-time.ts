@@ -7,7 +7,7 @@ import { realClock } from './real-clock.ts';
 export const NO_THREAD = 0;
 
 /** Returns the processor time of a thread in milliseconds; 0 if it has ended. `NO_THREAD`: returns the elapsed time. */
-export function processorMs(thread: number): number {
+export function cpuTimeMs(thread: number): number {
   if (thread === NO_THREAD) return realClock.monotonicMs();
   try {
     // The first number of the file, in nanoseconds.
@@ -30,7 +30,7 @@ function findOwnNumber(): number {
   try {
     // PID/task/TID
     const own = Number(readlinkSync('/proc/thread-self').split('/').at(-1));
-    return processorMs(own) > 0 ? own : NO_THREAD;
+    return cpuTimeMs(own) > 0 ? own : NO_THREAD;
   } catch {
     // Without /proc, or where the system hides it.
     return NO_THREAD;

@@ -31,7 +31,7 @@ const MAX_POLL_MS = 8000;
 const SAMPLE_BYTES = 32 * 1024 * 1024;
 const MAX_SAMPLES = 30;
 
-export interface TrialOptions {
+export interface VerificationOptions {
   readonly reader: ArchiveReader;
   readonly cluster: string;
   readonly clock: Clock;
@@ -44,7 +44,7 @@ export interface TrialOptions {
   readonly onMissing: () => void;
 }
 
-export interface Trial {
+export interface Verification {
   readonly index: Index;
   readonly pages: number;
   /** A description of the first difference, or undefined if the archive matches the databases. */
@@ -52,7 +52,7 @@ export interface Trial {
 }
 
 /** Rejects with DqliteError if the archive cannot be read or is damaged. */
-export async function tryRestore(options: TrialOptions, pinned: PinnedDatabases): Promise<Trial> {
+export async function tryRestore(options: VerificationOptions, pinned: PinnedDatabases): Promise<Verification> {
   const { index } = pinned;
   let size = 0;
   const paced = (bytes: number): Promise<void> | void => {
@@ -76,7 +76,7 @@ export async function tryRestore(options: TrialOptions, pinned: PinnedDatabases)
 }
 
 /** The worker thread computes the checksums of one object at a time, so a starved thread accumulates no pages. */
-async function sumArchive(options: TrialOptions, index: Index): Promise<PageSums> {
+async function sumArchive(options: VerificationOptions, index: Index): Promise<PageSums> {
   const { reader, sample } = options;
   const sums = new PageSums();
   const log = await openLog(reader, await timelineWith(options, index), index);
@@ -95,13 +95,13 @@ function sampleOf({ size, parts }: BaseSnapshot, sample: number | undefined): (p
   return ({ number }) => sample === undefined || (number + sample) % count === 0;
 }
 
-function pause({ clock, isStopped }: TrialOptions, ms: number): Promise<void> {
+function pause({ clock, isStopped }: VerificationOptions, ms: number): Promise<void> {
   if (isStopped()) throw new DqliteError('CLOSED', 'the node is shutting down');
   return new Promise(resolve => clock.setTimer(ms, resolve));
 }
 
 /** Waits until the current timeline has the entry. */
-async function timelineWith(options: TrialOptions, index: Index): Promise<Timeline> {
+async function timelineWith(options: VerificationOptions, index: Index): Promise<Timeline> {
   const { reader, cluster, clock, isOnTimeline, onMissing } = options;
   const endMs = clock.monotonicMs() + ARCHIVED_MS;
   for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {

@@ -21,7 +21,7 @@ export interface ArchiveOptions extends PlaceOptions {
 }
 
 /** Rejects with DqliteError CONFIGURATION. */
-export async function openPlace(host: Host, { to, ...options }: PlaceOptions): Promise<Objects> {
+export async function openLocation(host: Host, { to, ...options }: PlaceOptions): Promise<Objects> {
   // One letter is a drive of Windows.
   if (!/^[a-z0-9]{2,}:/i.test(to)) return host.objectsAt(to);
   if (!/^s3:\/\/[^/]/.test(to)) {

@@ -14,7 +14,7 @@ const INTERVAL_MS = 5 * MINUTE_MS;
 /** A record without an origin may still get one. After this many reads, it is from a cluster that never knew its own. */
 const MAX_READS = 3;
 
-export class CopyWatch {
+export class CloneDetector {
   readonly #options: ArchiverOptions;
   readonly #cluster: string;
   /** The other clusters in the location. An origin never changes, so a check usually takes a single request. */

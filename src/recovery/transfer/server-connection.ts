@@ -22,7 +22,7 @@ export interface LogPosition {
   readonly term: number;
 }
 
-interface LogPiece {
+interface LogSlice {
   readonly commands: readonly FramesCommand[];
   readonly end: LogPosition;
   /** The leader's commit index. */
@@ -39,13 +39,13 @@ export interface DatabaseAddress {
 }
 
 /** Connects to the leader and opens a database, which is created if it does not exist. */
-export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<Server> {
+export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<ServerConnection> {
   // Old schemas can contain double-quoted strings.
-  return new Server(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
+  return new ServerConnection(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
 }
 
 /** All methods reject with DqliteError. */
-export class Server {
+export class ServerConnection {
   readonly #session: LeaderSession;
   readonly #plans = new Plans();
 
@@ -70,7 +70,7 @@ export class Server {
   }
 
   /** Reads the next committed commands of a database. Returns undefined if the server cannot or may not send them. */
-  async readLog(database: string, after: LogPosition): Promise<LogPiece | undefined> {
+  async readLog(database: string, after: LogPosition): Promise<LogSlice | undefined> {
     const request = { kind: 'log', ...after, name: encodeUtf8(database) } as const;
     const answer = await this.#session.connection.call(request).catch((error: unknown) => {
       if (!(error instanceof DqliteError) || error.sqliteCode === undefined) throw error;

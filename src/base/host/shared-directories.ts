@@ -9,8 +9,8 @@ import {
   failureOf,
   perform,
   RequestedObjects,
-  type Failure,
-  type Request,
+  type ObjectFailure,
+  type ObjectStoreRequest,
   type Result,
 } from './object-requests.ts';
 import { Rpc } from './rpc.ts';
@@ -18,7 +18,11 @@ import type { Objects } from './types.ts';
 
 interface Lender {
   /** Returns the error as data, because an RPC would lose the class of a FileError. */
-  perform(folder: string, request: Request, body: Uint8Array | undefined): Promise<Result | { failure: Failure }>;
+  perform(
+    folder: string,
+    request: ObjectStoreRequest,
+    body: Uint8Array | undefined,
+  ): Promise<Result | { failure: ObjectFailure }>;
 }
 
 function bytesOfResult(value: unknown): ArrayBuffer[] {
@@ -27,7 +31,7 @@ function bytesOfResult(value: unknown): ArrayBuffer[] {
 }
 
 /** The parent's side. Returns a function that cancels the thread's requests. */
-export function lendFolders(port: MessagePort, open: (folder: string) => Promise<Objects>): () => void {
+export function shareDirectories(port: MessagePort, open: (folder: string) => Promise<Objects>): () => void {
   const stores = new Map<string, Promise<Objects>>();
   const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<Lender>({
     async perform(folder, request, body) {
@@ -48,7 +52,7 @@ export function lendFolders(port: MessagePort, open: (folder: string) => Promise
 }
 
 /** The thread's side. Returns a function that opens a directory. */
-export function borrowFolders(port: MessagePort): (folder: string) => Objects {
+export function useSharedDirectories(port: MessagePort): (folder: string) => Objects {
   const lender = new Rpc<Lender>({ post: port.postMessage.bind(port) });
   port.on('message', lender.receive);
   return folder =>

@@ -10,7 +10,7 @@
 import { encodeHex } from '../../../base/lib/bytes.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { ServerId, Term } from '../../../core/raft/index.ts';
-import { MINUTE_MS, type ArchiverOptions, type MemberAnswer } from '../archived-node.ts';
+import { MINUTE_MS, type ArchiverOptions, type MemberResponse } from '../archived-node.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 
@@ -21,7 +21,7 @@ const DEPUTY_INTERVAL_MS = MINUTE_MS;
 const IDENTITY_MS = 5000;
 const ID_BYTES = 16;
 
-export class Duty {
+export class WriterRole {
   readonly #options: ArchiverOptions;
   readonly #formats: MemberFormats;
   readonly #changed: () => void;
@@ -29,7 +29,7 @@ export class Duty {
   #leaderId: ServerId | undefined = undefined;
   #term: Term | undefined = undefined;
   #isDeputy = false;
-  #askedUnder: ServerId | undefined = undefined;
+  #lastAskedLeader: ServerId | undefined = undefined;
   #nextMs = 0;
   /** No provisional identity is created before this time. */
   #createMs = 0;
@@ -49,7 +49,7 @@ export class Duty {
 
   /** Whether this node has queried the members since the current leader was elected. */
   get hasAsked(): boolean {
-    return this.#askedUnder !== undefined && this.#askedUnder === this.#options.node.leaderId;
+    return this.#lastAskedLeader !== undefined && this.#lastAskedLeader === this.#options.node.leaderId;
   }
 
   /** Queries the members if a query is due. Returns the monotonic time at which to call it again. */
@@ -89,13 +89,13 @@ export class Duty {
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'could not determine which node is writing the archive');
     } finally {
-      [this.#isAsking, this.#askedUnder] = [false, leaderId];
+      [this.#isAsking, this.#lastAskedLeader] = [false, leaderId];
       this.#changed();
     }
   }
 
   /** Partitioned members may have chosen different IDs. They converge on the lowest. */
-  async #agreeOnId(members: readonly MemberAnswer[], mayCreate: boolean): Promise<void> {
+  async #agreeOnId(members: readonly MemberResponse[], mayCreate: boolean): Promise<void> {
     const { node, random } = this.#options;
     const real = members.find(({ clusterId }) => clusterId !== undefined)?.clusterId;
     let id = real ?? members.flatMap(({ provisionalId }) => provisionalId ?? []).toSorted()[0];

@@ -1,7 +1,7 @@
 /** Decides when the archive needs a new base snapshot. */
 
 import { DAY_MS } from '../archived-node.ts';
-import type { Basis } from '../read/archived-log.ts';
+import type { RestoreBasis } from '../read/archived-log.ts';
 
 /** A log of this size restores quickly, however small the databases are. */
 const MIN_LOG_BYTES = 32 * 1024 * 1024;
@@ -17,7 +17,7 @@ const DAILY_SHARE = 1 / 8;
  * bounds restore time. Retention can remove only objects that precede a snapshot, so one is also due daily if that is
  * cheap, and otherwise once per retention period. Daily snapshots can take eight times the space of the log.
  */
-export function isSnapshotDue({ snapshot, chain }: Basis, nowMs: number, days: number): boolean {
+export function isSnapshotDue({ snapshot, chain }: RestoreBasis, nowMs: number, days: number): boolean {
   if (chain.length === 0) return false;
   const size = snapshot?.size ?? 0;
   const logBytes = chain.reduce(

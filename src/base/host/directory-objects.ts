@@ -28,7 +28,7 @@ const NO_HARD_LINKS = ['EPERM', 'ENOTSUP', 'ENOSYS'];
 /** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
 export type DiskSpace = (folder: string) => Promise<Space>;
 
-export class FolderObjects implements Objects {
+export class DirectoryObjects implements Objects {
   readonly name: string;
   readonly #files: Files;
   readonly #random: Pick<Random, 'uint32'>;

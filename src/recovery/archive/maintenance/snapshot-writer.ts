@@ -8,17 +8,17 @@ import type { SnapshotStream } from '../../../core/log/index.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import { DAY_MS, HOUR_MS, type ArchiverOptions } from '../archived-node.ts';
-import { formatPart, formatSnapshot, type PartKind, type SnapshotName } from '../format/names.ts';
+import { formatPart, formatSnapshot, type PartKind, type BaseSnapshotName } from '../format/names.ts';
 import { encodeSnapshotIndex, PART_SLOTS, type SnapshotDatabase } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
-import type { Stored } from '../read/sorted-folder.ts';
+import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
 import { RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = PART_SLOTS * PAGE_SIZE;
 const QUALITY = 3;
 /** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is given up. */
-const PATIENCE_MS = HOUR_MS;
+const WAIT_LIMIT_MS = HOUR_MS;
 const CHECK_MS = 2000;
 /** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
 const CHECKED_SNAPSHOTS = 8;
@@ -39,7 +39,7 @@ interface Part {
 interface Progress {
   readonly timeline: Timeline;
   readonly format: number;
-  readonly name: SnapshotName;
+  readonly name: BaseSnapshotName;
   readonly stream: SnapshotStream;
   readonly parts: AsyncIterator<Part, void>;
   /** The parts that the archive had when the snapshot was opened. */
@@ -65,7 +65,7 @@ export class SnapshotWriter {
    * Continues the interrupted upload, or else uploads the newest local snapshot. The object that marks a snapshot as
    * complete is written last. Calls must not overlap.
    */
-  async upload(upload: SnapshotUpload): Promise<SnapshotName> {
+  async upload(upload: SnapshotUpload): Promise<BaseSnapshotName> {
     const { logger } = this.#options;
     const paused = this.#paused?.progress;
     if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
@@ -90,7 +90,7 @@ export class SnapshotWriter {
     const check = async (): Promise<void> => {
       const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
       if (this.#paused?.timer !== timer) return;
-      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.writtenMs! >= PATIENCE_MS) await this.close();
+      if (free < RESERVE_BYTES || clock.monotonicMs() - progress.writtenMs! >= WAIT_LIMIT_MS) await this.close();
       else this.#pause(progress);
     };
     const timer = clock.setTimer(CHECK_MS, () => void check());
@@ -184,7 +184,7 @@ export class SnapshotWriter {
    * Removes this node's unfinished snapshots. Another node may still be uploading, so its snapshot must also be a day
    * old, and precede a complete one.
    */
-  async #removeAbandoned(timeline: Timeline, names: readonly Stored<SnapshotName>[]): Promise<void> {
+  async #removeAbandoned(timeline: Timeline, names: readonly StoredObject<BaseSnapshotName>[]): Promise<void> {
     const { objects, node, clock } = this.#options;
     let isSuperseded = false;
     for (const { path, node: writer, timeMs } of names.toReversed()) {

@@ -6,25 +6,25 @@
 
 import type { Objects } from '../../../base/host/types.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberAnswer } from '../archived-node.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberResponse } from '../archived-node.ts';
 import { Records } from '../records.ts';
 
 /** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at the running time `seenMs`. */
-export type Sighting = readonly [timeline: number, index: Index, seenMs: number];
+export type SnapshotSighting = readonly [timeline: number, index: Index, seenMs: number];
 
 /** A reading of both clocks by one process. */
-export interface Reading {
+export interface ClockReading {
   readonly process: string;
   readonly monotonicMs: number;
   readonly wallMs: number;
 }
 
-export interface RetentionRecord extends Reading {
+export interface RetentionRecord extends ClockReading {
   readonly runningMs: number;
   /** The last known retention period of each member, by ID. 0 if the member has responded without one. */
   readonly days: Readonly<Record<string, number>>;
   /** Oldest first. */
-  readonly sightings: readonly Sighting[];
+  readonly sightings: readonly SnapshotSighting[];
 }
 
 /** A restore from the oldest point in the retention period has at least this long to finish. */
@@ -45,7 +45,7 @@ export function retentionRecords(objects: Objects, cluster: string): Records<Ret
 /** Returns the next version of the record. `newest` must have been listed before `now` was read. */
 export function advance(
   record: RetentionRecord | undefined,
-  now: Reading,
+  now: ClockReading,
   days: RetentionRecord['days'],
   newest: readonly [timeline: number, index: Index],
 ): RetentionRecord {
@@ -60,14 +60,14 @@ export function advance(
 }
 
 /** Negative differences count too, so that the offset between two members' clocks cancels out when they alternate. */
-function elapsedMs(from: Reading, to: Reading): number {
+function elapsedMs(from: ClockReading, to: ClockReading): number {
   if (from.process === to.process) return to.monotonicMs - from.monotonicMs;
   const ms = to.wallMs - from.wallMs;
   return Math.abs(ms) <= HANDOVER_MS ? ms : 0;
 }
 
 /** Returns by how much the wall clock is known to have jumped between two readings, or 0 if it is not much. */
-export function clockStepMs(from: Reading, to: Reading): number {
+export function clockStepMs(from: ClockReading, to: ClockReading): number {
   const ms = to.wallMs - from.wallMs;
   // Between processes, a step forward may be downtime.
   const stepMs = from.process === to.process ? ms - elapsedMs(from, to) : Math.min(0, ms);
@@ -75,7 +75,7 @@ export function clockStepMs(from: Reading, to: Reading): number {
 }
 
 /** A member that reports no period keeps its recorded one. One that has never responded is left out. */
-export function daysOf(members: readonly MemberAnswer[], recorded: RetentionRecord['days']): RetentionRecord['days'] {
+export function daysOf(members: readonly MemberResponse[], recorded: RetentionRecord['days']): RetentionRecord['days'] {
   return Object.fromEntries(
     members.flatMap(({ id, days, format }) => {
       const known = days ?? recorded[String(id)] ?? (format === 'unknown' ? undefined : 0);
@@ -90,7 +90,7 @@ export function periodMs({ days }: RetentionRecord): number {
 }
 
 /** Returns the newest sighting that is older than the retention period. */
-export function expiredSighting(record: RetentionRecord): Sighting | undefined {
+export function expiredSighting(record: RetentionRecord): SnapshotSighting | undefined {
   const limitMs = record.runningMs - periodMs(record);
   return record.sightings.findLast(([, , seenMs]) => seenMs <= limitMs);
 }
