@@ -3,7 +3,7 @@ import net from 'node:net';
 import { test } from 'node:test';
 import { accepts } from './acceptance.ts';
 
-/** Longer than a busy machine needs. */
+/** Generous enough for a busy machine. */
 const LONG_MS = 30_000;
 
 test('the probe succeeds if a process listens without responding, and fails if nothing listens', async t => {

@@ -1,4 +1,4 @@
-/** Finds out whether a process is gone, or only too busy to answer. */
+/** Distinguishes a process that is down from one that is only too busy to respond. */
 
 import net from 'node:net';
 import { isNumber, parseAddress } from './address.ts';
@@ -6,7 +6,7 @@ import { realClock } from './real-clock.ts';
 import { socketTarget } from './socket-address.ts';
 import { codeOf } from './system-text.ts';
 
-/** Nobody listens at the address, or its machine is gone. Other errors come from this machine. */
+/** Nothing listens at the address, or its machine is down. Other errors originate on this machine. */
 const GONE = ['ECONNREFUSED', 'EHOSTUNREACH', 'EHOSTDOWN', 'ETIMEDOUT'];
 
 /** See `Host.accepts`. */
@@ -22,7 +22,7 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
       socket.destroy();
       resolve(accepted);
     };
-    // After a pause of this process, timers run before sockets: look whether the connection is there.
+    // After this process was paused, timers run before socket events, so let a completed connection be reported first.
     const late = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
     const timer = realClock.setTimer(timeoutMs, late, true);
     socket.once('connect', () => end(true));

@@ -21,17 +21,17 @@ export function parseAddress(address: string): ParsedAddress {
 }
 
 /**
- * Sockets take a number for an IP address: 9001 means 0.0.35.41. LXD without a cluster has the address 1, which nobody
- * connects to. `0:PORT` is a usual name of this machine.
+ * Sockets interpret a number as an IP address: 9001 means 0.0.35.41. LXD without a cluster has the address 1, which
+ * nobody connects to. `0:PORT` is a common alias for this machine.
  */
 const NUMBER = /^(?!0+:)(?:\d+|0x[0-9a-f]+)(?::\d+)?$/i;
 
-/** Returns whether the address has a number in the place of a host, so that connecting would reach a stranger. */
+/** Returns whether the host part is a bare number, so that connecting would reach an unintended machine. */
 export function isNumber(address: string): boolean {
   return NUMBER.test(address);
 }
 
-/** As `parseAddress`, for a server to connect to. Refuses numbers, such as a port without its host. */
+/** Like `parseAddress`, for a server to connect to. Rejects bare numbers, such as a port without its host. */
 export function parseServer(address: string): ParsedAddress {
   const parsed = parseAddress(address);
   if (parsed.kind === 'abstract' || !(isNumber(address) || /\s/.test(address))) return parsed;
@@ -40,17 +40,14 @@ export function parseServer(address: string): ParsedAddress {
   });
 }
 
-/**
- * Returns the addresses of servers that a user has written, one in each text, without the blanks around them. Throws
- * DqliteError CONFIGURATION.
- */
+/** Validates and trims user-supplied server addresses, one per string. Throws DqliteError CONFIGURATION. */
 export function serverAddresses(texts: readonly string[]): string[] {
   const addresses = texts.map(text => text.trim());
   for (const address of addresses) parseServer(address);
   return addresses;
 }
 
-/** Returns whether this is the name of an SRV record, such as `_dqlite._tcp.db.example.com`. Host names begin otherwise. */
+/** Returns whether this is the name of an SRV record, such as `_dqlite._tcp.db.example.com`. */
 export function isServiceName(address: string): boolean {
   return address.startsWith('_');
 }
@@ -63,7 +60,7 @@ export function isLoopback(address: string): boolean {
 
 const LOOPBACK = /^(?:localhost|127(?:\.\d+){3}|\[::1\]|\[::ffff:7f[\da-f]{2}:[\da-f]+\])$/;
 
-/** Returns whether the address means all addresses of a machine. Such an address is for listening, not for dialling. */
+/** Returns whether the address stands for all interfaces. It can be listened on, but not connected to. */
 export function isWildcard(address: string): boolean {
   const parsed = parseAddress(address);
   return parsed.kind === 'tcp' && /^(?:0+\.0+\.0+\.0+|[0:]+)$/.test(parsed.host);

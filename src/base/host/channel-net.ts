@@ -1,6 +1,6 @@
 /**
  * `Net` over streams that the application opens: for a node behind the application's own HTTPS server, and for clients
- * that connect to such nodes. A node in a thread of its own gets the streams of the application as `BorrowedStream`s.
+ * that connect to such nodes. A node on a dedicated thread receives the application's streams as `BorrowedStream`s.
  */
 
 import net from 'node:net';
@@ -19,7 +19,7 @@ import type { ByteStream, Clock, Connection, ConnectionHandlers, Dial, Listener,
 /** The address of the other end, for streams within this process. */
 const PEER = Symbol('peer');
 
-/** Gives a socket the settings that a node needs. Returns the address of the other end, for log messages. */
+/** Sets the socket options that a node needs. Returns the peer's address, for log messages. */
 export function prepareStream(stream: ByteStream): string {
   if (stream instanceof BorrowedStream) return stream.peer;
   if (!(stream instanceof net.Socket)) return (stream as { readonly [PEER]?: string })[PEER] ?? 'a byte stream';
@@ -50,7 +50,7 @@ export class ChannelNet implements Net {
     this.#clock = clock;
   }
 
-  /** Does not listen. Connections come through the method `accept`. */
+  /** Opens no socket. Connections arrive through the `accept` method. */
   listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
     this.#accept = accept;
     const close = (): Promise<void> => {

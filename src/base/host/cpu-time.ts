@@ -1,12 +1,12 @@
-/** How long threads of this process have used a processor. Only Linux counts this for each thread. */
+/** Per-thread CPU time, which only Linux provides. */
 
 import { readFileSync, readlinkSync } from 'node:fs';
 import { realClock } from './real-clock.ts';
 
-/** Stands for a thread whose processor time the system does not provide. */
+/** Stands for a thread whose CPU time is unavailable. */
 export const NO_THREAD = 0;
 
-/** Returns the processor time of a thread in milliseconds; 0 if it has ended. `NO_THREAD`: returns the elapsed time. */
+/** Returns a thread's CPU time in milliseconds, or 0 if it has exited. For `NO_THREAD`, returns the elapsed time. */
 export function cpuTimeMs(thread: number): number {
   if (thread === NO_THREAD) return realClock.monotonicMs();
   try {
@@ -19,7 +19,7 @@ export function cpuTimeMs(thread: number): number {
 
 let ownThread: number | undefined;
 
-/** Returns Linux's id of this thread; `NO_THREAD` on other systems, or if Linux does not provide processor times. */
+/** Returns Linux's id of this thread; `NO_THREAD` on other systems, or if Linux does not provide CPU times. */
 export function ownNumber(): number {
   ownThread ??= findOwnNumber();
   return ownThread;

@@ -13,7 +13,7 @@ export function diagnosticsChannel(name: string): DiagnosticsChannel {
 
 export interface TracingChannel {
   readonly hasSubscribers: boolean;
-  /** Runs work whose beginning, end and error subscribers are told, each time with the same object. */
+  /** Runs `work`, and publishes its start, end and error to subscribers, all with the same context object. */
   tracePromise(work: () => Promise<void>, context: object): Promise<void>;
 }
 

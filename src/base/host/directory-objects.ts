@@ -152,7 +152,7 @@ export class DirectoryObjects implements Objects {
     await this.#files.syncDirectory(this.#path(folderOf(name)));
   }
 
-  /** Creates the folder if it is missing. `share`: how much of the reserve must stay free. */
+  /** Creates the directory if it is missing. `share` is the fraction of the reserve that must stay free. */
   async #checkSpace(folder: string, size: number, share: number): Promise<void> {
     const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#space(folder).catch(async () => {
       await this.#files.makeDirectory(folder);

@@ -1,4 +1,4 @@
-/** Tests for every `Files`: that of the operating system, and the simulated disk. */
+/** Contract tests for both implementations of `Files`: the real file system and the simulated disk. */
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -12,7 +12,7 @@ import { FileError, nodeHost, type Files, type FileErrorCode } from './index.ts'
 
 interface Subject {
   readonly files: Files;
-  /** An empty folder. */
+  /** An empty directory. */
   readonly directory: string;
 }
 
@@ -82,7 +82,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
     const { files, directory } = subject;
     const target = files.join(directory, 'a');
     const file = await files.open(target, { mode: 'create', durable: true });
-    // Sizes and numbers of pieces below and above the limits for blocking writes.
+    // Buffer sizes and counts below and above the limits for blocking writes.
     const many = Array.from({ length: 1200 }, (_, i) => bytesOf(i % 7, i));
     const batches = [[bytesOf(3000, 1), bytesOf(0, 2), bytesOf(5000, 3)], many, [bytesOf(300_000, 4)], [bytesOf(9, 5)]];
     let size = 0;
@@ -135,7 +135,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
       const { files, directory } = subject;
       const target = files.join(directory, 'a');
       const file = await files.open(target, { mode: 'create', durable });
-      // More pieces than one vectored write accepts, some of them empty.
+      // More buffers than one vectored write accepts, some of them empty.
       const pieces = Array.from({ length: 2500 }, (_, i) => bytesOf(i % 40, i));
       await file.write(pieces, 100);
       const expected = Buffer.concat([Buffer.alloc(100), ...pieces]);
@@ -273,7 +273,7 @@ function conformance(subjectOf: (context: TestContext) => Subject): void {
 
 describe('the real file system', () => conformance(real));
 
-/** In /proc, Node's recursive mkdir tries for ever. */
+/** In /proc, Node's recursive mkdir retries forever. */
 test('makeDirectory fails if the directory cannot be created', { skip: process.platform !== 'linux' }, async () => {
   await assert.rejects(nodeHost().files.makeDirectory('/proc/a/b'), isFileError('ENOENT', '/proc/a'));
 });

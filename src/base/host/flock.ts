@@ -1,7 +1,7 @@
 /**
  * Opens a file and takes the kernel's lock on it. On macOS and Windows, opening does both. On Linux the program `flock`
- * (util-linux, busybox) takes the lock, because Node has no call for it. The kernel frees the lock when the process ends,
- * also by a power failure.
+ * (util-linux, busybox) takes the lock, because Node has no call for it. The kernel frees the lock when the process
+ * ends, even after a power failure.
  */
 
 import { spawnSync } from 'node:child_process';
@@ -16,18 +16,18 @@ import { sleep } from './timers.ts';
 export type FlockResult = 'taken' | 'refused' | 'unavailable';
 
 export interface OpenedFile {
-  /** Undefined: another process has the lock, and this one cannot open the file. */
+  /** Undefined if another process holds the lock and this one cannot open the file. */
   readonly descriptor: number | undefined;
   readonly result: FlockResult;
 }
 
-/** What opening a file with its lock looks like on a system. */
+/** How a platform opens and locks a file in one call. */
 interface LockingOpen {
   /** Flags of open(2) and of libuv, which `fs.constants` does not list. */
   readonly flags: number;
   /** The error if another process has the lock. */
   readonly refusal: string;
-  /** How often to try. Windows refuses a file too while a virus scanner reads it. */
+  /** The number of attempts. Windows also denies access while a virus scanner reads the file. */
   readonly attempts: number;
 }
 
@@ -97,14 +97,14 @@ function flock(descriptor: number): FlockResult {
     throw new DqliteError('IO', `cannot run flock: ${systemText(error)}`, { cause: error });
   }
   if (status === 0) return 'taken';
-  // The program returns 1 and prints nothing if another process has the lock. That of busybox also returns 1 after an
-  // error, but prints the reason.
+  // The program returns 1 and prints nothing if another process has the lock. The busybox version also returns 1 after
+  // an error, but prints the reason.
   return status === 1 && stderr === '' ? 'refused' : 'unavailable';
 }
 
 function run(descriptor: number): { status: number | null; stderr: string; error?: Error } {
   try {
-    // This blocks for 2 ms. The asynchronous way takes three times as much processor time.
+    // This blocks for 2 ms. An asynchronous spawn takes three times as much CPU time.
     return spawnSync('flock', ['-n', '3'], {
       stdio: ['ignore', 'ignore', 'pipe', descriptor],
       encoding: 'utf8',

@@ -18,7 +18,7 @@ import type { Clock, Timer } from './types.ts';
 
 /** Requests fail if none makes progress for this long. */
 const SILENCE_MS = 60_000;
-/** An idle helper exits after this time. That of a witness is used every minute, so a failover need not start one. */
+/** An idle helper exits after this time. A witness uses its helper every minute, so it is ready for a failover. */
 const IDLE_MS = 90_000;
 /** How long `close` waits for a killed helper. The kernel cannot interrupt every call. */
 const EXIT_MS = 500;

@@ -1,9 +1,9 @@
-/** Channels between threads whose messages one side can take at once, without a turn of its event loop. */
+/** Message channels between threads that one side can poll synchronously, without a turn of its event loop. */
 
 import { MessageChannel, receiveMessageOnPort } from 'node:worker_threads';
 import type { ThreadPort } from './types.ts';
 
-/** That of `node:worker_threads`, whose types programs may not have. */
+/** Mirrors the type in `node:worker_threads`, because applications may not have Node's type definitions. */
 export interface MessagePort {
   postMessage(message: unknown): void;
   on(event: 'message' | 'close', listener: (message: unknown) => void): unknown;
@@ -11,7 +11,7 @@ export interface MessagePort {
 }
 
 export interface Mailbox {
-  /** Returns the next message that has come; undefined if there is none. */
+  /** Returns the next pending message, or undefined if there is none. */
   take(): unknown;
   /** Sends a message to the other end. */
   reply(message: unknown): void;
@@ -19,8 +19,8 @@ export interface Mailbox {
 }
 
 /**
- * Makes a channel. `send` must send one end of it to another thread. Messages that are not taken arrive at `received` when
- * the event loop turns. `closed`: the other side has closed the channel, or its thread has ended.
+ * Creates a channel. `send` must send one end of it to another thread. Messages that are not taken arrive at `received`
+ * in a later turn of the event loop. `closed` is called when the other side closes the channel or its thread exits.
  */
 export function openMailbox(
   send: (port: MessagePort) => void,
@@ -39,7 +39,7 @@ export function openMailbox(
   };
 }
 
-/** Returns the other end of a mailbox. `closed`: nobody takes messages any more. */
+/** Returns the other end of a mailbox. `closed` is called when the receiver stops accepting messages. */
 export function mailTo(port: MessagePort, closed: () => void): ThreadPort & { close(): void } {
   port.on('close', closed);
   return { post: message => port.postMessage(message), close: () => port.close() };

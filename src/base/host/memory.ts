@@ -1,4 +1,4 @@
-/** The memory of this process, and what the system lets it have. */
+/** The memory use and the memory limit of this process. */
 
 import { totalmem } from 'node:os';
 import { memoryLimit } from './memory-limit.ts';
@@ -9,7 +9,7 @@ const MIN_USABLE_BYTES = 64 * 2 ** 20;
 
 /** Returns the bytes that the machine has, or that the container, the service or the process may use. */
 function usableMemory(): number {
-  // Node returns 0 or a number beyond all memory if there is no limit.
+  // Node returns 0 or a huge number if there is no limit.
   return Math.max(MIN_USABLE_BYTES, Math.min(totalmem(), process.constrainedMemory() || Infinity, memoryLimit()));
 }
 

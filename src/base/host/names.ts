@@ -9,7 +9,7 @@ export function serversAt(address: string): Promise<readonly string[]> | undefin
   const parsed = parseAddress(address);
   if (parsed.kind !== 'tcp' || net.isIP(parsed.host) !== 0 || parsed.host === 'localhost') return undefined;
   const found = isServiceName(address) ? targetsOf(address) : machinesOf(address, parsed);
-  // Connecting to the address itself gives an error that says what is wrong with the name.
+  // Connecting to the unresolved address then fails with an error that explains what is wrong with the name.
   return found.catch(() => [address]);
 }
 
@@ -18,7 +18,7 @@ async function targetsOf(service: string): Promise<string[]> {
   return records.length === 0 ? [service] : records.map(({ name, port }) => `${name}:${port}`).toSorted();
 }
 
-/** The name comes first: certificates of one's own have names, and no IP addresses. */
+/** The name comes first, because user-supplied certificates list host names, not IP addresses. */
 async function machinesOf(address: string, { host, port }: { host: string; port: number }): Promise<string[]> {
   const all = await dns.lookup(host, { all: true });
   // A machine usually has one address of each family.

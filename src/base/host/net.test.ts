@@ -1,4 +1,4 @@
-/** Tests for every `Net`: TCP, TLS and abstract sockets of this machine, and the simulated network. */
+/** Contract tests for every `Net`: real TCP, TLS and abstract sockets, and the simulated network. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -318,7 +318,7 @@ function conformance(subjectOf: () => Subject): void {
     const { run } = subject;
     const { listener, server, client } = await link(subject);
     client.call(connection => connection.pause());
-    // So many bytes wait to be read that the sender learns of the end only when it writes.
+    // With so many bytes unread, the sender notices the close only when it writes.
     server.call(connection => connection.pause());
     client.send(bytesOf(1_000_000, 1));
     for (let i = 0; i < 10; i++) await subject.turn();

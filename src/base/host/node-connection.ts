@@ -16,7 +16,7 @@ export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'c
   readonly outbox: Outbox;
   /** Whether the stream copies the data, as TLS does. It does not copy while an earlier write is pending. */
   readonly copies?: boolean;
-  /** Whether the stream may refer to the data at any later time, so that it must get a copy. */
+  /** Whether the stream may keep a reference to the data indefinitely, so that it must get a copy. */
   readonly keeps?: boolean;
 }
 
@@ -29,7 +29,7 @@ export class NodeConnection implements Connection, OutboxMember {
   readonly #outbox: Outbox;
   /** Bytes that wait in the outbox. */
   #waitingBytes = 0;
-  /** Whether the socket still refers to memory of the sender. */
+  /** Whether the socket still references the sender's buffer. */
   #isHeld = false;
   readonly #copies: boolean;
   readonly #keeps: boolean;
@@ -79,7 +79,7 @@ export class NodeConnection implements Connection, OutboxMember {
     return this;
   }
 
-  /** Passes on bytes that the socket does not report with the event `data`. */
+  /** Delivers bytes that the socket does not emit as `data` events. */
   received(bytes: Uint8Array): void {
     this.#handlers?.received(bytes);
   }
@@ -115,8 +115,8 @@ export class NodeConnection implements Connection, OutboxMember {
 
   #writeToStream(bytes: Uint8Array): boolean {
     if (this.#socket.destroyed) return true;
-    // TLS copies data, except while an earlier write is unfinished. Then copy it here if it is little: that is cheaper
-    // than new memory for the caller.
+    // TLS copies data, except while an earlier write is unfinished. In that case, copy a small message here, which is
+    // cheaper than making the caller allocate a new buffer.
     const waiting = this.#socket.writableLength;
     const isCopied = this.#copies && bytes.length + waiting <= MAX_COPIED;
     const needsCopy = this.#keeps || (isCopied && waiting > 0);

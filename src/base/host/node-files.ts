@@ -36,7 +36,7 @@ function change(target: string, start: (done: (error: Error | null) => void) => 
   return retryWhileBusy(attempt).catch((error: Error) => Promise.reject(fileError(error, target)));
 }
 
-/** Returns the path that means the same file when the process has changed its working directory. */
+/** Returns a path that stays valid if the process changes its working directory. */
 export function absolutePath(target: string): string {
   return path.resolve(target);
 }
@@ -147,7 +147,7 @@ class NodeFile implements File {
   }
 }
 
-/** Returns the pieces without their first `size` bytes. */
+/** Returns the buffers without their first `size` bytes. */
 function after(pieces: readonly Uint8Array[], size: number): Uint8Array[] {
   const rest: Uint8Array[] = [];
   let skipped = size;
@@ -168,8 +168,7 @@ export class NodeFiles implements Files {
   async open(target: string, { mode, durable = false }: OpenOptions): Promise<File> {
     const { O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_DSYNC } = fs.constants;
     let flags = mode === 'read' ? O_RDONLY : mode === 'write' ? O_RDWR : O_RDWR | O_CREAT | O_EXCL;
-    // With O_DSYNC a durable write is one system call instead of two. macOS does not really sync with it, Windows has
-    // none.
+    // A durable write with O_DSYNC is one system call instead of two. It is unreliable on macOS and missing on Windows.
     if (durable && isLinux) flags |= O_DSYNC;
     const descriptor = await call<number>(target, done => fs.open(target, flags, FILE_MODE, done));
     return new NodeFile(target, descriptor, durable && !isLinux, this.#blockingWrites);
@@ -179,16 +178,14 @@ export class NodeFiles implements Files {
     return call<string[]>(directory, done => fs.readdir(directory, done));
   }
 
-  /**
-   * Creates one folder at a time. Node's recursive option never ends in folders like /proc, which always return ENOENT.
-   */
+  /** Creates one level at a time. Node's `recursive` option loops forever under /proc, which always returns ENOENT. */
   async makeDirectory(directory: string): Promise<void> {
     const make = async (): Promise<void> => {
       await call(directory, done => fs.mkdir(directory, { mode: DIRECTORY_MODE }, done));
       try {
         await this.syncDirectory(path.dirname(directory));
       } catch (error) {
-        // Without read permission a folder cannot be synced, but files can still be created in it.
+        // Without read permission a directory cannot be synced, but files can still be created in it.
         if (!(error instanceof FileError) || error.code !== 'EACCES') throw error;
       }
     };
@@ -256,7 +253,7 @@ export class NodeFiles implements Files {
   }
 
   async syncDirectory(directory: string): Promise<void> {
-    // Windows cannot sync a folder. Its file systems keep the order of renames.
+    // Windows cannot sync a directory. Its file systems keep the order of renames.
     if (isWindows) return;
     const descriptor = await call<number>(directory, done => fs.open(directory, fs.constants.O_RDONLY, done));
     try {

@@ -210,7 +210,7 @@ test('the lock file of a killed process is reused on a full disk', { skip: !isLi
   await kill();
   const writing = context.mock.method(fs, 'writeFile', () => Promise.reject(full));
   await assertTaken(directory);
-  // After a clean end there is none.
+  // A clean shutdown leaves no lock file.
   await assert.rejects(files.lock(directory), { code: 'ENOSPC' });
   assert.deepEqual(readdirSync(directory), [C_LOCK_NAME]);
   writing.mock.restore();
@@ -248,7 +248,7 @@ test('a container that restarts with a new host name takes over its old lock', {
   await assertTaken(directory);
 });
 
-/** The number that statfs(2) has for NFS. */
+/** The statfs(2) type of NFS. */
 const NFS = 0x6969;
 
 test('a lock owner on another machine is assumed alive if the directory may be shared', async context => {
@@ -358,7 +358,7 @@ test('a C dqlite node and this one detect each other by the flock', { skip: noFl
   const directory = folder(context);
   const target = path.join(directory, C_LOCK_NAME);
   writeFileSync(target, '');
-  // C dqlite does it like this: the process itself takes the lock and keeps it until it ends.
+  // Like C dqlite, the process takes the lock itself and holds it until it exits.
   const child = spawn('flock', ['--exclusive', '--no-fork', target, 'sh', '-c', 'echo locked; exec cat'], {
     stdio: ['pipe', 'pipe', 'inherit'],
   });
@@ -404,7 +404,7 @@ test('a C dqlite node without a lock is detected by its open segment', { skip: !
   await assertTaken(directory, 'open-1');
 });
 
-/** Programs that run a command with mounts of its own. */
+/** Programs that run a command in a separate mount namespace. */
 const OWN_MOUNTS = [
   ['unshare', '--mount'],
   ['unshare', '--user', '--map-root-user', '--mount'],

@@ -34,28 +34,28 @@ const WITHOUT_HARD_LINKS: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EO
 /** A starting process may rename the lock file for a moment, while it replaces that of a dead process. */
 const ASIDE_MS = 50;
 
-/** A start time that stands for "the process has ended". */
+/** The start time that marks a process as exited. */
 const ENDED = -1;
 
 /**
- * File systems of disks that only one kernel can use at a time, by their numbers in statfs(2): ext4, XFS, Btrfs, ZFS,
- * F2FS, Bcachefs, and tmpfs and overlays, which containers have.
+ * The statfs(2) types of file systems that only one kernel can mount at a time: ext4, XFS, Btrfs, ZFS, F2FS, Bcachefs,
+ * and the tmpfs and overlay file systems of containers.
  */
 const LOCAL_DISKS: ReadonlySet<number> = new Set([
   0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0xca45_1a4e, 0x0102_1994, 0x794c_7630,
 ]);
-/** The clock may have been corrected by this since the boot. */
+/** The clock may have been adjusted by this much since boot. */
 const CLOCK_STEP_MS = 60_000;
 
 const statsOf = promisify(fstat);
 
 interface Owner {
   readonly pid: number;
-  /** The start time of the process, in clock ticks since boot; 0 if the system does not tell it. */
+  /** The start time of the process, in clock ticks since boot; 0 if the system does not report it. */
   readonly startTicks: number;
   readonly boot: string;
   readonly host: string;
-  /** The thread of the process; 0 is its main thread. */
+  /** The id of the owning thread; 0 is the main thread. */
   readonly thread: number;
   /** Whether the process has the `flock`, which it then keeps until it ends. */
   readonly flock: boolean;
@@ -151,9 +151,8 @@ class NodeLock implements DirectoryLock {
 }
 
 /**
- * Removes the lock file of a thread of this process that has ended without a release. The system has closed the
- * thread's files, and so released the `flock`. But where there is no `flock`, the file alone decides, and it names this
- * process, which lives.
+ * Removes the lock file of a thread of this process that exited without releasing it. Closing the thread's files has
+ * released the `flock`. Without `flock`, however, only the file counts, and it names this process, which is alive.
  */
 export async function freeLock(directory: string, thread: number): Promise<void> {
   const lockPath = path.join(directory, LOCK_NAME);
@@ -174,7 +173,7 @@ async function thisProcess(result: FlockResult): Promise<Owner> {
   };
 }
 
-/** Creates the lock file. Replaces that of a process that has ended. */
+/** Creates the lock file, replacing a stale one. */
 async function takeLockFile(directory: string, lockPath: string, text: string, self: Owner): Promise<void> {
   for (;;) {
     let isDiskFull = false;
@@ -199,8 +198,8 @@ async function takeLockFile(directory: string, lockPath: string, text: string, s
 }
 
 /**
- * Writes over the lock file of a process that has ended, which needs no more space. The caller must have the `flock` of
- * the directory: other processes would take the file for abandoned while it is incomplete.
+ * Overwrites a stale lock file in place, which needs no free space. The caller must hold the directory's `flock`,
+ * because other processes would treat the incomplete file as abandoned.
  */
 async function overwrite(lockPath: string, text: string): Promise<void> {
   const file = await fs.open(lockPath, 'r+');
@@ -238,7 +237,7 @@ async function create(lockPath: string, text: string): Promise<void> {
   }
 }
 
-/** Removes a stale lock file, but not one with which another process has replaced it. */
+/** Removes a stale lock file, unless another process has replaced it in the meantime. */
 async function takeAway(lockPath: string, stale: string): Promise<void> {
   if ((await readText(lockPath)) !== stale) return;
   const aside = `${lockPath}.${randomUUID()}`;
@@ -268,7 +267,7 @@ async function isAlive(owner: Owner, self: Owner, lockPath: string): Promise<boo
   // This process has locked `dqlite-lock`. If somebody has replaced that file, the owner still has its lock on
   // `dqlite-node-lock`.
   if (owner.flock && self.flock && owner.boot === self.boot) return isFlocked(lockPath);
-  // A container or machine can have another host name after each start. On a disk of this machine no other one writes.
+  // A container or machine can get a new host name at each start. No other machine writes to a local disk.
   if (owner.boot !== self.boot && (await isOnLocalDisk(lockPath))) return false;
   // The directory is shared with another machine, whose processes cannot be checked.
   if (owner.host !== self.host) return true;
@@ -280,7 +279,7 @@ async function isAlive(owner: Owner, self: Owner, lockPath: string): Promise<boo
   }
   const startTicks = await startTicksOf(owner.pid);
   if (startTicks === ENDED) return false;
-  // Another process may have got the same id since.
+  // The process id may have been reused.
   return startTicks === undefined || owner.startTicks === 0 || startTicks === owner.startTicks;
 }
 
@@ -292,7 +291,7 @@ async function isOnLocalDisk(file: string): Promise<boolean> {
   }
 }
 
-/** Whether a file was written before this machine was started: for macOS and Windows, where a boot has no id. */
+/** Whether a file predates the last boot. Used on macOS and Windows, which have no boot id. */
 async function isOlderThanBoot(file: string): Promise<boolean> {
   const bootMs = realClock.wallMs() - os.uptime() * 1000;
   const { mtimeMs } = await fs.stat(file);
@@ -337,8 +336,8 @@ async function ownerOfFlock(root: string, descriptor: number | undefined, self: 
 }
 
 /**
- * Returns field 22 of /proc/<pid>/stat. Returns `ENDED` for a process that has ended but that its parent has not
- * noticed yet. Returns undefined if there is no such process, or no /proc.
+ * Returns field 22 of /proc/<pid>/stat. Returns `ENDED` for a zombie process. Returns undefined if there is no such
+ * process, or no /proc.
  */
 async function startTicksOf(pid: number): Promise<number | undefined> {
   const text = await readText(`/proc/${pid}/stat`);

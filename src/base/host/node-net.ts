@@ -13,8 +13,8 @@ import { systemText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
 
 /**
- * Limit of connections that wait to be accepted. C dqlite has 128. When all clients reconnect at once, those beyond the
- * limit lose seconds to retransmissions. The system may lower it.
+ * The listen backlog. C dqlite uses 128. When all clients reconnect at once, those beyond the limit lose seconds to
+ * retransmissions. The system may lower it.
  */
 const BACKLOG = 4096;
 /** Idle time before the first keep-alive probe. */

@@ -24,9 +24,7 @@ interface Range {
 
 /** Messages up to this size are copied and wait. Larger ones are written at once. */
 const MAX_MESSAGE_BYTES = 64 * 1024;
-/**
- * The limit for a message whose header waits already. Written alone, the header would wake the receiver for nothing.
- */
+/** The limit for a message whose header is already queued. Sent alone, the header would wake the receiver in vain. */
 const MAX_CONTINUATION_BYTES = 256 * 1024;
 const CAPACITY = 512 * 1024;
 
@@ -38,7 +36,6 @@ export class Outbox {
   readonly #writes = new Queue<{ readonly member: OutboxMember; readonly bytes: Uint8Array }>();
   /** The number of writes after which a socket still needed the memory. */
   #heldWrites = 0;
-  /** The connections whose bytes were written in this turn. */
   #served: OutboxMember[] = [];
   /** Whether `#endTurn` will be called. */
   #isScheduled = false;
@@ -50,14 +47,14 @@ export class Outbox {
     for (const member of served) member.turnEnded();
   };
 
-  /** Returns whether a message may wait here. `continues`: earlier bytes of the same connection wait already. */
+  /** Returns whether a message may be queued. `continues` means that the connection already has queued bytes. */
   accepts(size: number, continues: boolean): boolean {
     return size <= (continues ? MAX_CONTINUATION_BYTES : MAX_MESSAGE_BYTES);
   }
 
   /** Copies a message. Call this only if `accepts` has returned true. */
   add(member: OutboxMember, bytes: Uint8Array): void {
-    // A flush can bring requests, whose responses fill the outbox again.
+    // A flush can trigger requests, whose responses fill the outbox again.
     while (this.#used + bytes.length > CAPACITY) this.flush();
     if (!this.#isScheduled) {
       this.#isScheduled = true;
@@ -73,15 +70,15 @@ export class Outbox {
   }
 
   /**
-   * Writes everything that waits. A stream within this process can bring a request during a write, and its answer can
-   * cause another flush. That one continues with the same queue, so no bytes overtake earlier ones.
+   * Writes all queued bytes. On an in-process stream, a write can trigger a request whose response causes a nested
+   * flush. The nested flush continues with the same queue, so the bytes stay in order.
    */
   flush(): void {
     const writes = this.#writes;
     const memory = this.#ranges.length > 0 ? this.#memory : undefined;
     if (memory !== undefined) {
       for (const { member, start, end } of this.#ranges) writes.push({ member, bytes: memory.subarray(start, end) });
-      // Such an answer must not overwrite what is being written.
+      // The response to such a request must not overwrite the bytes being written.
       this.#memory = undefined;
       this.#ranges = [];
       this.#used = 0;

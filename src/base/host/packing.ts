@@ -14,7 +14,7 @@ const HEADER_BYTES = MAGIC.length + 8 + SUM_BYTES;
 const CIPHER = 'aes-256-gcm';
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** 4 MiB: so the former image of a page is found in the same piece of a log. */
+/** A 4 MiB window, so that the compressor finds a page's previous image within the same log chunk. */
 const WINDOW_BITS = 22;
 /** A block of pages fits into one output buffer of this size, which saves a copy. */
 const MAX_CHUNK_BYTES = 272 * 1024;
@@ -40,7 +40,7 @@ export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Ui
   return packed;
 }
 
-/** `name` is for errors. `keys`: one of them has encrypted the content. Throws DqliteError DAMAGED or CONFIGURATION. */
+/** `name` is for error messages. Decryption tries each of `keys`. Throws DqliteError DAMAGED or CONFIGURATION. */
 export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
   const bytes = Buffer.from(packed.buffer, packed.byteOffset, packed.length);
   const damaged = (what: string): DqliteError => new DqliteError('DAMAGED', `${name} is damaged: ${what}`);
@@ -103,7 +103,7 @@ export function encrypted(content: Uint8Array, key: Uint8Array): Uint8Array {
   return result;
 }
 
-/** Throws DqliteError CONFIGURATION if none of the keys has encrypted the content. */
+/** Throws DqliteError CONFIGURATION if none of the keys decrypts the content. */
 export function decrypted(content: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
   if (keys.length === 0) {
     throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no secret was given`, {
@@ -120,7 +120,7 @@ export function decrypted(content: Uint8Array, name: string, keys: readonly Uint
       decipher.final();
       return plain;
     } catch {
-      // Another key has encrypted it.
+      // Wrong key: try the next one.
     }
   }
   throw new DqliteError('CONFIGURATION', `${name} is encrypted, and none of the supplied secrets can decrypt it`, {

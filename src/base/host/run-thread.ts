@@ -12,8 +12,8 @@ import type { ThreadStart } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
 /**
- * Runs the program that this thread was started for. In a bundle, programs have no files of their own. `bundled` has
- * them, by the names that their files had.
+ * Runs this thread's program. In a bundle, programs are not separate files, so `bundled` maps their original file names
+ * to them.
  */
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
@@ -37,7 +37,7 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
   flushCompileCache();
-  // Messages that came while the module was loaded wait until there is a listener.
+  // Messages that arrived while the module was loading stay queued until there is a listener.
   port.on('message', main({ post: (message, transferred) => port.postMessage(message, transferred) }, nodeHost()));
 }
 

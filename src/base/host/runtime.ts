@@ -1,4 +1,4 @@
-/** Which programs can run a node. */
+/** Checks which JavaScript runtimes can run a node. */
 
 import { DqliteError } from '../lib/errors.ts';
 

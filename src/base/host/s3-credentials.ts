@@ -54,7 +54,7 @@ export class KeyCache {
     return keys;
   }
 
-  /** Returns whether there are other credentials than those that the server has rejected. Rejects with DqliteError. */
+  /** Returns whether credentials other than the rejected ones are available. Rejects with DqliteError. */
   async replace(rejected: S3Keys): Promise<boolean> {
     if (this.#source === undefined) return false;
     const nowMs = this.#clock.monotonicMs();

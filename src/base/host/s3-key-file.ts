@@ -71,7 +71,7 @@ function jsonSettings(file: string, text: string): Setting[] {
   return settings;
 }
 
-/** The download of Amazon's console, also after a spreadsheet has saved it. */
+/** Parses the CSV file that the AWS console exports, even if a spreadsheet has saved it again. */
 function csvSettings(lines: readonly string[]): Setting[] | undefined {
   const rows = lines.map(line => line.split(/[,;\t|]/).map(withoutQuotes));
   const header = rows.findIndex(row => row.filter(name => fieldOf(name) !== undefined).length > 1);

@@ -1,4 +1,4 @@
-/** Objects in a bucket of S3, or of a server with the same protocol. */
+/** An object store in a bucket of S3 or an S3-compatible server. */
 
 import { S3Client } from './s3-client.ts';
 import { element, errorField, escaped, type HttpResponse } from './s3-http.ts';
@@ -11,7 +11,7 @@ const PARALLEL_DELETES = 16;
 const MAX_IDLE_PAGES = 1000;
 
 interface Page {
-  /** With complete keys. */
+  /** The names are full keys. */
   readonly objects: readonly ListedObject[];
   readonly isTruncated: boolean;
   readonly token: string | undefined;

@@ -1,4 +1,4 @@
-/** Byte streams that another thread uses: order, ends, errors, and limits of what waits. */
+/** Byte streams shared with another thread: ordering, closing, errors and backpressure. */
 
 import assert from 'node:assert/strict';
 import { Duplex } from 'node:stream';
@@ -29,7 +29,7 @@ class World {
   readonly borrowed: BorrowedStream;
   readonly events: string[] = [];
   received = 0;
-  /** Bytes on the way to the user, or waiting there. */
+  /** Bytes in flight to the borrowing thread, or buffered there. */
   sent = 0;
 
   constructor(pieces = Infinity) {
@@ -50,7 +50,7 @@ class World {
       port(message => this.lent.received(message)),
       () => this.events.push('free'),
     );
-    // As an application leaves it that has read the beginning of a connection.
+    // An application that has read the start of a connection leaves it paused.
     this.stream.pause();
     this.lent = new LentStream(1, this.stream, toNode, () => {});
     this.borrowed.on('data', (bytes: Uint8Array) => (this.received += bytes.length));

@@ -1,9 +1,9 @@
 /**
- * Byte streams of one thread for use by another. Sockets cannot move to another thread, so messages carry their bytes.
+ * Lends byte streams to another thread. Sockets cannot move to another thread, so messages carry their bytes.
  *
- * Each side knows how many bytes the other has not taken yet. The owner of the stream stops reading while these exceed
- * a limit, and the user sees them in `writableLength`, as it does with a socket. So no side fills the memory of the
- * other.
+ * Each side knows how many bytes the other has not consumed yet. The owner of the stream stops reading while these
+ * exceed a limit, and the borrower sees them in `writableLength`, as it does with a socket. This bounds the memory on
+ * both sides.
  */
 
 import { EventEmitter } from 'node:events';
@@ -12,27 +12,27 @@ import { Queue } from '../lib/queue.ts';
 import { nextTick } from './real-clock.ts';
 import type { ByteStream, ThreadPort } from './types.ts';
 
-/** Limit of bytes that one side has sent and the other has not taken yet. The last message may exceed it. */
+/** The maximum number of unacknowledged bytes in each direction. The last message may exceed it. */
 const MAX_AHEAD_BYTES = 128 * 1024;
-/** A receipt is for at least this many bytes, because each message wakes a thread. */
+/** An acknowledgment covers at least this many bytes, because each message wakes a thread. */
 const RECEIPT_BYTES = 32 * 1024;
 
 export type StreamMessage =
   | { readonly kind: 'bytes'; readonly stream: number; readonly bytes: Uint8Array }
-  /** The receiver has taken `size` bytes. */
+  /** Acknowledges `size` bytes. */
   | { readonly kind: 'taken'; readonly stream: number; readonly size: number }
   /** The sender sends nothing more. */
   | { readonly kind: 'end'; readonly stream: number }
   /** The stream is closed. No other message follows. */
   | { readonly kind: 'closed'; readonly stream: number; readonly reason: string | undefined };
 
-/** Moves the bytes to the other thread. Only whole buffers can move, so a part of a buffer is copied first. */
+/** Transfers the bytes to the other thread. Only whole buffers can be transferred, so a view is copied first. */
 function sendBytes(port: ThreadPort, stream: number, bytes: Uint8Array): void {
   const own = bytes.length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
   port.post({ kind: 'bytes', stream, bytes: own } satisfies StreamMessage, [own.buffer as ArrayBuffer]);
 }
 
-/** Tells the other side how many bytes were taken. */
+/** Acknowledges consumed bytes to the other side. */
 class Receipts {
   readonly #stream: number;
   readonly #port: ThreadPort;
@@ -51,13 +51,13 @@ class Receipts {
   }
 }
 
-/** The side of the thread that has the stream. */
+/** The owning thread's side. */
 export class LentStream {
   readonly #id: number;
   readonly #stream: ByteStream;
   readonly #port: ThreadPort;
   readonly #receipts: Receipts;
-  /** Bytes that the user has not taken yet. */
+  /** Bytes that the borrower has not consumed yet. */
   #ahead = 0;
   #isPaused = false;
 
@@ -67,7 +67,7 @@ export class LentStream {
     this.#stream = stream;
     this.#port = port;
     this.#receipts = new Receipts(id, port);
-    // A socket does not use the memory of received bytes again. Other streams may do that.
+    // A socket never reuses the buffer of received bytes, but other streams may.
     const isSocket = stream instanceof net.Socket;
     let failure: Error | undefined;
     stream.on('data', (bytes: Uint8Array) => this.forward(isSocket ? bytes : new Uint8Array(bytes)));
@@ -123,7 +123,7 @@ export class LentStream {
   }
 }
 
-/** The side of the thread that uses the stream. It is paused until `resume`. */
+/** The borrowing thread's side. It is paused until `resume`. */
 export class BorrowedStream implements ByteStream {
   /** The address of the other end, for log messages. */
   readonly peer: string;
@@ -134,7 +134,7 @@ export class BorrowedStream implements ByteStream {
   readonly #emitter = new EventEmitter();
   /** Messages that have arrived but were not emitted yet. */
   readonly #waiting = new Queue<Exclude<StreamMessage, { kind: 'taken' }>>();
-  /** Bytes without a receipt. */
+  /** Unacknowledged bytes. */
   #ahead = 0;
   /** The callbacks of writes that have exceeded the limit. */
   #writes: (() => void)[] = [];
@@ -191,7 +191,7 @@ export class BorrowedStream implements ByteStream {
     this.#isFlowing = false;
   }
 
-  /** Events follow after this turn. */
+  /** Events resume after the current turn of the event loop. */
   resume(): void {
     if (this.#isFlowing) return;
     this.#isFlowing = true;

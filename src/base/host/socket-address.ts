@@ -6,7 +6,7 @@ import { DqliteError } from '../lib/errors.ts';
 import { isServiceName, parseAddress, type ParsedAddress } from './address.ts';
 import { codeOf, systemText } from './system-text.ts';
 
-/** The greatest length of an abstract name in bytes, without the leading NUL. */
+/** The maximum length of an abstract name in bytes, without the leading NUL. */
 const ABSTRACT_NAME_SIZE = 107;
 const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
 
@@ -24,7 +24,7 @@ export function listenError(address: string, error: Error): DqliteError {
   return new DqliteError('IO', `cannot listen on ${address}: ${systemText(error)}`, { cause: error, hint });
 }
 
-/** Returns what to do when `address` cannot be connected to; undefined if its server may simply be down. */
+/** Returns a hint for a failed connection to `address`, or undefined if its server may simply be down. */
 export function connectHint(address: string, error: unknown): string | undefined {
   if (isServiceName(address)) return 'the SRV record was not found in DNS: correct its name, or use host:port';
   const parsed = parseAddress(address);

@@ -1,4 +1,4 @@
-/** Describes errors of the operating system for people. */
+/** Formats operating system errors for users. */
 
 import { getSystemErrorMap } from 'node:util';
 import { isError } from '../lib/errors.ts';

@@ -1,4 +1,4 @@
-/** Which options of Node.js a thread gets. */
+/** Which Node.js options a thread inherits. */
 
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
@@ -51,7 +51,7 @@ test('modules preloaded with --import, --require or NODE_OPTIONS are loaded only
   context.after(() => rmSync(folder, { recursive: true, force: true }));
   writeFileSync(path.join(folder, 'program.mjs'), PROGRAM);
   for (const name of ['a', 'b', 'c']) writeFileSync(path.join(folder, `${name}.cjs`), `console.log('${name}')`);
-  // The title and the size of the heap belong to the process: threads refuse them.
+  // The title and the heap size are process-wide, so threads reject these options.
   const args = ['--title=x', '--max-old-space-size=500', '--import', './a.cjs', '--require', './b.cjs', 'program.mjs'];
   const env = { ...process.env, NODE_OPTIONS: '--require ./c.cjs --max-http-header-size=20000' };
   const { stdout, stderr } = spawnSync(process.execPath, args, { cwd: folder, env, encoding: 'utf8' });

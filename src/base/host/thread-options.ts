@@ -1,6 +1,6 @@
 /**
- * The options of Node.js with which threads start. By default a thread inherits those of the process, and runs again
- * what the program loads with `--import`. That fails if it listens on a port, and doubles whatever else it does.
+ * The Node.js options with which threads start. By default a thread inherits the process's options, and so reruns the
+ * modules loaded with `--import`. That fails if one listens on a port, and repeats any other side effects.
  */
 
 import { messageOf } from '../lib/errors.ts';
@@ -15,15 +15,15 @@ export interface NodeProcessOptions {
 /** Options that load modules, or name a file that may do so. */
 const LOADS =
   /^(?:--(?:import|require|loader|experimental-loader|experimental-config-file|experimental-default-config-file)|-r)$/;
-/** With this option the program is a text. A thread, which starts with a file, refuses it. */
+/** This option applies to a program given as a string. A thread starts from a file, so it rejects the option. */
 const IS_TEXT = '--input-type';
 /** Yarn's Plug'n'Play finds packages only with these modules, in threads too. */
 const RESOLVES_PACKAGES = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
 
 /**
- * Returns the options for a thread, as words of NODE_OPTIONS: those of the process that load no modules. Undefined: there
- * are no others, and the thread can inherit them. The command line of a thread refuses options of V8, which hold for the
- * whole process anyway.
+ * Returns the process's options that load no modules, as NODE_OPTIONS words for a thread. Returns undefined if no
+ * option loads a module, so that the thread can inherit them all. A thread's command line rejects V8 options, which are
+ * process-wide anyway.
  */
 export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] | undefined {
   const given = [...optionsIn(wordsOf(env['NODE_OPTIONS'] ?? '')), ...optionsIn(execArgv)];
@@ -33,8 +33,8 @@ export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] |
 }
 
 /**
- * Returns the options without the one that a thread has refused, because it holds for the whole process. Undefined: the
- * error has another cause.
+ * Returns the options without the process-wide one that a thread has rejected, or undefined if the error has another
+ * cause.
  */
 export function withoutRefused(options: readonly string[], refusal: unknown): string[] | undefined {
   if (codeOf(refusal) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
@@ -44,7 +44,7 @@ export function withoutRefused(options: readonly string[], refusal: unknown): st
 }
 
 interface Option {
-  /** Without a value, and with `-` for `_`, which Node.js takes too. */
+  /** The name alone, normalized to use `-`. Node.js also accepts `_`. */
   readonly name: string;
   readonly value: string | undefined;
 }
@@ -66,7 +66,7 @@ function optionsIn(words: readonly string[]): Option[] {
 
 const findsPackages = (value: string | undefined): boolean => value !== undefined && RESOLVES_PACKAGES.test(value);
 
-/** The words of NODE_OPTIONS: blanks separate them, except in double quotes, where `\` stands before `"` and `\`. */
+/** Splits NODE_OPTIONS at spaces outside double quotes. Inside them, a backslash escapes `"` and `\`. */
 function wordsOf(text: string): string[] {
   const words = text.match(/(?:[^ "]|"(?:[^"\\]|\\.)*"?)+/gs) ?? [];
   return words.map(word =>

@@ -1,4 +1,4 @@
-/** A thread for tests: it answers each message with what it says, or does not. */
+/** A test thread that responds, or fails to respond, as each message instructs. */
 
 import type { ThreadMain, ThreadProgram } from './types.ts';
 

@@ -1,4 +1,4 @@
-/** Threads of the real host, and of the simulated one where it has the same. */
+/** Tests the threads of the real host, and those of the simulated host where they behave the same. */
 
 import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
@@ -8,7 +8,7 @@ import { nodeHost } from './node.ts';
 import { PROGRAM, type Order } from './threads.test.helpers.ts';
 import type { Thread, Threads } from './types.ts';
 
-/** A thread whose messages are waited for. */
+/** A thread whose messages a test can await. */
 class TestThread {
   readonly thread: Thread;
   readonly #messages: unknown[] = [];

@@ -1,4 +1,4 @@
-/** Threads of this process: workers of Node.js. `dqlite-node-thread.ts` is the first module of each. */
+/** Worker threads. `dqlite-node-thread.ts` is the entry point of each. */
 
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
@@ -20,7 +20,7 @@ import type { Objects, Thread, ThreadHandlers, ThreadProgram, Threads } from './
 export interface ThreadStart {
   readonly module: string;
   readonly isBackground: boolean;
-  /** Shared memory for the system's number of the thread. */
+  /** Shared memory that receives the thread's operating system id. */
   readonly number: Int32Array;
   /** See `ThreadProgram.borrowsFolders`. */
   readonly folders: MessagePort | undefined;
@@ -35,7 +35,7 @@ const CODE_RANGE_MIB = 64;
 /** By default, V8 lets the young generation of a busy thread grow to 48 MiB or more. */
 const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 
-/** A bundler must put this file beside the bundle. */
+/** A bundler must put this file next to the bundle. */
 const FIRST_MODULE = './dqlite-node-thread.js';
 
 export class NodeThreads implements Threads {

@@ -17,7 +17,7 @@ export interface Clock {
   monotonicMs(): number;
   /** Milliseconds since 1970 by the system's clock, which can be changed. */
   wallMs(): number;
-  /** `keepsProcess`: the process stays alive until the timer fires. By default it may end before. */
+  /** With `keepsProcess`, the timer keeps the process alive. By default it does not. */
   setTimer(delayMs: number, callback: () => void, keepsProcess?: boolean): Timer;
   /** Calls back after the I/O events that are ready now. */
   defer(callback: () => void): void;
@@ -88,7 +88,7 @@ export interface OpenOptions {
   readonly durable?: boolean;
 }
 
-/** Tells a file from any other, and its content from an earlier or later one, without reading it. */
+/** Identifies a file and the version of its content, without reading it. */
 export interface FileStamp {
   /** Stays the same when the file is renamed or written. */
   readonly identity: string;
@@ -98,9 +98,9 @@ export interface FileStamp {
 
 export interface Files {
   open(path: string, options: OpenOptions): Promise<File>;
-  /** Returns the names in a folder, in any order. */
+  /** Returns the names in a directory, in any order. */
   list(path: string): Promise<string[]>;
-  /** Creates a folder and its parents, durably, if they do not exist. */
+  /** Creates a directory and its parents, durably, if they do not exist. */
   makeDirectory(path: string): Promise<void>;
   /** Renames a file, and replaces the one that has the new name. Durable after `syncDirectory`. */
   rename(from: string, to: string): Promise<void>;
@@ -112,7 +112,7 @@ export interface Files {
   stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
   /** Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
-  /** Makes the files that were created, renamed or removed in a folder durable. */
+  /** Makes the files that were created, renamed or removed in a directory durable. */
   syncDirectory(path: string): Promise<void>;
   join(...parts: string[]): string;
   /** Returns the free space on the file system of this directory. Undefined if the host cannot report it. */
@@ -124,14 +124,14 @@ export interface Files {
 }
 
 export interface DirectoryLock {
-  /** What this lock cannot prevent on this system, as a sentence for the log; undefined if nothing. */
+  /** A sentence for the log that describes what this lock cannot prevent on this system, if anything. */
   readonly weakness?: string | undefined;
   /** Rejects with DqliteError IO if the directory was deleted or replaced since it was locked. */
   check(): Promise<void>;
   release(): Promise<void>;
 }
 
-/** Where objects are stored: the path of a folder, or a bucket of S3. */
+/** A directory path or an S3 bucket. */
 export type ObjectsLocation = string | S3Location;
 
 export interface S3Location {
@@ -140,7 +140,7 @@ export interface S3Location {
   readonly keys: S3Keys | S3KeySource;
   /** Default: `us-east-1`. */
   readonly region?: string | undefined;
-  /** The address of a server with the protocol of S3. Default: Amazon's in this region. */
+  /** The URL of an S3-compatible server. Default: Amazon S3 in this region. */
   readonly endpoint?: string | undefined;
   readonly addressing?: 'path' | 'virtual' | undefined;
 }
@@ -226,11 +226,11 @@ export interface Objects {
 export interface Connection {
   /** The address of the other end, for log messages. */
   readonly peer: string;
-  /** Whether the other end has proved to be a member or a client. Undefined if it has proved neither. */
+  /** Whether the peer has authenticated as a member or a client. Undefined if it is unauthenticated. */
   readonly kind?: PeerKind | undefined;
   /** The client's identity, for permission checks. Undefined if it is unknown. */
   readonly client?: string | undefined;
-  /** Why the other end must be refused, although it speaks TLS: its certificate is not accepted. */
+  /** Set if the peer completed the TLS handshake but its certificate is not trusted: the reason to reject it. */
   readonly defect?: string | undefined;
   /** Bytes that were sent but that the operating system has not accepted yet. */
   readonly pendingBytes: number;
@@ -254,7 +254,7 @@ export interface ConnectionHandlers {
   received(bytes: Uint8Array): void;
   /** The operating system has accepted all bytes. */
   drained(): void;
-  /** The other end sends nothing more. It has closed the connection, or only its sending side and still reads. */
+  /** The peer will send no more. It has closed the connection, or has half-closed it and still reads. */
   ended(): void;
   /** The connection is closed. No other call follows. */
   closed(error: Error | undefined): void;
@@ -263,7 +263,7 @@ export interface ConnectionHandlers {
 export interface Listener {
   /** The address that it listens on: `host:port`, or `@name`. */
   readonly address: string;
-  /** Lets the process exit although it listens. */
+  /** Lets the process exit while this listener is open. */
   unref?(): void;
   /** Stops accepting connections. Existing ones stay open. */
   close(): Promise<void>;
@@ -276,7 +276,7 @@ export interface Net {
    */
   listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener>;
   connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection>;
-  /** Writes the bytes that connections were given to send. Otherwise that happens at the end of this turn. */
+  /** Writes all queued bytes now, instead of at the end of this turn of the event loop. */
   flush(): void;
 }
 
@@ -336,9 +336,9 @@ export interface Protection {
   readonly tls?: CertificateFiles | undefined;
 }
 
-/** The certificate that one side of an encrypted connection shows, and its check of the other side's certificate. */
+/** The certificate that one side of an encrypted connection presents, and its check of the other side's certificate. */
 export interface Credentials {
-  /** The public key of the certificate that is shown. */
+  /** The public key of the certificate that is presented. */
   readonly publicKey: Uint8Array;
   /** When that certificate expires, in milliseconds since 1970; undefined if it does not. */
   readonly expiresMs: number | undefined;
@@ -350,16 +350,16 @@ export interface Credentials {
   client(host: string): object;
   /** Returns whether others can accept the certificate when they dial this host. */
   mayServe(host: string): boolean;
-  /** Returns who the other end of a `tls.TLSSocket` is. Throws an Error with the reason if it must be refused. */
+  /** Identifies the peer of a `tls.TLSSocket`. Throws an Error with the reason if the peer must be rejected. */
   identify(socket: object): Pick<Connection, 'kind' | 'client'>;
   /**
-   * While a secret is being replaced, its file has several, and a server may know only some of them. Returns the
-   * credentials of the secret whose certificate the server shows, because the server accepts these. Returns undefined
-   * if they are the present ones. Call this after `identify`.
+   * During a rotation, the file has several secrets, and a server may know only some of them. Returns the credentials
+   * of the secret whose certificate the server presented, because the server accepts those. Returns undefined if they
+   * are the current ones. Call this after `identify`.
    */
   suiting(server: object): Credentials | undefined;
   /**
-   * Returns whether the owner of other credentials is a member or a client; undefined if it would be refused. Only the
+   * Returns whether the owner of other credentials is a member or a client; undefined if it would be rejected. Only the
    * simulator uses this.
    */
   kindOf(other: Pick<Credentials, 'publicKey'>): PeerKind | undefined;
@@ -392,7 +392,7 @@ export interface ThreadPort {
 /** The part of `Host` that code on another thread can use. */
 export type ThreadHost = Pick<Host, 'clock' | 'random' | 'sameBytes' | 'computedMs' | 'temporaryFile' | 'blockingFile'>;
 
-/** The code of a thread: returns the receiver of the messages that the thread gets. */
+/** A thread's entry point. Returns the handler for incoming messages. */
 export type ThreadMain = (port: ThreadPort, host: ThreadHost) => (message: unknown) => void;
 
 export interface ThreadProgram {
@@ -404,7 +404,7 @@ export interface ThreadProgram {
   readonly isBackground?: boolean;
   /** Whether the thread gets a small young generation. That saves memory if its objects are short-lived. */
   readonly hasSmallHeap?: boolean;
-  /** The process stays alive until the thread ends. By default it may end before. */
+  /** Whether the thread keeps the process alive. By default it does not. */
   readonly keepsProcess?: boolean;
   /** The thread accesses archive directories through the thread that starts it. Needed if `stop` ends it. */
   readonly borrowsFolders?: boolean;
@@ -426,7 +426,7 @@ export interface Thread extends ThreadPort {
   post(message: unknown, transferred?: readonly (ArrayBuffer | MovablePort)[]): void;
   /** Distinguishes the threads of this process. */
   readonly id: number;
-  /** Returns the processor time of the thread, as `ThreadHost` does. Only differences mean something. */
+  /** Returns the thread's CPU time, like `ThreadHost.computedMs`. Only differences are meaningful. */
   computedMs(): number;
   /** Terminates the thread even if it is busy. `ended` is called once it has exited. */
   stop(): void;
@@ -437,7 +437,7 @@ export interface Threads {
 }
 
 export interface Memory {
-  /** The memory that the system has given to this process. */
+  /** The resident set size of this process. */
   residentBytes(): number;
   /** The memory of the machine, or the limit of the container or service. */
   usableBytes(): number;
@@ -445,19 +445,19 @@ export interface Memory {
 
 export interface Host {
   /**
-   * Returns a network over TLS. It accepts plain text too, as connections without `kind`: so a server can refuse such a
-   * client with an error that the client understands.
+   * Returns a TLS network. It also accepts plain-text connections, which have no `kind`, so that a server can reject
+   * such a client with an error that the client understands.
    */
   encrypted(options: EncryptionOptions): EncryptedNet;
   /**
-   * Returns false if the process at an address, or its machine, is gone: nothing accepts a connection within the time.
+   * Returns false if the process at an address, or its machine, is down: nothing accepts a connection within the time.
    * The operating system accepts connections even while the process is too busy to answer. Returns true if this machine
    * cannot find out, for instance because it cannot resolve the host name.
    */
   accepts(address: string, timeoutMs: number): Promise<boolean>;
   /**
-   * Returns the addresses of the servers that an address stands for; undefined if that is only itself. The name of an SRV
-   * record stands for its targets, and a host name with several IP addresses for these. Never rejects.
+   * Resolves an SRV name to its targets, and a host name with several IP addresses to those addresses. Returns
+   * undefined if the address stands only for itself. Never rejects.
    */
   serversAt(address: string): Promise<readonly string[]> | undefined;
   readonly sameBytes: SameBytes;

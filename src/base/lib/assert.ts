@@ -1,7 +1,6 @@
 /**
- * Assertions, for errors of programmers. They stay on in production: after a failed assertion, going on could lose
- * data. Bad input from the network, the disk or the caller is never an assertion. It is a `DqliteError` or a
- * `DecodeError`.
+ * Assertions for programming errors. They stay on in production: after a failed assertion, continuing could lose data.
+ * Bad input from the network, the disk or the caller is never an assertion. It is a `DqliteError` or a `DecodeError`.
  */
 
 export class AssertionError extends Error {

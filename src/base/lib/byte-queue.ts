@@ -3,7 +3,7 @@
  * chunk, otherwise a copy. Small chunks are copied into blocks, so that the memory stays proportional to the bytes,
  * even if they arrive one at a time.
  *
- * `push` takes over its chunk: the caller must not write to it again.
+ * `push` takes ownership of its chunk: the caller must not write to it again.
  */
 
 import { assert } from './assert.ts';
@@ -15,7 +15,7 @@ const BLOCK_SIZE_BYTES = 1024;
 
 interface Block {
   readonly bytes: Uint8Array;
-  /** The number of bytes that have arrived. After them there is room for more, which no view covers. */
+  /** The number of bytes filled. No view covers the free space after them. */
   end: number;
 }
 

@@ -22,7 +22,7 @@ export class DecodeError extends Error {
   }
 }
 
-// `ignoreBOM` keeps a byte order mark at the start of a text as a character.
+// `ignoreBOM` keeps a byte order mark at the start of a string as a character.
 const utf8 = new TextDecoder('utf-8', { ignoreBOM: true });
 const utf8Encoder = new TextEncoder();
 
@@ -253,7 +253,6 @@ export class Writer {
     return this.bytes.subarray(0, this.offset);
   }
 
-  /** Returns a copy of the written bytes. */
   copy(): Uint8Array {
     return this.bytes.slice(0, this.offset);
   }

@@ -1,5 +1,5 @@
 /**
- * Makes data shorter without changing its CRC-32 (`crc32.ts`). For a page this is four times as fast as tables alone, and
+ * Shortens data without changing its CRC-32 (`crc32.ts`). For a page this is four times as fast as tables alone, and
  * from 100 KB on five times.
  *
  * The data is a polynomial over GF(2), and its CRC is the remainder of a division by P = 0x104C11DB7. P divides
@@ -18,13 +18,13 @@ const DEGREE = 137;
 const SCALE = 4;
 /** The exponents of the other terms of Q. */
 const TERMS = [84, 80, 70, 29, 8, 0];
-/** Blocks per turn of the loop. At most 13, so that a turn does not read what it writes. */
+/** Blocks per loop iteration. At most 13, so that an iteration does not read what it writes. */
 const UNROLLED = 8;
 const STEP_SIZE = UNROLLED * BLOCK_SIZE;
 /** The size of a piece after the first pass, and after the second. */
 const REST_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
 const FOLDED_SIZE = Math.ceil(DEGREE / BLOCK_SIZE) * BLOCK_SIZE;
-/** The largest piece. A usual batch of the log fits into one. */
+/** The maximum input per call. A typical log batch fits. */
 const MAX_SIZE = 120 * 1024;
 
 // Offsets in the module's memory. Zeros precede the input of each pass, because nothing is added to its first blocks.
@@ -103,7 +103,7 @@ const ADD = 0x6a;
 const LOAD = [0xfd, 0x00];
 const STORE = [0xfd, 0x0b];
 const XOR = [0xfd, 0x51];
-/** Loads and stores promise no alignment but that of a byte. */
+/** Loads and stores declare only byte alignment. */
 const ALIGNMENT = 0;
 
 /** The numbers of the function's parameter and its locals, which start as zeros. Only `OFFSET` changes. */

@@ -55,7 +55,7 @@ export interface DqliteErrorOptions {
   readonly sql?: string | undefined;
 }
 
-/** The message for a statement that was interrupted because of the time limit on the node's own thread. */
+/** The message for a statement that was interrupted because of the time limit on the node's main thread. */
 export const TOO_SLOW = 'the statement ran longer than one step may take (maxStepMs)';
 
 export const TOO_SLOW_HINT: string =

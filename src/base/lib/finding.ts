@@ -1,6 +1,5 @@
-/** What a node reports as wrong. `client/cluster/health.ts` derives the health of the cluster from it. */
+/** The warnings and problems that a node reports. `client/cluster/health.ts` derives the cluster's health from them. */
 
-/** Something that a node or the cluster's status has found to be wrong. */
 export interface Finding {
   /** A stable name in kebab case, for alerts. The monitoring guide lists all kinds. */
   readonly kind: string;

@@ -9,7 +9,7 @@ const POINT = 0x2e;
 const ZERO = 0x30;
 const MAX_INT32 = 0x7fffffff;
 
-/** Appends a text, which must have only ASCII characters. */
+/** Appends an ASCII string. */
 export function ascii(writer: Writer, text: string): void {
   writer.reserve(text.length);
   const { bytes, offset } = writer;
@@ -64,12 +64,12 @@ export function digits(writer: Writer, value: number): void {
 }
 
 /**
- * Appends a double as a JSON number that readers do not take for an integer. JSON has no infinity: readers convert
+ * Appends a double as a JSON number that readers do not mistake for an integer. JSON has no infinity: readers convert
  * 1e999 to it.
  */
 export function real(writer: Writer, value: number): void {
   const hundredths = Math.round(value * 100);
-  // This division rounds like a parser of decimal numbers. So a reader of these digits gets exactly this value.
+  // This division rounds like a decimal parser, so parsing these digits returns exactly this value.
   if (hundredths / 100 === value && Number.isSafeInteger(hundredths) && !Object.is(value, -0)) {
     return decimal(writer, hundredths);
   }

@@ -15,7 +15,7 @@ const ALL_AS_TEXT: PropertyDescriptor = {
   },
 };
 
-/** Returns the object. In JSON its bigints are strings, because the ids of servers have up to 64 bits. */
+/** Makes the object's bigints serialize as JSON strings, because server ids have up to 64 bits. Returns the object. */
 export function withTextIds<T extends object>(value: T): T {
   return Object.defineProperty(value, 'toJSON', ALL_AS_TEXT);
 }

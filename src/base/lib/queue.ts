@@ -11,7 +11,6 @@ export class Queue<T> {
     this.#items.push(item);
   }
 
-  /** Adds an item at the head. */
   unshift(item: T): void {
     if (this.#head > 0) this.#items[--this.#head] = item;
     else this.#items.unshift(item);
@@ -60,7 +59,6 @@ export class Queue<T> {
     return true;
   }
 
-  /** Removes and returns all items, in order. */
   drain(): T[] {
     const items = this.#items.slice(this.#head) as T[];
     this.#items = [];

@@ -1,5 +1,5 @@
 /**
- * A random generator with a seed (xoshiro128**, Blackman and Vigna 2018), for everything that must be reproducible: the
+ * A seeded random generator (xoshiro128**, Blackman and Vigna 2018), for everything that must be reproducible: the
  * simulator, and tests. Do not use it for secrets.
  */
 
@@ -10,7 +10,7 @@ export class SeededRandom {
   #d: number;
 
   constructor(seed: number) {
-    // splitmix32 fills the state, so that seeds that follow each other produce unrelated sequences.
+    // splitmix32 fills the state, so that consecutive seeds produce unrelated sequences.
     let s = seed >>> 0;
     const next = (): number => {
       s = (s + 0x9e3779b9) >>> 0;
@@ -38,7 +38,7 @@ export class SeededRandom {
     return result;
   }
 
-  /** Returns a number from 0 to 1, without 1. */
+  /** Returns a number in the range [0, 1). */
   float(): number {
     return this.uint32() / 4294967296;
   }

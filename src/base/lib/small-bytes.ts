@@ -1,8 +1,8 @@
-/** Memory for small pieces of bytes, which share buffers: creating a buffer takes longer than filling a small one. */
+/** Allocates small byte arrays from shared buffers, because creating a buffer takes longer than filling a small one. */
 
 import { pad8 } from './bytes.ts';
 
-/** Buffers are small, because each stays in memory as long as one of its pieces is in use. */
+/** Buffers are small, because one live array keeps its whole buffer in memory. */
 const BUFFER_SIZE = 8 * 1024;
 const MAX_SHARED = BUFFER_SIZE / 2;
 

@@ -10,7 +10,7 @@ const utf16 = (text: string, isBig = false): Buffer => {
   return isBig ? bytes.swap16() : bytes;
 };
 
-/** The sample as programs save it. */
+/** The sample in the encodings that common programs write. */
 const SAVED: Readonly<Record<string, Buffer>> = {
   'UTF-8': Buffer.from(SAMPLE),
   'UTF-8 with a mark': Buffer.from(`\uFEFF${SAMPLE}`),
@@ -32,7 +32,7 @@ for (const [name, bytes] of Object.entries(SAVED)) {
     assert.equal(decodeText(bytes, { name: 'x.csv' }), SAMPLE);
     assert.equal(decodeAscii(bytes), SAMPLE);
     for (const size of [1, 2, 3, 7]) assert.equal(inPieces(bytes, size), SAMPLE, `pieces of ${size}`);
-    // The mark, or the NUL beside the first character, says more than the option.
+    // A byte-order mark, or a NUL next to the first character, takes precedence over the option.
     if (name !== 'UTF-8') assert.equal(inPieces(bytes, 5, 'windows-1252'), SAMPLE);
   });
 }

@@ -7,7 +7,7 @@ import type { Clock, Timer } from '../host/types.ts';
 import { SimulatedCpu, type Phase } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
 
-/** The time of wall clocks when a simulation begins: 1 January 2026. */
+/** The wall-clock time at the start of a simulation: 1 January 2026. */
 const WALL_START_MS = 1_767_225_600_000;
 /** Node's shortest timer. */
 const TIMER_MIN_MS = 1;
@@ -41,7 +41,7 @@ export class SimulatedClock implements Clock {
     this.#schedule('deferred', 0, callback);
   }
 
-  /** Changes the wall clock, as an administrator could, by a positive or negative time. */
+  /** Steps the wall clock forward or backward, as an administrator could. */
   moveWall(byMs: number): void {
     this.#wallOffsetMs += byMs;
   }
@@ -58,7 +58,7 @@ export class SimulatedClock implements Clock {
       this.#scheduler.schedule(restMs, () =>
         this.#cpu.run(phase, () => {
           if (isOver || this.#stopped) return;
-          // If the machine's clock stood still, the timer is not due yet.
+          // If the machine's clock was suspended, the timer is not due yet.
           const leftMs = dueMs - this.monotonicMs();
           if (leftMs > ROUNDING_MS) timer = arm(leftMs);
           else callback();

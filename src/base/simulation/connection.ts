@@ -19,7 +19,7 @@ import type { SeededRandom } from '../lib/random.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from '../host/types.ts';
 import type { Wire } from './wire.ts';
 
-/** The process that has this end. */
+/** The process that owns this end. */
 export interface ConnectionOwner {
   readonly random: SeededRandom;
   readonly windowBytes: number;

@@ -10,7 +10,7 @@ const PHASES = ['timer', 'io', 'deferred'] as const;
 export type Phase = (typeof PHASES)[number];
 
 export class SimulatedCpu {
-  /** Returns how long the next callback uses the processor. */
+  /** Returns the CPU time that the next callback takes. */
   costMs: () => number = () => 0;
   readonly #scheduler: Scheduler;
   readonly #queues: Readonly<Record<Phase, (() => void)[]>> = { timer: [], io: [], deferred: [] };
@@ -20,7 +20,7 @@ export class SimulatedCpu {
   #freeMs = 0;
   #isPaused = false;
   #isWaking = false;
-  /** How long the machine's clock has stood still. */
+  /** The total time for which the machine was suspended. */
   #lostMs = 0;
 
   constructor(scheduler: Scheduler) {
@@ -44,7 +44,7 @@ export class SimulatedCpu {
     this.#wake();
   }
 
-  /** Stops the process, or gives it no processor time. The clock goes on. */
+  /** Pauses the process, as SIGSTOP or CPU starvation would. The clock keeps running. */
   pause(durationMs: number): void {
     this.#pause(durationMs, 0);
   }

@@ -1,6 +1,6 @@
 /**
- * A simulated disk with folders and files. `file-content.ts` and `folder.ts` define what a power failure leaves.
- * Creating a folder is durable at once, unlike on a real disk.
+ * A simulated disk with directories and files. `file-content.ts` and `folder.ts` define what a power failure leaves.
+ * Creating a directory is durable at once, unlike on a real disk.
  */
 
 import type { SeededRandom } from '../lib/random.ts';
@@ -9,12 +9,12 @@ import { Folder, type ContentMap } from './folder.ts';
 
 export class Disk {
   readonly #directories = new Map<string, Folder>([['/', new Folder()]]);
-  /** The locked folders, each with the process that has the lock. */
+  /** The locked directories, each with the process that holds its lock. */
   readonly locks: Map<string, object> = new Map();
-  /** Limit of the bytes in all files that have a name. */
+  /** The maximum total size of all linked files. */
   capacity: number = Infinity;
 
-  /** Returns a folder. `path` must come from `resolvePath`. */
+  /** Returns a directory. `path` must come from `resolvePath`. */
   folder(path: string): Folder | undefined {
     return this.#directories.get(path);
   }
@@ -23,13 +23,13 @@ export class Disk {
     if (!this.#directories.has(path)) this.#directories.set(path, new Folder());
   }
 
-  /** Replaces a folder by an empty one. Its open files stay readable. */
+  /** Replaces a directory by an empty one. Its open files stay readable. */
   replaceFolder(path: string): void {
     this.#directories.set(path, new Folder());
     this.locks.delete(path);
   }
 
-  /** Returns the folders directly inside a folder. */
+  /** Returns the immediate subdirectories. */
   subfolders(path: string): string[] {
     return [...this.#directories.keys()].filter(other => other !== '/' && splitPath(other).folder === path);
   }
@@ -83,7 +83,7 @@ export function resolvePath(path: string): string {
   return `/${parts.join('/')}`;
 }
 
-/** Splits a resolved path into its folder and its last name. */
+/** Splits a resolved path into its directory and its last name. */
 export function splitPath(path: string): { folder: string; name: string } {
   const slash = path.lastIndexOf('/');
   return { folder: slash === 0 ? '/' : path.slice(0, slash), name: path.slice(slash + 1) };

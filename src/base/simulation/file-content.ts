@@ -21,17 +21,17 @@ import type { SeededRandom } from '../lib/random.ts';
 
 export const SECTOR_SIZE = 512;
 
-/** The bytes of a sector after a change that is not on the platter yet. */
+/** The bytes of a sector after a change that is not durable yet. */
 interface Version {
   readonly sequence: number;
   readonly bytes: Uint8Array;
-  /** The change was a truncation. It reaches the platter together with the file size. */
+  /** The change was a truncation. It becomes durable together with the file size. */
   readonly cut: boolean;
   /** A sync of this change has failed. Later syncs skip it. */
   forgotten: boolean;
 }
 
-/** A sector whose newest bytes are not on the platter yet. */
+/** A sector whose newest bytes are not durable yet. */
 interface Sector {
   platter: Uint8Array;
   /** At least one version, oldest first. The system shows the last one. */
@@ -99,7 +99,7 @@ export class FileContent {
     this.#setSize(size);
   }
 
-  /** A sync has succeeded that was called after change number `sequence`. */
+  /** Records a successful sync that was called after change number `sequence`. */
   synced(sequence: number): void {
     this.#settleSize(sequence);
     for (const [number, sector] of this.#sectors) this.#settleSector(number, sector, sequence);
@@ -185,7 +185,7 @@ export class FileContent {
     this.#sizeChanges.push({ sequence: this.#sequence, size });
   }
 
-  /** The newest size up to this change reaches the platter, and with it the effect of truncations on the bytes. */
+  /** Makes the newest size up to this change durable, along with the effect of truncations on the bytes. */
   #settleSize(sequence: number): void {
     const last = this.#sizeChanges.findLastIndex(change => change.sequence <= sequence);
     const change = this.#sizeChanges[last];
@@ -203,7 +203,7 @@ export class FileContent {
     if (last !== -1) this.#drop(number, sector, last);
   }
 
-  /** The version at this position reaches the platter. Forgets it and the older ones. */
+  /** Makes the version at this position durable, and forgets it and the older ones. */
   #drop(number: number, sector: Sector, position: number): void {
     sector.platter = sector.versions[position]!.bytes;
     sector.versions = sector.versions.slice(position + 1);

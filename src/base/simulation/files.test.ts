@@ -1,5 +1,5 @@
 /**
- * The simulated disk: ends of processes and machines, and faults. `base/host/files.test.ts` has the tests for every `Files`.
+ * Tests the simulated disk under kills, power failures and faults. The contract tests are in `base/host/files.test.ts`.
  */
 
 import assert from 'node:assert/strict';
@@ -32,7 +32,7 @@ async function shown(files: SimulatedFiles): Promise<string> {
   return parts.join(' ');
 }
 
-/** Collects the outcomes of many ends of the same process. */
+/** Collects the outcomes of killing or crashing the same process many times. */
 async function outcomes(end: (random: SeededRandom) => SimulatedFiles): Promise<string[]> {
   const seen = new Set<string>();
   for (let seed = 0; seed < SEEDS; seed++) seen.add(await shown(end(new SeededRandom(seed))));

@@ -226,7 +226,7 @@ export class SimulatedFiles implements Files, Performer {
         const content = source.folder.get(source.name);
         if (content === undefined) throw simulatedError('ENOENT', from);
         const removal = [source.name, undefined] as const;
-        // Between two folders, a power failure can keep either half of the change.
+        // Between two directorys, a power failure can keep either half of the change.
         if (source.folder !== target.folder) source.folder.change([removal]);
         target.folder.change([...(source.folder === target.folder ? [removal] : []), [target.name, content]]);
       },

@@ -20,7 +20,7 @@ export type ContentMap = (content: FileContent) => FileContent;
 export class Folder {
   readonly #visible = new Map<string, FileContent>();
   readonly #durable = new Map<string, FileContent>();
-  /** The changes that are not on the platter yet. */
+  /** The changes that are not durable yet. */
   #changes: Change[] = [];
   #changeCount = 0;
 
@@ -43,7 +43,7 @@ export class Folder {
     this.#changeCount++;
   }
 
-  /** A sync has succeeded that was called after the change with this number. */
+  /** Records a successful sync that was called after the change with this number. */
   synced(lastChange: number): void {
     const count = this.#changes.length - (this.#changeCount - lastChange);
     for (const change of this.#changes.splice(0, Math.max(0, count))) set(this.#durable, change);
@@ -62,7 +62,7 @@ export class Folder {
     return copy;
   }
 
-  /** Returns a folder as a power failure could leave it. `map` returns what is left of a file's content. */
+  /** Returns a directory as a power failure could leave it. `map` returns what is left of a file's content. */
   afterPowerFailure(random: SeededRandom, map: ContentMap): Folder {
     const survivors = new Map(this.#durable);
     const lostNames = new Set<string>();

@@ -1,4 +1,4 @@
-/** Whole nodes with clients on simulated hosts. Nothing waits for real events, and runs can be repeated. */
+/** Whole nodes with clients on simulated hosts. Nothing waits for real events, and runs are reproducible. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -52,7 +52,7 @@ async function insertAll(client: Client): Promise<number> {
   }
 }
 
-/** Inserts until the node ends at a random time. Returns the rows that are there afterwards. */
+/** Inserts until the node dies at a random time. Returns the rows that survive. */
 async function run(seed: number): Promise<string> {
   const world = worldOf(seed);
   const { scheduler } = world;

@@ -36,7 +36,7 @@ export interface SimulatedHostOptions {
   readonly network?: SimulatedNetwork;
   /** The machine's name in the network. */
   readonly machine?: string;
-  /** What `objectsAt` opens, whatever the location: machines can share it. By default it is the machine's own. */
+  /** What `objectsAt` opens for any location. Machines can share it. By default, each has a separate store. */
   readonly objects?: SimulatedObjects;
   /** The disk of the machine, such as a copy of another one. By default it is empty. */
   readonly disk?: Disk | undefined;
@@ -135,7 +135,7 @@ export class SimulatedHost implements Host {
     return new SimulatedHost(this.#machine, this.files.kill(this.#machine.diskRandom));
   }
 
-  /** Cuts the power; the other machines are not told. `restart` returns the host for the next process. */
+  /** Cuts the power without notifying the other machines. `restart` returns the host for the next process. */
   crash(): { restart(): SimulatedHost } {
     this.clock.stop();
     this.net.powerOff();

@@ -22,7 +22,7 @@ export interface ListeningProcess {
   readonly accept: (connection: Connection) => ConnectionHandlers;
 }
 
-/** The network as one process needs it: the machines, and the listening processes. */
+/** A process's view of the network: the machines and the listening processes. */
 export interface Machines extends SimulatedRoutes {
   /** Whether connections that other machines have opened to this one are blocked. */
   isIncomingBlocked(machine: string): boolean;

@@ -1,5 +1,5 @@
 /**
- * The simulated network: partitions, ends of processes and machines. `base/host/net.test.ts` has the tests for every `Net`.
+ * Tests the simulated network under partitions, kills and power failures. See `base/host/net.test.ts` for the contract.
  */
 
 import assert from 'node:assert/strict';

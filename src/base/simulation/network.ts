@@ -64,7 +64,7 @@ export class SimulatedNetwork implements Machines {
     }
   }
 
-  /** Blocks the connections that others open to a machine until `heal`, as a firewall does. Those that it opens itself work. */
+  /** Blocks incoming connections to a machine until `heal`, as a firewall does. Outgoing connections still work. */
   blockIncoming(machine: string): void {
     this.#blockedIncoming.add(machine);
   }

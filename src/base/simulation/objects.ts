@@ -24,7 +24,7 @@ export interface ObjectFaults {
 
 export interface ObjectRequest {
   readonly kind: 'list' | 'read' | 'write' | 'create' | 'remove';
-  /** The folder or the objects. */
+  /** The directory or the objects. */
   readonly names: readonly string[];
   /** The location that the caller has opened. */
   readonly caller: string;

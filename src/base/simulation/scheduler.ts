@@ -27,7 +27,7 @@ export class Scheduler {
     return this.#nowMs;
   }
 
-  /** The number of events so far. Equal runs have equal numbers. */
+  /** The number of events so far. Identical runs have the same count. */
   get eventCount(): number {
     return this.#eventCount;
   }

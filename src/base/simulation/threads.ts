@@ -1,6 +1,6 @@
 /**
- * Threads of a simulated process. Their code runs in the one thread of the simulation, but computing takes simulated
- * time: each look of a thread at its clock finds it `lookMs` later, and what the thread sends leaves that much later.
+ * The threads of a simulated process. They all run on the simulation's one thread, but computing takes simulated time:
+ * each clock read advances a thread's clock by `lookMs`, and delays its outgoing messages by as much.
  */
 
 import { assert } from '../lib/assert.ts';
@@ -12,11 +12,11 @@ import { simulatedTemporaryFile, type NextFault } from './temporary-file.ts';
 const START_MS = 150;
 
 export class SimulatedThreads implements Threads {
-  /** Returns how much time has passed when a thread looks at its clock again. */
+  /** Returns the time that passes between two clock reads of a thread. */
   lookMs: () => number = () => 0;
   /**
-   * Returns whether a thread hangs at a message: it does not answer any more, until it is stopped. Not called for the
-   * first message, which prepares the thread.
+   * Returns whether a thread hangs on a message until it is stopped. Not called for the first message, which
+   * initializes the thread.
    */
   hangs: () => boolean = () => false;
   /** Decides which operations on temporary files fail. */
@@ -89,7 +89,7 @@ export class SimulatedThreads implements Threads {
 class ThreadClock implements Clock {
   readonly #clock: Clock;
   readonly #pollIntervalMs: () => number;
-  /** When the thread has done all that it was asked for. */
+  /** The time at which the thread finishes its queued work. */
   #freeMs: number;
 
   constructor(clock: Clock, startMs: number, lookMs: () => number) {
@@ -115,7 +115,7 @@ class ThreadClock implements Clock {
     this.after(callback);
   }
 
-  /** Calls back when the thread has done what it is at. */
+  /** Calls back when the thread has finished its current work. */
   after(callback: () => void): void {
     const restMs = this.#freeMs - this.#clock.monotonicMs();
     if (restMs > 0) this.#clock.setTimer(restMs, callback);

@@ -11,7 +11,7 @@ export const KEYWORDS: ReadonlySet<string> = new Set(
   UPDATE USING VACUUM VALUES VIEW VIRTUAL WHEN WHERE WINDOW WITH WITHOUT`.split(/\s+/),
 );
 
-/** Returns whether SQL can have this name without quotes. */
+/** Returns whether this name is valid in SQL without quotes. */
 export function isPlainName(name: string): boolean {
   return /^[a-z_]\w*$/i.test(name) && !KEYWORDS.has(name.toUpperCase());
 }

@@ -1,4 +1,4 @@
-/** What is known about SQL without SQLite, compared with what SQLite makes of the same text. */
+/** Compares the SQL scanner's results with SQLite's for the same SQL. */
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
@@ -62,7 +62,7 @@ test('the scanner accepts any input and scans long input quickly', () => {
   assert.equal(scanSql(text).statements.length, 1);
 });
 
-/** Statements that SQLite compiles. Each space may be replaced by other blanks. */
+/** Statements that SQLite compiles. Each space may be replaced by other whitespace. */
 const VALID: readonly (readonly [sql: string, kind: StatementKind])[] = [
   ['SELECT 1', 'other'],
   ["SELECT ?, ?3, :a, @b, $c::d(e), :a, #f, 'x;', x'3b', 1 AS [;], 2 `;`, 1e5, .5, 0x1f, 1_000 -> 2", 'other'],
@@ -136,7 +136,7 @@ test("the scanner agrees with SQLite and with the engine's byte scanner on valid
         offset = compiled.tail;
         assert.equal(found.parameterCount, parameterCount);
         assert.equal(found.columnCount > 0, givesRows);
-        // SQLite judges what is explained, and explaining changes nothing.
+        // SQLite reports on the explained statement, although EXPLAIN itself changes nothing.
         assert.ok(found.isReadOnly || !isRead || verb === 'EXPLAIN');
         found.finalize();
       }

@@ -106,7 +106,7 @@ export interface StatementText {
   readonly isRead: boolean;
   /** The highest index of a parameter, as SQLite numbers them. */
   readonly parameterCount: number;
-  /** The names of parameters with their marks, in the order of their indexes. */
+  /** The names of parameters with their prefixes, in the order of their indexes. */
   readonly parameterNames: ReadonlySet<string>;
   /** Whether the statement has a RETURNING clause. */
   readonly returning: boolean;
@@ -120,13 +120,12 @@ export interface ScannedSql {
 
 const READS: ReadonlySet<string> = new Set(['SELECT', 'VALUES', 'EXPLAIN']);
 
-/** Collects what is known of one statement. */
+/** Collects the properties of one statement. */
 class Scan {
   readonly #sql: string;
   #verb = '';
   #kind: StatementKind = 'other';
   #returning = false;
-  /** The number of open parentheses. */
   #depth = 0;
   /** Whether the last token was a closing parenthesis. */
   #isBehindClose = false;
@@ -203,7 +202,7 @@ const NO_NAMES: ReadonlySet<string> = new Set();
 const OPEN = 0x28;
 const CLOSE = 0x29;
 
-/** Describes the statements of a text. */
+/** Describes the statements in an SQL string. */
 export function scanSql(sql: string): ScannedSql {
   const statements: StatementText[] = [];
   let end = 0;

@@ -1,11 +1,11 @@
-/** Describes SQL texts for traces: without personal data, and with equal names for equal statements. */
+/** Summarizes SQL for traces. Summaries contain no personal data, and equal statements have equal summaries. */
 
 import { foldUpper } from './quote.ts';
 import { kindOfVerb } from './statements.ts';
 import { tokensOf } from './tokens.ts';
 
 const OTHER_VERBS: ReadonlySet<string> = new Set(['CREATE', 'ALTER', 'DROP', 'ANALYZE', 'REINDEX']);
-/** A table or the like follows these words, perhaps behind some of `BETWEEN`. */
+/** An object name follows these words, possibly after some words of `BETWEEN`. */
 const BEFORE_NAMES: ReadonlySet<string> = new Set([
   ...['FROM', 'JOIN', 'INTO', 'UPDATE', 'TABLE', 'INDEX', 'VIEW', 'TRIGGER', 'PRAGMA'],
 ]);
@@ -20,7 +20,7 @@ function isVerb(word: string, previous: string): boolean {
   return OTHER_VERBS.has(word) || ['change', 'pragma', 'vacuum'].includes(kindOfVerb(word));
 }
 
-/** Returns what a text does to which tables, such as `INSERT visit SELECT guest`. */
+/** Returns the operations and tables of an SQL string, such as `INSERT visit SELECT guest`. */
 export function summaryOf(sql: string): string {
   let summary = '';
   let previous = '';
@@ -41,7 +41,7 @@ export function summaryOf(sql: string): string {
   return summary;
 }
 
-/** Returns a text with `?` in place of its strings and numbers. */
+/** Returns the SQL with `?` in place of each string and number. */
 export function withoutLiterals(sql: string): string {
   let text = '';
   let from = 0;

@@ -1,6 +1,6 @@
 /**
- * Splits SQL into tokens like SQLite's own tokenizer (tokenize.c). Every text has tokens: invalid SQL is refused by the
- * server, not here.
+ * Splits SQL into tokens like SQLite's own tokenizer (tokenize.c). It never fails: rejecting invalid SQL is left to the
+ * server.
  */
 
 export type TokenKind =
@@ -18,7 +18,7 @@ export interface Token {
   readonly kind: TokenKind;
   readonly start: number;
   readonly end: number;
-  /** The mark that should end the token, if the text ends before it. */
+  /** The missing closing delimiter, if the token is unterminated. */
   readonly open: string | undefined;
 }
 
@@ -48,7 +48,7 @@ function endOfWord(text: string, from: number): number {
 }
 
 /**
- * Returns the offset after the closing mark of a quoted token; -1 if it is not closed. A doubled mark belongs to the
+ * Returns the offset after the closing quote of a token, or -1 if it is unterminated. A doubled quote is part of the
  * token.
  */
 export function endOfQuoted(text: string, from: number, mark: string): number {
@@ -107,7 +107,7 @@ export function tokenAt(text: string, start: number): Token {
     case '-':
       return text[start + 1] === '-' ? lineComment(text, start) : matched('other', text, start, OPERATOR);
     case '/':
-      // At the very end of a text, SQLite reads these two characters as two operators, not as a comment.
+      // At the very end of the input, SQLite reads these two characters as two operators, not as a comment.
       if (text[start + 1] !== '*' || start + 2 === text.length) break;
       return quoted('comment', text, start, start + 2, '*/');
     case '?':

@@ -37,7 +37,7 @@ function extension(id: Buffer, isCritical: boolean, value: Buffer): Buffer {
   return der(TAG.sequence, id, isCritical ? der(TAG.boolean, [0xff]) : [], der(TAG.bytes, value));
 }
 
-/** Returns the key pair of a seed of 32 bytes, with a self-signed certificate. Equal seeds and names give equal bytes. */
+/** Derives a key pair and a self-signed certificate from a 32-byte seed. The result is deterministic. */
 export function selfSigned(seed: Uint8Array, name: string): KeyPair {
   const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
   return certified(key, name);
@@ -86,12 +86,12 @@ function fullName(name: string): Buffer {
   return der(TAG.sequence, der(TAG.set, der(TAG.sequence, COMMON_NAME, der(TAG.text, Buffer.from(name)))));
 }
 
-/** Returns a public key in the encoding in which equal keys have equal bytes. */
+/** Returns the canonical encoding of a public key, for comparisons. */
 export function publicKeyBytes(key: KeyObject): Buffer {
   return key.export({ format: 'der', type: 'spki' });
 }
 
-/** Returns the name under which a client with this public key has its rights. */
+/** Returns the identity that permissions use for a client with this public key. */
 export function clientOfKey(publicKey: KeyObject): string {
   return `key:${createHash('sha256').update(publicKeyBytes(publicKey)).digest('hex')}`;
 }

@@ -1,12 +1,12 @@
-/** A file of its own, because the public types of the package must not need those of Node.js. */
+/** This is a separate file because the package's public types must not depend on Node's type definitions. */
 
 import { constants } from 'node:crypto';
 
 /**
- * The options of servers that ask for certificates. Clients must show theirs in every connection: no tickets, because a
- * client that resumes a session shows none, and its old one may not be accepted any more. Node.js even calls a client
- * `authorized` that has never shown one. The server decides about certificates instead of OpenSSL, so that a refused
- * client gets an answer with the reason.
+ * Options for servers that request client certificates. Session tickets are disabled: a client that resumes a session
+ * presents no certificate, and its earlier one may no longer be trusted. Node.js even reports such a client as
+ * `authorized` if it never presented one. The server verifies certificates itself instead of leaving that to OpenSSL,
+ * so that it can send a rejected client the reason.
  */
 export const CLIENT_CERTIFICATES: {
   readonly requestCert: true;

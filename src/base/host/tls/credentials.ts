@@ -18,7 +18,7 @@ import { nodeTls } from './node-tls.ts';
 import { pemBlocks, pemText } from './pem.ts';
 import type { SecretKeys } from './secret.ts';
 
-/** The name of all clients that use the key in the file that `dqlite-node secret --client` makes without a name. */
+/** The identity of all clients that use the shared key, which `dqlite-node secret --client` writes without a name. */
 const SHARED_KEY = 'shared';
 
 export class SecretCredentials implements Credentials {
@@ -34,7 +34,7 @@ export class SecretCredentials implements Credentials {
   /** Node 20 returns the certificate of a server only once. */
   readonly #identified = new WeakMap<tls.TLSSocket, Buffer>();
 
-  /** `position`: which secret of the file, counted from 0, this side shows the key of. */
+  /** `position` is the 0-based index, within the file, of the secret whose key this side presents. */
   constructor(keys: SecretKeys, position = 0) {
     const { member, client, memberCertificates, authority } = keys;
     const own = member[position] ?? client[position]!;
@@ -56,7 +56,7 @@ export class SecretCredentials implements Credentials {
   }
 
   client(): tls.ConnectionOptions {
-    // OpenSSL's check would refuse self-signed certificates. `identify` compares the keys instead.
+    // OpenSSL's check would reject self-signed certificates. `identify` compares the keys instead.
     return { ...this.#visible, rejectUnauthorized: false, checkServerIdentity: () => undefined };
   }
 
@@ -112,7 +112,7 @@ export class CertificateCredentials implements Credentials {
     } catch (error) {
       throw new DqliteError('CONFIGURATION', `the private key cannot be used: ${messageOf(error)}`);
     }
-    // `allowPartialTrustChain`: accept an authority of the list even if another authority has signed it, as Go does.
+    // `allowPartialTrustChain` trusts a listed CA even if it is an intermediate, as Go does.
     this.#visible = {
       ...shown,
       ca: all,
@@ -139,7 +139,7 @@ export class CertificateCredentials implements Credentials {
       ...this.#visible,
       rejectUnauthorized: true,
       ...(isIP(host) === 0 ? { servername: host } : {}),
-      // In a cluster with one certificate for all members, its first DNS name counts for every address.
+      // In a cluster with one certificate for all members, its first DNS name is valid for every address.
       checkServerIdentity: (_name, certificate) => {
         const { checkServerIdentity } = nodeTls();
         const error = checkServerIdentity(host, certificate);
@@ -150,7 +150,7 @@ export class CertificateCredentials implements Credentials {
   }
 
   mayServe(host: string): boolean {
-    // Others with the same DNS name accept every address.
+    // Peers with the same DNS name accept this certificate at any address.
     if (this.#dnsName !== undefined) return true;
     return (isIP(host) === 0 ? this.#own.checkHost(host) : this.#own.checkIP(host)) !== undefined;
   }
@@ -183,7 +183,7 @@ export class CertificateCredentials implements Credentials {
     return { kind: 'client', client };
   }
 
-  /** Returns whether the certificate is an authority of members, or signed by one. */
+  /** Returns whether the certificate is a member CA, or is signed by one. */
   #isOfMember(certificate: X509Certificate): boolean {
     return this.#memberAuthorities!.some(
       authority =>

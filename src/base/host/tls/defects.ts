@@ -31,7 +31,7 @@ export function handshakeText(error: unknown): string {
   return certificateErrorText(codeOf(error)) ?? systemText(error);
 }
 
-/** Returns what to do when this side has refused a server's certificate; undefined for other errors. */
+/** Returns a hint if this side has rejected a server's certificate, and undefined for other errors. */
 export function handshakeHint(error: unknown): string | undefined {
   const code = codeOf(error);
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') {

@@ -84,7 +84,7 @@ export class HttpsPort {
 
   #upgrade({ url }: http.IncomingMessage, stream: tls.TLSSocket, head: Uint8Array): void {
     if (url !== PATH) {
-      // Node.js leaves the connection to the listeners. If there is another one, it belongs to that.
+      // Node.js leaves the connection to the listeners. If there is another listener, let it handle the connection.
       if (this.#server.listenerCount('upgrade') === 1) stream.destroy();
       return;
     }
@@ -102,8 +102,8 @@ export class HttpsPort {
   }
 
   /**
-   * Node.js calls every client `authorized` that resumes a TLS session, even one that has never shown a certificate. So
-   * the certificate must belong to this very connection.
+   * Node.js reports any client that resumes a TLS session as `authorized`, even if it never presented a certificate. So
+   * the certificate must come from this connection.
    */
   #identify(stream: tls.TLSSocket): PeerKind {
     if (!stream.encrypted) throw new Error("the application's server uses HTTP, not HTTPS");

@@ -2,7 +2,7 @@
 
 import type tls from 'node:tls';
 
-/** Loads `node:tls` at the first call. Most clients do not need it, and loading takes 9 ms of processor time. */
+/** Loads `node:tls` at the first call. Most clients do not need it, and loading takes 9 ms of CPU time. */
 export function nodeTls(): typeof tls {
   return process.getBuiltinModule('node:tls');
 }

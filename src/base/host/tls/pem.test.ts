@@ -8,7 +8,7 @@ import { createSecret, readSecret } from './secret.ts';
 
 const { cert, key } = readSecret(createSecret(), 'a').member[0]!;
 
-/** A key and a certificate as people save them, and as variables of the environment have them. */
+/** A key and a certificate in the forms that editors and environment variables produce. */
 const SAVED: Readonly<Record<string, string>> = {
   'with a mark and CRLF': `\uFEFF${key}${cert}`.replaceAll('\n', '\r\n'),
   'without a line end between the blocks': key.trim() + cert.trim(),

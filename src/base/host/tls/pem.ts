@@ -1,17 +1,17 @@
-/** PEM as people save it: certificates and keys in text. */
+/** Normalizes user-supplied PEM certificates and keys. */
 
 const BLOCK = /-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----/gs;
 
 export interface PemBlock {
   /** Such as CERTIFICATE. */
   readonly kind: string;
-  /** The block as OpenSSL reads it, with a line end. */
+  /** The block in the form that OpenSSL accepts, with a final newline. */
   readonly text: string;
 }
 
 /**
- * Returns the blocks in a text. OpenSSL stops at blocks that follow each other without a line end, and at line ends that
- * a variable of the environment has as blanks or as `\n`.
+ * Returns the PEM blocks in a string. OpenSSL cannot parse blocks with no newline between them, or newlines that an
+ * environment variable has turned into spaces or a literal `\n`.
  */
 export function pemBlocks(text: string): PemBlock[] {
   return [...text.matchAll(BLOCK)].map(([block, kind, body]) => {
@@ -23,7 +23,7 @@ export function pemBlocks(text: string): PemBlock[] {
   });
 }
 
-/** Returns the text as OpenSSL reads it. A text without PEM is returned unchanged. */
+/** Returns the PEM in the form that OpenSSL accepts. A string without PEM blocks is returned unchanged. */
 export function pemText(text: string): string {
   const blocks = pemBlocks(text);
   return blocks.length === 0 ? text : blocks.map(block => block.text).join('');

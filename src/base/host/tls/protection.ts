@@ -1,4 +1,4 @@
-/** Turns the options `secret` and `tls` of programs into credentials. */
+/** Turns the `secret` and `tls` options into credentials. */
 
 import { DqliteError } from '../../lib/errors.ts';
 import { ChannelNet } from '../channel-net.ts';
@@ -13,8 +13,8 @@ export function secretFileOf({ secretFile }: Protection): SecretFile | undefined
 }
 
 /**
- * Returns undefined if none of the options is given: then connections are not encrypted. `file` is `secretFileOf` these
- * options. Throws DqliteError USAGE or CONFIGURATION.
+ * Returns undefined if none of the options is set, which means no encryption. `file` is the result of `secretFileOf`.
+ * Throws DqliteError USAGE or CONFIGURATION.
  */
 export function credentialsOf(
   protection: Protection,

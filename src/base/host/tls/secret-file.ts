@@ -1,4 +1,4 @@
-/** A secret file that is read again while a program runs, so that the secret can be replaced without a restart. */
+/** Reloads a secret file, so that the secret can be rotated without a restart. */
 
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
@@ -15,7 +15,7 @@ export class SecretFile {
   #text: string | undefined = undefined;
 
   constructor(file: string) {
-    // The program may change its working directory before the next reading.
+    // The application may change its working directory before the next read.
     this.#path = path.resolve(file);
   }
 
@@ -32,8 +32,8 @@ export class SecretFile {
 }
 
 /**
- * Reads a file with a secret, tokens, certificates or keys. Returns certificates and keys as OpenSSL reads them. Throws
- * DqliteError CONFIGURATION.
+ * Reads a file with a secret, tokens, certificates or keys. Returns certificates and keys normalized for OpenSSL.
+ * Throws DqliteError CONFIGURATION.
  */
 export function fileText(file: string): string {
   try {

@@ -1,11 +1,11 @@
 /**
- * The secret of a cluster: 256 random bits, from which each node derives the same two key pairs. Members show the first
- * one to other members and to clients. Clients show the second one. So there are no certificates to issue, renew or
- * replicate, and the cluster does not depend on the node that founded it.
+ * The secret of a cluster: 256 random bits, from which each node derives the same two key pairs. Members present the
+ * first one to other members and to clients. Clients present the second one. So there are no certificates to issue,
+ * renew or replicate, and the cluster does not depend on the node that bootstrapped it.
  *
- * Everybody who has the secret can be a member. Clients get another file, with a client's key and the members'
- * certificate. The key is the one that all such clients share, or the client's own. A client's own key is random, and
- * its certificate is signed by a third key that is derived from the secret. So members accept it without knowing it.
+ * Anyone with the secret can be a member. Clients get another file, with a client's key and the members' certificate.
+ * The key is either shared by all such clients or individual. An individual key is random, and its certificate is
+ * signed by a third key that is derived from the secret. Members therefore accept it without registration.
  */
 
 import {
@@ -27,15 +27,15 @@ const SECRET_BYTES = 32;
 const PREFIX = 'dqlite-secret-';
 const SECRET_LINE = new RegExp(`^${PREFIX}([A-Za-z0-9_-]{43})$`);
 
-/** The keys in a secret file, or in the file for clients that was made from it. */
+/** The keys in a secret file, or in a client file derived from it. */
 export interface SecretKeys {
-  /** The key pairs of members; empty in the file for clients. The first one is shown, all are accepted. */
+  /** The members' key pairs; empty in a client file. The first one is presented, and all are accepted. */
   readonly member: readonly KeyPair[];
-  /** The key pairs that clients show to members. */
+  /** The key pairs that clients present to members. */
   readonly client: readonly KeyPair[];
   /** The certificates of members. Their public keys are compared. */
   readonly memberCertificates: readonly string[];
-  /** The key pairs that sign the certificates of clients with a key of their own; empty in the file for clients. */
+  /** The key pairs that sign the certificates of clients with individual keys; empty in a client file. */
   readonly authority: readonly KeyPair[];
 }
 
@@ -47,8 +47,8 @@ export function createSecret(): string {
 }
 
 /**
- * Reads a secret file or the file for clients. Throws DqliteError CONFIGURATION, which has `source` but never the text
- * of the secret.
+ * Parses a secret file or a client file. Throws DqliteError CONFIGURATION, whose message names `source` but never
+ * contains the secret.
  */
 export function readSecret(text: string, source: string): SecretKeys {
   const ascii = asciiOf(text);
@@ -64,7 +64,7 @@ export function readSecret(text: string, source: string): SecretKeys {
 }
 
 /**
- * Returns the keys that encrypt the key of an archive, one for each secret. The file for clients has none. Throws as
+ * Returns the keys that encrypt the key of an archive, one for each secret. A client file has none. Throws like
  * `readSecret`.
  */
 export function archiveSecrets(text: string, source: string): Uint8Array[] {
@@ -73,18 +73,18 @@ export function archiveSecrets(text: string, source: string): Uint8Array[] {
   return secretsIn(ascii, source).map(secret => derived(secret, 'archive'));
 }
 
-/** Returns a name for a key of `archiveSecrets`, which tells nothing of it. */
+/** Returns an identifier for a key from `archiveSecrets` that reveals nothing about the key. */
 export function secretName(secret: Uint8Array): string {
   return createHash('sha256').update(secret).digest('hex').slice(0, 16);
 }
 
-/** A program that reads UTF-16, which PowerShell's `>` writes, as UTF-8 gets U+FFFD and NULs. */
+/** PowerShell's `>` writes UTF-16. Decoding that as UTF-8 produces U+FFFD and NULs. */
 function asciiOf(text: string): string {
   return text.replaceAll(/^\uFFFD+|\0/g, '');
 }
 
 function secretsIn(ascii: string, source: string): Buffer[] {
-  // Variables of the environment often have quotes around all lines, and `\n` as line ends.
+  // Environment variables often have quotes around the whole value, and a literal `\n` for each newline.
   const lines = valueLines(withoutQuotes(ascii.replaceAll(/\\r|\\n/g, '\n')));
   const secrets = lines.map(line => SECRET_LINE.exec(withoutQuotes(line.text))?.[1]);
   if (secrets.length === 0 || secrets.includes(undefined)) {
@@ -100,16 +100,16 @@ function secretsIn(ascii: string, source: string): Buffer[] {
   return secrets.map(secret => Buffer.from(secret!, 'base64url'));
 }
 
-/** Returns the text of the file for clients: their key pairs, and the certificates of members. */
+/** Returns the content of a client file: the clients' key pairs and the members' certificates. */
 export function clientFile({ client, memberCertificates }: SecretKeys): string {
   const pairs = client.map(({ key, cert }) => `${key}${cert}`).join('');
   return `# For clients of a dqlite-node cluster: connect({ secret }), or --secret-file. Keep it private.\n${pairs}${memberCertificates.join('')}`;
 }
 
 /**
- * Returns the text of a file for one client, with a key of its own, and the name under which that client has its rights.
- * `former`: an earlier file of the client. Its key is used again, so that the client keeps its rights when the secret is
- * replaced. Throws DqliteError CONFIGURATION.
+ * Returns the content of a client file with an individual key, and the identity that permissions use for it. `former`
+ * is the client's previous file. Its key is reused, so that the client keeps its permissions when the secret is
+ * rotated. Throws DqliteError CONFIGURATION.
  */
 export function ownClientFile(
   { authority, memberCertificates }: SecretKeys,
@@ -146,7 +146,7 @@ function derived(secret: Buffer, purpose: string): Uint8Array {
   return new Uint8Array(hkdfSync('sha256', secret, 'dqlite-node', purpose, SECRET_BYTES));
 }
 
-/** Returns the name under which the owner of a certificate, in PEM or DER, has its rights. */
+/** Returns the identity that permissions use for the owner of a PEM or DER certificate. */
 export function clientOfCertificate(certificate: string | Uint8Array): string {
   return clientOfKey(new X509Certificate(certificate).publicKey);
 }
@@ -158,7 +158,7 @@ function readClientFile(text: string, source: string): SecretKeys {
   try {
     const ownKeys = new Map(keys.map(key => [clientOfKey(createPublicKey(createPrivateKey(key))), key]));
     const keyOf = (cert: string): string | undefined => ownKeys.get(clientOfCertificate(cert));
-    // A client's own key has one certificate for each secret of the cluster.
+    // An individual client key has one certificate for each secret of the cluster.
     const client = certificates.flatMap(cert => {
       const key = keyOf(cert);
       return key === undefined ? [] : [{ key, cert }];

@@ -16,13 +16,13 @@ import { TlsNet } from './tls-net.ts';
 
 const IGNORE: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
 
-/** A server that records the connections that it accepts and refuses. */
+/** A server that records the connections that it accepts and rejects. */
 class Server {
   readonly net: TlsNet;
   readonly accepted: Connection[] = [];
   readonly refused: string[] = [];
   received = '';
-  /** What the last client was advised that did not accept the server. */
+  /** The hint from the last client that rejected the server. */
   hint: string | undefined = undefined;
   listener!: Listener;
   readonly #watchers: (() => void)[] = [];
@@ -94,7 +94,7 @@ function pem(name: string): string {
   return readFileSync(fileURLToPath(new URL(`${name}.pem`, folder)), 'utf8');
 }
 
-/** Returns options to show the certificate of this name, and to accept all certificates that `ca` has signed. */
+/** Returns options that present the named certificate and trust all certificates signed by `ca`. */
 function certified(name: string, ca = 'root', memberCa?: string): Protection {
   const files = { cert: pem(name), key: pem(name), ca: pem(ca) };
   return { tls: { ...files, memberCa: memberCa === undefined ? undefined : pem(memberCa) } };

@@ -24,7 +24,7 @@ import { nodeTls } from './node-tls.ts';
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */
 const TLS_HANDSHAKE = 0x16;
 const HANDSHAKE_MS = 10_000;
-/** Limit of connections of one listener that are in their TLS handshake. */
+/** The maximum number of concurrent TLS handshakes per listener. */
 const MAX_HANDSHAKES = 256;
 
 export class TlsNet implements EncryptedNet {
@@ -33,8 +33,8 @@ export class TlsNet implements EncryptedNet {
   readonly #options: EncryptionOptions;
   #credentials: Credentials;
   /**
-   * The credentials for the next connection to a server. While a secret is being replaced, these may show the key of
-   * another line of the secret file than the first.
+   * The credentials for the next outgoing connection. During a rotation, they may come from any secret in the file, not
+   * only the first.
    */
   #dialling: Credentials;
   readonly #servers = new Set<tls.Server>();
@@ -190,7 +190,7 @@ const WRONG_CREDENTIALS = "use the secret or a certificate from this server's cl
 /** The server probably does not speak TLS. */
 class NotSecure extends Error {}
 
-/** The connections during their handshake, oldest first. Unfinished ones must not block new ones. */
+/** The connections with a handshake in progress, oldest first. Stalled handshakes must not block new ones. */
 class Handshakes {
   readonly #sockets = new Set<net.Socket>();
   /** The address of each socket, because a closed socket no longer has it. */
@@ -211,7 +211,7 @@ class Handshakes {
     return this.#peers.get(socket) ?? peerOf(socket);
   }
 
-  /** Returns the oldest connection from the machine that has most of them. */
+  /** Returns the oldest connection from the machine with the most pending handshakes. */
   #mostCrowded(): net.Socket {
     const hosts = new Map<string, net.Socket[]>();
     for (const socket of this.#sockets) {
