@@ -1,6 +1,6 @@
 /**
- * The interfaces to the outside: time, randomness, files, network. All code that needs the operating system uses them,
- * so that the simulator can run whole nodes with its own time, disks and networks. `base/host/node.ts` has the real ones.
+ * Interfaces for time, randomness, files and the network. All code that needs the operating system uses them, so that
+ * the simulator can run whole nodes with its own time, disks and networks. `base/host/node.ts` has the real ones.
  */
 
 import type { BlockingFile, OpenBlocking } from '../lib/blocking-file.ts';
@@ -56,7 +56,7 @@ export interface File {
   /** Reads up to `target.length` bytes, fewer only at the end of the file. Returns their number. */
   read(target: Uint8Array, offset: number): Promise<number>;
   /**
-   * Writes all pieces one after the other. The data is durable when this resolves, if the file was opened as durable;
+   * Writes the buffers consecutively. The data is durable when this resolves, if the file was opened as durable;
    * otherwise after `sync`. `blocking`: no other work waits, so the write may block this thread if that is faster.
    */
   write(pieces: readonly Uint8Array[], offset: number, blocking?: boolean): Promise<void>;
@@ -369,9 +369,7 @@ export interface EncryptionOptions {
   readonly credentials: Credentials;
   /** Called for each connection that ends during its TLS handshake. */
   readonly onRefused: (peer: string, reason: string) => void;
-  /**
-   * Returns whether to connect in plain text if the server does not speak TLS. Needed while a cluster is changed over.
-   */
+  /** Returns whether to fall back to plain text if the server does not speak TLS, as during a migration to TLS. */
   readonly mayBePlain: () => boolean;
 }
 

@@ -11,7 +11,7 @@ export interface PinnedDatabases {
   release(): void;
 }
 
-/** The source cluster and log entry from which a cluster was restored. */
+/** A member's report about itself. */
 export interface RestoredFrom {
   readonly cluster: string;
   readonly entry: Index;

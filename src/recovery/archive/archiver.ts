@@ -84,7 +84,7 @@ export class Archiver {
   /** Which events start the next round early: any event, only becoming leader, or none. */
   #wakesOn: 'anything' | 'leadership' | 'nothing' = 'nothing';
   #isStopped = false;
-  /** Whether `stop` has left nothing to archive. */
+  /** Whether `stop` has archived all remaining entries. */
   #isDrained = false;
   #running: Promise<void> = Promise.resolve();
 
@@ -137,7 +137,7 @@ export class Archiver {
     return this.#verifier.prove();
   }
 
-  /** Must be called when the node has loaded other secrets. */
+  /** Must be called when the node's secrets have changed. */
   secretsChanged(): void {
     this.#keyCheck?.secretsChanged();
   }
@@ -176,7 +176,7 @@ export class Archiver {
     };
   }
 
-  /** What is wrong with the archive, apart from the failures in `report`. */
+  /** The archive's warnings and problems, apart from the failures in `report`. */
   get findings(): Finding[] {
     const { node, clock } = this.#options;
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#verifier.findings];
@@ -203,13 +203,13 @@ export class Archiver {
     return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_MS / 1000} s` : undefined);
   }
 
-  /** The age of the oldest commit after the end of the archive. A gap before that end is a finding of its own. */
+  /** The age of the oldest commit after the end of the archive. A gap before that end is reported separately. */
   get #unarchivedAge(): Age {
     const writer = this.#cluster?.writer;
     return this.#lag.ageOf((writer?.end ?? 0) + 1, writer?.floorMs);
   }
 
-  /** Why a restore may not reach a recent state. Only the node on duty has the evidence. */
+  /** Why a restore may not reach a recent state. Only the node that is responsible for archiving can know. */
   get #risk(): Omit<Finding, 'severity'> | undefined {
     const check = this.#cluster?.check;
     if (check === undefined) return { kind: 'archive-unchecked', message: 'archiving has not started yet' };

@@ -1,6 +1,6 @@
 /**
- * The key of an archive: random, and stored encrypted by each secret of the cluster. So a new secret needs no data to be
- * written again. Without any of the secrets the archive is lost.
+ * Manages an archive's encryption key. The key is random, and is stored once under each cluster secret, so rotating a
+ * secret rewrites no data. Without any of the secrets, the archive is unreadable.
  */
 
 import { decrypted, encrypted, secretName, type Objects, type Random } from '../../base/host/index.ts';

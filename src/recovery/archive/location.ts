@@ -1,4 +1,4 @@
-/** Opens the place of an archive as users name it: a folder, or a bucket of S3 with its keys. */
+/** Opens a user-supplied archive location: a directory, or an S3 bucket with its credentials. */
 
 import { s3LocationOf, type Host, type Objects, type S3Options } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -22,7 +22,7 @@ export interface ArchiveOptions extends PlaceOptions {
 
 /** Rejects with DqliteError CONFIGURATION. */
 export async function openLocation(host: Host, { to, ...options }: PlaceOptions): Promise<Objects> {
-  // One letter is a drive of Windows.
+  // A single letter is a Windows drive.
   if (!/^[a-z0-9]{2,}:/i.test(to)) return host.objectsAt(to);
   if (!/^s3:\/\/[^/]/.test(to)) {
     throw new DqliteError('CONFIGURATION', `invalid archive location "${to}"`, {

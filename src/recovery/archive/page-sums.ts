@@ -10,8 +10,8 @@ import type { Term } from '../../core/raft/index.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, statedSize } from '../../core/pages/index.ts';
 
 /**
- * Nodes change these bytes of page 1 by themselves: file format, change counter with the size, and their repetition with
- * the version of SQLite.
+ * Each node changes these bytes of page 1 locally: the file format, the change counter and size, and the
+ * version-valid-for and SQLite version numbers.
  */
 const OWN_BYTES: readonly (readonly [start: number, end: number])[] = [
   [18, 20],
@@ -109,7 +109,7 @@ export class PageSums implements SnapshotSink {
   /** Throws DecodeError. */
   applySums(command: CommandSums): void {
     const { term, key, sourceKey } = command;
-    // A new leader does not finish the transactions of the one before.
+    // A new leader does not finish its predecessor's transactions.
     if (term !== this.#term) for (const database of this.#databases.values()) database.unfinished = undefined;
     this.#term = term;
     const database =
@@ -195,7 +195,7 @@ function gather(pages: UnfinishedTransaction, { numbers, sums, header }: Command
   Object.assign(pages, header);
 }
 
-/** Names are bytes, in practice text. */
+/** Names are byte strings, although usually valid text. */
 function keyOf(name: Uint8Array): string {
   return String.fromCharCode(...name);
 }

@@ -41,13 +41,13 @@ export interface HistoryWindow {
 }
 
 /**
- * Versions can only be computed forward, so the history is read in windows. Each needs a restore point of its own. The
+ * Versions can only be computed forward, so the history is read in windows. Each opens a separate restore point. The
  * first is small to fill a screen quickly, and later ones grow to make up for that cost.
  */
 const FIRST_COMMITS = 256;
 const MAX_COMMITS = 32_768;
 const GROWTH = 8;
-/** A window ends before a commit that would take it above this average, because nobody may ask for that commit. */
+/** A window ends before a commit that would take it above this average, because that commit may never be requested. */
 const PAGES_PER_COMMIT = 16;
 /** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
 const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;

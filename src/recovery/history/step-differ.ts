@@ -64,7 +64,7 @@ async function firstPageOf(view: ArchivedVersionPages): Promise<Uint8Array> {
   return view.page(1)!;
 }
 
-/** The cookie is not enough: a database that replaces another one can have the same. */
+/** The schema cookie is not enough, because a database that replaces another can have the same one. */
 async function keepsSchema({ after, changed }: VersionPair, { firstPage, pages }: KnownSchema): Promise<boolean> {
   if (after.size === 0 || pages.some(page => changed.has(page))) return false;
   if (!changed.has(1)) return true;

@@ -34,7 +34,7 @@ export async function whenArchived<S extends Status>(
     const nowMs = clock.monotonicMs();
     if (entry !== undefined && entry > previous) progressMs = nowMs;
     previous = entry ?? previous;
-    // An archive that keeps up also advances, but need not ever reach an entry that does not exist.
+    // An up-to-date archive advances too, but may never reach an entry that does not exist.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVED_MS;
     if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVED_MS)) {
       onTimeout?.(entry);

@@ -19,11 +19,11 @@ import { archiveOf, type PastOptions } from './locate.ts';
 
 const BATCH_BYTES = 256 * 1024;
 const BATCH_PARTS = 200;
-/** A slow replay returns what it has after this time, so that the node does not take it for a stalled one. */
+/** A slow replay returns a partial batch after this time, so that the node does not consider it stalled. */
 const BATCH_MS = 1000;
 
 export class FeedReplays {
-  /** By the id of the task, from the least recently used on. A replay that is missing starts again at its position. */
+  /** By task id, least recently used first. An evicted replay restarts at its position. */
   readonly #open = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
 
   /** Rejects with DqliteError. */

@@ -41,7 +41,7 @@ export async function* listHistory(
   for await (const { entries } of historyWindows(options, database, filter)) yield* entries;
 }
 
-/** Like `listHistory`, for callers that show or limit how far the search has come. */
+/** Like `listHistory`, for callers that show the search's progress or limit it. */
 export async function* historyWindows(
   options: PastOptions,
   databases: HistoryDatabases,

@@ -126,7 +126,7 @@ export function runningCluster(access: ArchiveAccess | undefined): ArchiveAccess
   throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
 }
 
-/** Returns a database of the running cluster, and the way from a restore point to its live state. */
+/** Returns a database of the running cluster, with access to the log from a restore point to its live state. */
 export function undoTarget(
   access: ArchiveAccess | undefined,
   { archive, point, spool }: { readonly archive: Archive; readonly point: RestorePoint; readonly spool: SpoolOptions },

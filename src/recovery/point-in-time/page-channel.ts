@@ -13,7 +13,7 @@ import { SqlError, type PageSource } from '../../core/sqlite/index.ts';
 
 export interface PageRequest {
   readonly kind: 'pages';
-  /** The position of the database among those of the restore point, from 1 on. */
+  /** The 1-based position of the database among those of the restore point. */
   readonly database: number;
   readonly page: number;
   /** The reply also has the following pages up to this total, as far as they have been fetched. */
@@ -52,12 +52,12 @@ export async function servePages(cache: ArchivePageCache, key: string, request: 
   Atomics.notify(status, 0);
 }
 
-/** The side of a query thread. */
+/** The query thread's side. */
 export class PageChannel {
   readonly #send: (request: PageRequest) => void;
   readonly #aroundWait: (wait: () => void) => void;
   readonly #memory = new SharedArrayBuffer(STATUS_BYTES + MAX_REPLY_PAGES * PAGE_SIZE);
-  /** A direct-mapped cache. Each line has the page that its tag names. */
+  /** A direct-mapped cache. Each line's tag identifies the page that it holds. */
   readonly #lines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
   readonly #tags = new Float64Array(CACHE_LINES);
 

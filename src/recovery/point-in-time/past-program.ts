@@ -34,7 +34,7 @@ export const main: ThreadMain = (port, { clock }) => {
   };
   let opened: Promise<Past> | undefined;
   let restored: RestorePointText | undefined;
-  // Each of these tasks opens restore points of its own. One at a time bounds their memory.
+  // Each of these tasks opens separate restore points. Running one at a time bounds their memory.
   let queue: Promise<unknown> = Promise.resolve();
   const inTurn = (work: () => Promise<string>): Promise<string> => {
     const result = queue.then(work);

@@ -107,7 +107,7 @@ class QueryThread implements Backend {
   readonly #ended: Promise<void>;
   readonly #streams = new Map<number, LentStream>();
   #lastStream = 0;
-  /** The number of messages about streams that the thread was sent, and whether it has finished the work for them. */
+  /** The number of stream messages sent to the thread, and whether it has finished processing them. */
   #messages = 0;
   #isIdle = true;
   /** A running request keeps the process alive, and so does a thread that is starting or stopping. An idle client does not. */

@@ -21,7 +21,7 @@ export type ToQueryThread =
 
 export type FromQueryThread =
   | { readonly kind: 'ready' }
-  /** No request is running, after this many messages about streams. */
+  /** The thread is idle after processing this many stream messages. */
   | { readonly kind: 'idle'; readonly messages: number }
   | PageRequest
   | StreamMessage;

@@ -70,7 +70,7 @@ export interface RestoreOptions {
   readonly directory: string;
   /** How much memory may replace a temporary file if the disk has no room. Default: no limit. */
   readonly maxSpoolBytes?: number | undefined;
-  /** Reports on reading the archive's indexes, and its objects that have none. */
+  /** Reports progress while reading the archive's indexes, and the objects that have no index. */
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
 

@@ -64,7 +64,7 @@ export interface SourceOptions {
 interface Output {
   readonly file: TemporaryFile;
   size: number;
-  /** What a write has thrown. */
+  /** The error that a write threw. */
   error?: unknown;
 }
 
@@ -148,7 +148,7 @@ export class SourceDatabase {
     const output: Output = { file, size: 0 };
     const copier = new SourceDatabase(this.#file, { output });
     const instance = copier.#instance;
-    // The copy must not depend on the result of a stand-in.
+    // The copy must not depend on the result of a stub function.
     const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
     try {
       withStubFunctions(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {

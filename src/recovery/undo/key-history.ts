@@ -1,6 +1,6 @@
 /**
- * What the commits since the restore point have done to the keys of parent tables (design rules, "Undo"). The two states
- * alone cannot show that: a row that was deleted and restored looks like one that has existed all along.
+ * Tracks how the commits since the restore point changed the keys of parent tables (design rules, "Undo"). The two
+ * states alone cannot show that: a row that was deleted and restored looks like one that was never deleted.
  */
 
 import type { VersionPair } from '../archive/index.ts';
@@ -62,7 +62,7 @@ export class KeyHistory {
     this.#pages.close();
   }
 
-  /** The revert itself changes these rows back, so a second run must not take them as evidence. */
+  /** The revert itself changes these rows back, so a second run must not treat them as evidence. */
   async #addEntry(entry: VersionPair): Promise<void> {
     const diff = await new StepDiffer().of(entry);
     for await (const batch of diff.rows(({ name }) => this.#tables.has(fold(name)))) {
@@ -140,7 +140,7 @@ function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): b
   if (before.table.sql === after.table.sql) {
     if (after.table.columns.length <= original.columns.length) return false;
     columns = storedColumns(after, keyColumnsOf(original));
-    // A renamed column may be the only one that tells two rows apart.
+    // A renamed column may be the only one that distinguishes two rows.
     if (columns.length < original.columns.length) return false;
   } else {
     columns = storedColumns(after, before.table.columns);

@@ -13,7 +13,7 @@ interface TableRows {
   readonly restorable: RowIds;
   /** The skipped rows, grouped by reason. */
   readonly leftOut: Map<string, RowIds>;
-  /** The rows whose parent's identity rests on an AUTOINCREMENT counter, grouped by parent table. */
+  /** The rows whose parent is identified only by an AUTOINCREMENT counter, grouped by parent table. */
   readonly unproven: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;

@@ -45,7 +45,7 @@ export class MovedRows {
     this.#columns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
   }
 
-  /** Returns the rows to keep for those that became unrestorable since the last call. */
+  /** Returns the rows to keep because they may hold a row that became unrestorable since the last call. */
   async takeHolders(): Promise<RowIds> {
     const { inserted, updated, original } = this.#reversal;
     const unrestored = [...this.#reversal.takeUnrestored()].filter(id => !this.#trustKeys || original.deleted.has(id));

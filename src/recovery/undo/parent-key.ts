@@ -39,7 +39,7 @@ interface Parent {
 /** `suspect`: the table's AUTOINCREMENT counter looks intact, but that of another table was lowered. */
 type Counter = 'none' | 'intact' | 'suspect';
 
-/** The number of rows that are searched for one that has existed all along. Finding none errs on the safe side. */
+/** How many rows to search for one that was never deleted. Finding none errs on the safe side. */
 const NEWEST_ROWS = 1000;
 
 export class ParentKey {
@@ -51,7 +51,7 @@ export class ParentKey {
   readonly #own: Parent | undefined;
   readonly #other: Parent | undefined;
   readonly #reversal: Reversal | undefined;
-  /** The columns that exist in both states, with their names in the own and the other state. */
+  /** The columns that exist in both states, with their names in this state and in the other. */
   readonly #columns: readonly (readonly [string, string])[];
   #history: Promise<TableHistory | undefined> | undefined = undefined;
   #newest: UndoRow[] | undefined = undefined;
@@ -130,7 +130,7 @@ export class ParentKey {
     return holders.map(rows => rows.find(({ id }) => reversal.updated.has(id))?.id);
   }
 
-  /** Returns the keys of the unchanged rows with the highest rowids that have existed all along, highest first. */
+  /** Returns the keys of the unchanged rows with the highest rowids that were never deleted, highest first. */
   async newestKept(): Promise<UndoRow[]> {
     const history = await this.readHistory();
     if (history === undefined) return [];

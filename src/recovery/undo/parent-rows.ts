@@ -39,7 +39,7 @@ export class ParentRows {
   readonly #reversals: ReadonlyMap<string, Reversal> | undefined;
   readonly #keys = new Map<string, ParentKey>();
   readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
-  /** For each key, the rows with the highest rowids that have existed all along, in descending order. */
+  /** For each key, the rows with the highest rowids that were never deleted, in descending order. */
   readonly #newest = new Map<ParentKey, ParentRow[]>();
   #hasChangedRow = false;
 
@@ -112,7 +112,7 @@ export class ParentRows {
 
   /**
    * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher ones are free,
-   * so a row that has existed all along clears the rows below it. That in turn can clear their descendants.
+   * so a row that was never deleted rules out the rows below it. That in turn can rule out their descendants.
    */
   async #replaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
     if (!this.#hasChangedRow) return new Set();

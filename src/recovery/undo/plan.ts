@@ -20,7 +20,7 @@ export interface UndoPlan extends UndoFindings {
   readonly missingRows: MissingRows;
   /** The tables in which the rows of one log entry are reverted. */
   readonly reverted: readonly Reversal[];
-  /** Those, and the tables that have only conflicts. */
+  /** Like `reverted`, plus the tables that have only conflicts. */
   readonly reversals: readonly Reversal[];
   /** The tables that the plan began with, by case-folded name. Undefined stands for the whole database. */
   readonly subjects: readonly string[] | undefined;

@@ -22,7 +22,7 @@ export class UndoPlanner {
   readonly #history: KeyHistory;
   readonly #make: MakePlan;
   #isStarted = false;
-  /** Whether the plan's comparison has taken in commits that the plan does not reflect. */
+  /** Whether the plan's comparison includes commits that the plan does not reflect. */
   #isStale = false;
   #plan: UndoPlan | undefined = undefined;
 
@@ -41,7 +41,7 @@ export class UndoPlanner {
     this.#make = make;
   }
 
-  /** Plans, and takes in the commits that arrive meanwhile. */
+  /** Plans, and incorporates the commits that arrive meanwhile. */
   async prepare(): Promise<void> {
     const plan = await this.plan();
     for (let round = 0; round < CATCH_UP_ROUNDS && this.#live.followsLog; round++) {

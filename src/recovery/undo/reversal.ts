@@ -22,7 +22,7 @@ const DUPLICATE = 'identical rows may have been added later';
 const RENUMBERED =
   'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
 
-/** What an entry did to a table, whatever has happened since. */
+/** The changes that an entry made to a table, regardless of later commits. */
 interface OriginalChanges {
   readonly inserted: RowIds;
   readonly deleted: RowIds;

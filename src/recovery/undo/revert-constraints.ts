@@ -1,6 +1,6 @@
 /**
  * Skips the rows of a log entry whose reversal would violate a unique key or a foreign key. One reversal can depend on
- * another, as when a row needs its parent back. A skipped row therefore takes the rows that depend on it along.
+ * another, as when a row needs its parent restored. Skipping a row therefore also skips the rows that depend on it.
  */
 
 import { quoteName } from '../../base/sql/quote.ts';
@@ -180,7 +180,7 @@ export class RevertConstraints {
     );
   }
 
-  /** A row can give up a referenced key only if its children do too, or if the earlier row with that key returns. */
+  /** A referenced key can be removed only if its children's references are too, or if its earlier row is restored. */
   async #checkChildren(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);

@@ -49,14 +49,14 @@ export interface RevertedEntry {
   readonly tables: ReadonlyMap<string, EntryKeys>;
 }
 
-/** A message that was delivered cannot be taken back, and the holder of a lock would not know that it has lost it. */
+/** A delivered message cannot be recalled, and the holder of a lock would not know that it has lost it. */
 const KEPT_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
 export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<RevertedEntry> {
   const diff = await new StepDiffer().of(versions);
   const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
   const tables = new Map<string, EntryKeys>();
-  // Rebuilding a table can change its SQL in ways that are no new definition, such as the quotes around its name.
+  // Rebuilding a table can change its SQL without changing its definition, such as the quotes around its name.
   const hasOneDefinition = (name: string): boolean => {
     const [a, b] = [diff.before, diff.after].map(({ schema }) => schema.tables.get(name)?.sql);
     return a !== undefined && b !== undefined && isSameSql(a, b);

@@ -66,7 +66,7 @@ export async function planIndexes(
   return steps;
 }
 
-/** An error is an objection. Undefined: the index needs no change. */
+/** An error blocks the undo. Undefined means that the index needs no change. */
 type Method = IndexStep['method'] | DqliteError | undefined;
 
 class Index {

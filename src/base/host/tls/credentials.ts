@@ -1,9 +1,9 @@
 /**
- * The certificate that one side of an encrypted connection shows, and its checks of the other side's certificate.
+ * The certificate that one side of an encrypted connection presents, and its checks of the other side's certificate.
  *
  * With a secret, the other side must have one of the private keys that are derived from the secret. Only public keys
- * are compared, because the owner of a client's key can sign a certificate with any name. With your own certificates,
- * OpenSSL checks the chain, and a separate list of authorities (`memberCa`) tells members from clients.
+ * are compared, because the owner of a client's key can sign a certificate with any name. With custom certificates,
+ * OpenSSL checks the chain, and a separate list of authorities (`memberCa`) separates members from clients.
  */
 
 import { isIP } from 'node:net';

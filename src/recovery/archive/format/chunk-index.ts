@@ -24,7 +24,7 @@ import type { LogRange } from './names.ts';
 
 /** No smaller chunk has an index, so readers need not look for one. This is the stored size. */
 export const MIN_INDEXED_BYTES: number = 4096;
-/** An index pays for its request only if it spares a reader this many distinct pages (1 MiB). */
+/** An index is worth its extra request only if it saves a reader this many distinct pages (1 MiB). */
 const MIN_PAGES = 256;
 
 interface ChunkDatabase {

@@ -11,7 +11,7 @@ const FORMAT_WITH_FORKS = 3;
 export const MAX_CHUNK_ENTRIES = 2048;
 export const ENTRY_TYPES: readonly RaftEntryType[] = ['command', 'barrier', 'change'];
 
-/** From this entry on, up to the next moment, entries were committed at this time. */
+/** The commit time of the entries from this one up to the next record. */
 export interface CommitTime {
   readonly index: Index;
   readonly ms: number;
@@ -20,7 +20,7 @@ export interface CommitTime {
 export interface Chunk {
   readonly first: Index;
   readonly previousTerm: Term;
-  /** Times ascend. The first moment is that of the first entry. */
+  /** In ascending order of time, starting at the first entry. */
   readonly moments: readonly CommitTime[];
   readonly entries: readonly RaftEntry[];
 }
@@ -69,7 +69,7 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
   return { first, previousTerm, moments, entries };
 }
 
-/** Reads the number of things that need at least `size` bytes each. */
+/** Reads a count of items that take at least `size` bytes each. */
 function countOf(reader: Reader, size: number, what: string): number {
   const start = reader.offset;
   const count = reader.safeUint64(`number of ${what}`);

@@ -126,7 +126,7 @@ test('unpacking detects any changed byte, with or without encryption, and reject
     const packed = pack(content, 3, keys[0]);
     assert.ok(packed.length < 150, `${packed.length} bytes`);
     assert.deepEqual(Buffer.from(unpack(packed, 'a', [other, ...keys])), content);
-    // The seven bytes after the mark of encryption are not used.
+    // The seven bytes after the encryption flag are unused.
     for (let i = 0; i < packed.length; i = i === 8 ? 16 : i + 1) {
       const changed = packed.slice();
       changed[i]! ^= 1;

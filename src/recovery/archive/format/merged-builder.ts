@@ -38,7 +38,7 @@ export interface BuiltObject {
 }
 
 interface PageHistory {
-  /** The newest version, from the second one on. A bulk load writes most pages only once. */
+  /** The newest version, set only once the page is written a second time. A bulk load writes most pages only once. */
   image?: Uint8Array;
   readonly entries: Index[];
   readonly deltas: Writer;

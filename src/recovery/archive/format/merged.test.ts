@@ -36,7 +36,7 @@ function randomLog(random: SeededRandom, length: number): RaftEntry[] {
   return Array.from({ length }, () => workload.next(random.chance(0.05) ? ++term : term));
 }
 
-/** Returns the databases that the engine makes of the entries. */
+/** Returns the databases that result from applying the entries to an engine. */
 async function applied(entries: readonly RaftEntry[]): Promise<Model> {
   const engine = await replay(nodeHost(), {
     ...{ snapshot: undefined, lastIndex: entries.length, bytesAfter: () => 0 },

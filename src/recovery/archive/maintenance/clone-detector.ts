@@ -11,7 +11,7 @@ import { readRecord, updateRecord } from '../cluster-record.ts';
 import { clustersIn } from '../read/clusters.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
-/** A record without an origin may still get one. After this many reads, it is from a cluster that never knew its own. */
+/** A record may get its origin later. After this many reads without one, the origin is assumed to be unknown. */
 const MAX_READS = 3;
 
 export class CloneDetector {

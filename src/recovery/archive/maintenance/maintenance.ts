@@ -109,7 +109,7 @@ export class ArchiveMaintenance {
     return [...this.#links.formats.findings, ...onDuty];
   }
 
-  /** Any node may call this, whether it is on duty or not. */
+  /** Any node may call this, even if it is not responsible for archiving. */
   wantSnapshot(index: Index): void {
     this.#wanted = Math.max(this.#wanted ?? 0, index);
     this.#links.wake();
@@ -148,7 +148,7 @@ export class ArchiveMaintenance {
 
   /** Never rejects. */
   async stop(): Promise<void> {
-    // A cluster is often stopped soon after a copy of it was tried out.
+    // A cluster is often stopped soon after a test restore.
     const checked = this.#detectsClones ? this.#copies.check() : undefined;
     this.#isStopped = true;
     this.#packer?.close();

@@ -66,7 +66,7 @@ function elapsedMs(from: ClockReading, to: ClockReading): number {
   return Math.abs(ms) <= HANDOVER_MS ? ms : 0;
 }
 
-/** Returns by how much the wall clock is known to have jumped between two readings, or 0 if it is not much. */
+/** Returns the known wall-clock jump between two readings, or 0 if it is small. */
 export function clockStepMs(from: ClockReading, to: ClockReading): number {
   const ms = to.wallMs - from.wallMs;
   // Between processes, a step forward may be downtime.

@@ -116,7 +116,7 @@ export class ArchiveRetention {
   ): Promise<BaseSnapshot | undefined> {
     const { clock, logger } = this.#options;
     const { items: names } = await timeline.snapshots.page();
-    // A restore by time needs a snapshot that is dated before that time. A date in the future says nothing.
+    // A restore by time needs a snapshot that is dated before that time. A date in the future proves nothing.
     const isRecent = (ageMs: number): boolean => ageMs > -DAY_MS && ageMs < keepMs;
     const old = names.filter(({ index, timeMs }) => index <= expired && !isRecent(clock.wallMs() - timeMs));
     if (old.length === 0) return undefined;

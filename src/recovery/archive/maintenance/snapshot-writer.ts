@@ -17,7 +17,7 @@ import { RESERVE_BYTES } from '../write/queue.ts';
 
 const PART_BYTES = PART_SLOTS * PAGE_SIZE;
 const QUALITY = 3;
-/** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is given up. */
+/** An open snapshot occupies disk space once newer ones exist, so an upload that makes no progress is abandoned. */
 const WAIT_LIMIT_MS = HOUR_MS;
 const CHECK_MS = 2000;
 /** How many of the newest snapshots are checked for abandoned uploads. Retention removes older ones. */
@@ -54,7 +54,7 @@ export class SnapshotWriter {
   readonly #options: ArchiverOptions;
   /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
   #paused: { readonly progress: Progress; readonly timer: Timer } | undefined = undefined;
-  /** The folder of an unfinished upload whose parts turned out to have other content. */
+  /** The directory of an unfinished upload whose parts turned out to have other content. */
   #unusable: string | undefined = undefined;
 
   constructor(options: ArchiverOptions) {
@@ -97,7 +97,7 @@ export class SnapshotWriter {
     this.#paused = { progress, timer };
   }
 
-  /** Gives up the interrupted upload, if there is one. Never rejects. */
+  /** Abandons the interrupted upload, if there is one. Never rejects. */
   async close(): Promise<void> {
     const progress = this.#take();
     if (progress !== undefined) await release(progress);

@@ -16,9 +16,9 @@ export class IndexedDatabase {
   readonly key: string;
   /** For each page, its newest record in the `PageIndex`, or 0. */
   readonly newest: IntTable;
-  /** This object, unless it is the state that a fork has copied: then the database that it was copied from. */
+  /** The live database: this object or, if this is the copy taken for a fork, the database that it was copied from. */
   readonly live: IndexedDatabase;
-  /** Later entries do not count. */
+  /** Later entries are ignored. */
   readonly until: Index;
   /** The last fork that has copied this database, or 0. */
   copiedAt: Index = 0;

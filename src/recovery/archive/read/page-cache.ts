@@ -16,7 +16,7 @@ const RANGE_PAGES = 256;
 /** The state of a page. Values from `FIRST_SLOT` on stand for the slots of the spool. */
 const [ABSENT, ZEROS, CONSUMED, FIRST_SLOT] = [0, 1, 2, 3];
 
-/** Consecutive pages of a database. The consumer may keep and change `bytes`. */
+/** Consecutive pages of a database. The consumer may keep and modify `bytes`. */
 export interface PageRange {
   readonly key: string;
   readonly first: number;

@@ -237,7 +237,7 @@ export class PageIndex {
     database.addBoundary(boundary, source?.copyAt(boundary.entry));
   }
 
-  /** A version that `isFinal` has taken effect, so it can overwrite the previous one, unless a fork needs that. */
+  /** With `isFinal`, the version has taken effect, so it can overwrite the previous one unless a fork needs that. */
   #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
     let slot = ~this.#locations.get(database.newest.get(page));
     if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.copiedAt) this.#spool.write(slot, bytes);

@@ -1,4 +1,4 @@
-/** Fetches pages from the places that a `PageIndex` names. Each block is fetched once for all its pages. */
+/** Fetches pages from the locations in a `PageIndex`. Each block is fetched once for all its pages. */
 
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE } from '../../../core/pages/index.ts';
@@ -88,7 +88,7 @@ function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?:
 const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
   database.droppedAt(page) > 0 ? undefined : database.slots?.slotOf(page);
 
-/** Returns the pages whose block has no version that counts, each with its next older record. */
+/** Returns the pages whose block has no version in effect, each with its next older record. */
 async function fromMerged(
   index: PageIndex,
   inBlocks: ReadonlyMap<MergedBlock, readonly WantedRange[]>,

@@ -20,7 +20,7 @@ export class PageReader {
   #index: PageIndex | undefined = undefined;
   /** In pages. A deleted database has 0. */
   readonly #sizes = new Map<string, number>();
-  /** Reads take turns. This bounds their memory, and lets a read replace the index. */
+  /** Reads run one at a time. This bounds their memory, and lets a read replace the index. */
   #queue: Promise<unknown> = Promise.resolve();
   #isClosed = false;
 
@@ -90,7 +90,7 @@ export class PageReader {
           if (isStale || this.#index === undefined) await this.#buildIndex(isStale, onProgress);
           return await work(this.#index!);
         } catch (error) {
-          // Any of the readers may have found the object that is to be avoided.
+          // Any of the readers may have found the unreadable object.
           await Promise.any(retries.map(retry => retry(error))).catch(() => Promise.reject(error));
         }
       }

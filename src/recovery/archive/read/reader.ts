@@ -137,7 +137,7 @@ export class ArchiveReader {
     return this.decoded(object.path, undefined, content => checkedChunk(object, content));
   }
 
-  /** Returns the readable indexes that the chunks among `slices` have, by the path of their chunk. */
+  /** Returns the readable indexes of the chunks among `slices`, by chunk path. */
   async chunkIndexes(timeline: Timeline, slices: readonly Slice[]): Promise<Map<string, StoredObject<ChunkName>>> {
     const listed = await timeline.indexesOf(slices.map(({ object }) => object));
     return new Map([...listed].filter(([, index]) => !this.unreadable.has(index.path)));

@@ -18,7 +18,7 @@ interface TimeSegment {
   readonly ms: number;
 }
 
-/** A place in the log at which the commit times pass the target time. */
+/** A position in the log at which the commit times cross the target time. */
 interface TimeCrossing {
   readonly before: TimeSegment;
   readonly after: TimeSegment | undefined;

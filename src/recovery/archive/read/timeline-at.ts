@@ -35,7 +35,7 @@ async function hasReplaced(
   const { beganMs } = later.start;
   const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await extentOf(t))?.toMs));
   if (endMs === undefined) return beganMs <= timeMs || (await lastCommitBy(reader, later, timeMs)) > -Infinity;
-  // A date that the reader's clock has not reached yet is wrong, or else the time is on the same wrong clock.
+  // A date in the reader's future is wrong, unless `timeMs` comes from the same wrong clock.
   const isFuture = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + SKEW_MS;
   if (timeMs < beganMs) {
     const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + SKEW_MS;

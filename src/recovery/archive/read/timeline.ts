@@ -106,7 +106,7 @@ export class Timeline {
     return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
   }
 
-  /** Returns the indexes that some objects have, by the path of their chunk. */
+  /** Returns the existing indexes of these objects, by chunk path. */
   async indexesOf(objects: readonly LogObject[]): Promise<Map<string, StoredObject<ChunkName>>> {
     const large = objects.filter(({ kind, size }) => kind === 'chunk' && size >= MIN_INDEXED_BYTES);
     if (large.length === 0) return new Map();

@@ -12,7 +12,7 @@ export interface Age {
 
 export class ArchiveLag {
   readonly #options: ArchiverOptions;
-  /** Monotonic times, so that a wall clock that jumps neither hides nor invents a lag. */
+  /** Monotonic times, so that a wall-clock jump neither hides lag nor reports a false one. */
   readonly #applied: CommitTimestamps;
   readonly #startMs: number;
   /** Entries up to this one may have been committed long before this node applied them, while it was down or cut off. */

@@ -20,9 +20,9 @@ import type { ChunkWriter } from './chunk-writer.ts';
 import { landmarkOf, relationByTerm, type Landmark } from './history-check.ts';
 
 const INTERVAL_MS = MINUTE_MS;
-/** Without new entries, a good result is renewed for up to this long without a request. */
+/** Without new entries, a passing result is extended for up to this long without a request. */
 const IDLE_MS = 5 * MINUTE_MS;
-/** A result is valid for this long after its check or its last renewal. */
+/** A result is valid for this long after its check or its last extension. */
 const VALID_MS = 90_000;
 /** Objects must be missing for this long before a base snapshot replaces them, because a listing can lag. */
 const CONFIRM_MS = 10_000;
@@ -44,7 +44,7 @@ export class RestoreCheck {
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
   readonly #links: RestoreCheckDependencies;
-  /** The term in which this node is on duty. */
+  /** The term in which this node is responsible for archiving. */
   #term: Term | undefined = undefined;
   /** Changes whenever the result of a running check becomes outdated. */
   #version = 0;
@@ -73,7 +73,7 @@ export class RestoreCheck {
     return isValid ? undefined : (this.#failure ?? 'the check has not finished yet');
   }
 
-  /** `term` is undefined if the node is not on duty. Results from another term are discarded. */
+  /** `term` is undefined if the node is not responsible for archiving. Results from another term are discarded. */
   setTerm(term: Term | undefined): void {
     if (term === this.#term) return;
     [this.#term, this.#checkedMs, this.#listed] = [term, -Infinity, 0];

@@ -1,4 +1,4 @@
-/** When entries were seen committed. */
+/** Records the time at which this node observed each commit. */
 
 import type { Index } from '../../../core/raft/index.ts';
 import type { CommitTime } from '../format/chunk.ts';
@@ -8,7 +8,7 @@ const MAX_MOMENTS = 100_000;
 
 export class CommitTimestamps {
   #moments: CommitTime[] = [];
-  /** The newest entry that was seen committed. */
+  /** The newest entry whose commit was observed. */
   #last: Index;
   /**
    * Entries committed within the same interval all get the latest of their commit times. A restore can therefore omit a
@@ -16,7 +16,7 @@ export class CommitTimestamps {
    */
   #intervalMs = 1;
 
-  /** `known`: the end of the log when this node started. Nobody knows when these entries were committed. */
+  /** `known` is the end of the log when this node started. The commit times up to there are unknown. */
   constructor(known: Index) {
     this.#last = known;
   }
@@ -52,7 +52,7 @@ export class CommitTimestamps {
     return this.#moments[0]?.ms;
   }
 
-  /** Returns the moments of the entries from `first` to `last`. All of them must have been seen. */
+  /** Returns the commit times of the entries from `first` to `last`. All of them must have been observed. */
   between(first: Index, last: Index): CommitTime[] {
     const before = this.#moments.findLastIndex(({ index }) => index <= first);
     return this.#moments
@@ -61,7 +61,7 @@ export class CommitTimestamps {
       .map(({ index, ms }) => ({ index: Math.max(index, first), ms }));
   }
 
-  /** Returns the last entry that was committed by a time; 0 if there is none that is remembered. */
+  /** Returns the last entry committed at or before a time, or 0 if no such entry is recorded. */
   lastBy(wallMs: number): Index {
     const next = this.#moments.findIndex(({ ms }) => ms > wallMs);
     return next === -1 ? this.#last : this.#moments[next]!.index - 1;
