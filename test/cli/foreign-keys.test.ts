@@ -74,7 +74,7 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
     BEGIN; INSERT INTO parent VALUES (5); ROLLBACK; SAVEPOINT s; ${ADOPT} RELEASE s;`,
     '1,2,3,4,9 / 1,2,9',
   ],
-  'a transaction without its end is not saved': [
+  'an unterminated transaction is not saved': [
     `BEGIN; ${OTHER} ${ORPHAN} ${ADOPT}`,
     '1,2 / 1,2',
     1,
@@ -127,7 +127,7 @@ const CASES: Readonly<Record<string, readonly [script: string, rows: string, cod
     0,
     /left foreign key violations: child/,
   ],
-  'empty lines at the end of a CSV file are no rows': [
+  'trailing empty lines in a CSV file are not imported as rows': [
     `CREATE TABLE line (a);\n.import blanks.csv line\nINSERT INTO parent SELECT 10 * rowid + a FROM line;`,
     '1,2,11,20,32 / 1,2',
   ],

@@ -41,16 +41,20 @@ const windows1252 = Buffer.from(SAMPLE, 'latin1');
 
 /** The sample in other forms, with the options that it needs. */
 const LOADED: readonly (readonly [name: string, content: string | Uint8Array, options?: string])[] = [
-  ['as it is', SAMPLE],
-  ['with CRLF and a byte-order mark', `\uFEFF${SAMPLE.replaceAll('\n', '\r\n')}`],
-  ['Unicode text of Excel', Buffer.from(`\uFEFF${SAMPLE.replaceAll(/,(?! )/g, '\t')}`, 'utf16le'), '--tsv'],
+  ['the unmodified sample', SAMPLE],
+  ['a file with CRLF and a byte-order mark', `\uFEFF${SAMPLE.replaceAll('\n', '\r\n')}`],
+  [
+    'a file saved as Unicode Text by Excel',
+    Buffer.from(`\uFEFF${SAMPLE.replaceAll(/,(?! )/g, '\t')}`, 'utf16le'),
+    '--tsv',
+  ],
   ['tabs', SAMPLE.replaceAll(/,(?! )/g, '\t'), String.raw`--separator "\t"`],
   ['windows-1252', windows1252, '--encoding windows-1252'],
-  ['a line for Excel', `sep=;\r\n${SAMPLE.replaceAll(/,(?! )/g, ';')}`],
+  ['a file with a sep= line for Excel', `sep=;\r\n${SAMPLE.replaceAll(/,(?! )/g, ';')}`],
   ['a title', `Report,,\n,,\n${SAMPLE}`, '--skip 2'],
-  ['separators at the end of lines', SAMPLE.replaceAll('\n', ',\n')],
-  ['a line of blanks', SAMPLE.replace('\n', '\n   \n')],
-  ['blanks around fields', SAMPLE.replaceAll(/,(?! )/g, ' , '), '--trim'],
+  ['a file with trailing separators', SAMPLE.replaceAll('\n', ',\n')],
+  ['a file with a line of spaces', SAMPLE.replace('\n', '\n   \n')],
+  ['a file with spaces around fields', SAMPLE.replaceAll(/,(?! )/g, ' , '), '--trim'],
 ];
 
 for (const [name, content, options] of LOADED) {
@@ -64,12 +68,12 @@ const REFUSED: readonly (readonly [name: string, content: string | Uint8Array, m
   ['semicolons', SEMICOLONS, /line 1 has only one column name, "id;name;paid"\n.*--separator ";"/],
   ['a title', `Report,,\n${SAMPLE}`, /line 1 is missing 2 of 3 column names\n.*--skip 1/],
   [
-    'quotes in a value',
+    'misplaced quotes in a value',
     SAMPLE.replace('Zoë', '"Zoë" Z.'),
     /line 3: unexpected text after a closing quote.*\n.*--no-quotes/,
   ],
   [
-    'another order',
+    'columns in a different order',
     SAMPLE,
     /line 1 lists the columns in a different order .*\n.*--header/,
     'CREATE TABLE t (paid, name, id);',

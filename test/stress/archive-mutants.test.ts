@@ -65,7 +65,7 @@ const MUTANTS: readonly Mutant[] = [
     'crashes after',
   ],
   [
-    'retention follows a clock that jumps',
+    'retention trusts a clock that jumps',
     'maintenance/retention-record',
     'return to.monotonicMs - from.monotonicMs',
     'return to.wallMs - from.wallMs',

@@ -19,21 +19,21 @@ interface Longer {
 }
 
 const programs: readonly Longer[] = [
-  { name: 'simulation of a node', file: 'scripts/sim.js', args: ['--seconds', SECONDS] },
-  { name: 'torture of SQLite', file: 'src/core/sqlite/torture.test.js', env: { TORTURE_SECONDS: SECONDS } },
+  { name: 'node simulation', file: 'scripts/sim.js', args: ['--seconds', SECONDS] },
+  { name: 'SQLite torture test', file: 'src/core/sqlite/torture.test.js', env: { TORTURE_SECONDS: SECONDS } },
   {
-    name: 'clients at random',
+    name: 'randomized clients',
     file: 'test/core/engine/interleaving.test.js',
     env: { INTERLEAVING_SECONDS: SECONDS, SEED: String(Math.floor(Date.now() / 1000)) },
   },
   {
-    name: 'concurrent transactions at random',
+    name: 'randomized concurrent transactions',
     file: 'test/core/engine/concurrent.test.js',
     env: { CONCURRENT_SECONDS: SECONDS, SEED: String(Math.floor(Date.now() / 1000)) },
   },
-  { name: 'disorder around a client', file: 'test/client/disorder.test.js', env: { DISORDERS: '2000' } },
-  { name: 'crashes of the log', file: 'src/core/log/crash.test.js', env: { CRASH_TIMES: '10' } },
-  { name: 'faults of the log', file: 'src/core/log/fault.test.js', env: { FAULT_STRIDE: '1' } },
+  { name: 'client fault injection', file: 'test/client/disorder.test.js', env: { DISORDERS: '2000' } },
+  { name: 'log crash recovery', file: 'src/core/log/crash.test.js', env: { CRASH_TIMES: '10' } },
+  { name: 'log fault injection', file: 'src/core/log/fault.test.js', env: { FAULT_STRIDE: '1' } },
   { name: 'a thousand databases', file: 'test/core/durability/many-databases.test.js', env: { DATABASES: '1000' } },
   {
     name: 'differential test against sqlite3',

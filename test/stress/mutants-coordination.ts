@@ -84,14 +84,14 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
     violation: OVERLAP,
   },
   {
-    what: 'each call of lock measures the silence anew',
+    what: "each call of lock restarts the wait for the owner's lease",
     file: 'client/coordination/lock',
     find: 'watches.get(name) ??',
     replace: '',
     violation: /impatient calls of one client/,
   },
   {
-    what: 'each client measures the silence anew',
+    what: "each client restarts the wait for the owner's lease",
     file: 'client/coordination/lock-watch',
     find: 'this.#clock.monotonicMs() - state.silentMs;',
     replace: 'this.#clock.monotonicMs();',

@@ -104,7 +104,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     violation: /healthy, but a restore/,
     seed: 2,
   },
-  'retention believes the date': {
+  'retention trusts the wall clock': {
     patches: [
       {
         file: 'recovery/archive/maintenance/retention-record',

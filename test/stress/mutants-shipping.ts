@@ -87,13 +87,13 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     failure: VIOLATION,
   },
   {
-    what: 'the next leader takes pages although others have written since their base',
+    what: 'the next leader accepts pages although others have written since their base',
     edits: [ACCEPTS_ANY_BASE],
     seed: 1,
     failure: VIOLATION,
   },
   {
-    what: 'a moved transaction that loses leadership rolls back a connection that is gone',
+    what: 'a moved transaction that loses leadership rolls back a closed connection',
     edits: [
       {
         file: 'core/engine/session/moved-write',

@@ -63,7 +63,7 @@ const STATES: readonly State[] = [
   { name: 'a clean stop', end: 'SIGTERM', write: address => stages(address, 2) },
   { name: 'kill -9', end: 'SIGKILL', write: address => stages(address, 2) },
   {
-    name: 'snapshots, and a log that goes on from the last one',
+    name: 'snapshots, and a log that continues from the last one',
     end: 'SIGKILL',
     args: () => ['--snapshot-threshold', '100', '--snapshot-trailing', '20'],
     write: address => stages(address, 4),

@@ -13,11 +13,11 @@ const utf16 = (text: string, isBig = false): Buffer => {
 /** The sample in the encodings that common programs write. */
 const SAVED: Readonly<Record<string, Buffer>> = {
   'UTF-8': Buffer.from(SAMPLE),
-  'UTF-8 with a mark': Buffer.from(`\uFEFF${SAMPLE}`),
-  'UTF-16 of PowerShell': utf16(`\uFEFF${SAMPLE}`),
+  'UTF-8 with a byte-order mark': Buffer.from(`\uFEFF${SAMPLE}`),
+  'UTF-16 from PowerShell': utf16(`\uFEFF${SAMPLE}`),
   'UTF-16, big endian': utf16(`\uFEFF${SAMPLE}`, true),
-  'UTF-16 without a mark': utf16(SAMPLE),
-  'UTF-16, big endian, without a mark': utf16(SAMPLE, true),
+  'UTF-16 without a byte-order mark': utf16(SAMPLE),
+  'UTF-16, big endian, without a byte-order mark': utf16(SAMPLE, true),
 };
 
 function inPieces(bytes: Uint8Array, size: number, encoding?: string): string {

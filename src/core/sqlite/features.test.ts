@@ -53,7 +53,7 @@ const scenarios: Readonly<Record<string, readonly string[]>> = {
     'DELETE FROM t WHERE id < 30',
     'ROLLBACK',
   ],
-  'savepoints, nested, released and taken back, with spills': [
+  'nested savepoints that are released and rolled back, with spills': [
     TABLE,
     bulk(20, 100),
     'SAVEPOINT outer',
@@ -76,7 +76,7 @@ const scenarios: Readonly<Record<string, readonly string[]>> = {
     'RELEASE a',
     'COMMIT',
   ],
-  'statements that fail half-way are taken back alone': [
+  'statements that fail halfway and are rolled back individually': [
     'CREATE TABLE u(id INTEGER PRIMARY KEY, n UNIQUE CHECK (n < 1000), v)',
     'BEGIN',
     `INSERT INTO u SELECT value, value, zeroblob(2000) FROM ${numbers(100)}`,
@@ -95,7 +95,7 @@ const scenarios: Readonly<Record<string, readonly string[]>> = {
     'COMMIT',
     'SELECT count(*) FROM u',
   ],
-  'the schema changes': [
+  'schema changes': [
     TABLE,
     bulk(100, 300),
     'ALTER TABLE t ADD COLUMN added DEFAULT 5',
@@ -311,7 +311,7 @@ const scenarios: Readonly<Record<string, readonly string[]>> = {
     'DROP TABLE p',
     'DELETE FROM c; DROP TABLE p',
   ],
-  'sorting and joining beyond memory': [
+  'sorts and joins that exceed memory': [
     TABLE,
     bulk(1500, 1500),
     'SELECT count(*), sum(n) FROM (SELECT k, length(v) AS n FROM t ORDER BY v, k DESC)',

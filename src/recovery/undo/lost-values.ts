@@ -35,7 +35,7 @@ export class LostValues {
     return lost;
   }
 
-  /** Returns the rows to which the entry gave two values of one row, or a string that it gave to few others. */
+  /** Returns the rows that the entry filled with two values of one lost row, or with a rarely copied lost string. */
   async holdersIn(reversal: Reversal): Promise<RowIds> {
     const holders = new RowIds();
     if (this.#counts.size + this.#pairs.size === 0) return holders;

@@ -59,7 +59,7 @@ export class MovedRows {
     const stayed = await this.#takeUnmoved(rows);
     const copies = await this.#takeCopies(rows);
     this.#missing = [...this.#missing, ...stayed.keys(), ...rows.keys()];
-    // The entry may have changed the value that seems to have stayed while it moved the row, and reused the key.
+    // The entry may have moved the row, changed the value that looks unchanged, and reused the key.
     const holders = RowIds.of(copies, await this.#findSimilar(stayed, inserted), await this.#takeEdited(rows));
     if (rows.size === 0) return holders;
     this.hasMissingRow ||= [...rows.keys()].some(id => original.deleted.has(id));

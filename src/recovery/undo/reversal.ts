@@ -156,7 +156,7 @@ export class Reversal {
     return isReverted;
   }
 
-  /** Returns the rows that became conflicts since the last call, and whose earlier values therefore do not return. */
+  /** Returns the rows that became conflicts since the last call, so that their earlier values are not restored. */
   takeUnrestored(): RowIds {
     const ids = this.#unrestored;
     this.#unrestored = new RowIds();

@@ -66,15 +66,15 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
     "INSERT INTO typed VALUES (2, ''), (-1, 1700000000), (NULL, NULL), (0.5, '2026-01-01'), ('no', 0.5) RETURNING *",
     'SELECT * FROM typed',
   ],
-  'a setting made in a transaction outlasts it, and leaves the counters alone': [
+  'a setting made in a transaction persists after it and does not change the counters': [
     ...['BEGIN', 'INSERT INTO log VALUES (1)', 'PRAGMA case_sensitive_like = 1', 'SELECT last_insert_rowid()'],
     ...['ROLLBACK', "INSERT INTO log SELECT id FROM parent WHERE name LIKE 'B'", LOG],
   ],
-  'foreign_keys = OFF holds for statements that are prepared later': [
+  'foreign_keys = OFF applies to statements that are prepared later': [
     ...['PRAGMA "foreign_keys" = OFF', 'CREATE TABLE lost (id REFERENCES nowhere)', 'INSERT INTO lost VALUES (1)'],
     ...['BEGIN', 'DELETE FROM parent', 'COMMIT', 'SELECT * FROM child'],
   ],
-  'defer_foreign_keys holds for the next transaction only': [
+  'defer_foreign_keys applies only to the next transaction': [
     ...['PRAGMA defer_foreign_keys = ON', 'BEGIN', 'INSERT INTO child VALUES (3)', 'ROLLBACK'],
     ...['PRAGMA defer_foreign_keys = ON', 'INSERT INTO log VALUES (1)', 'BEGIN', 'INSERT INTO child VALUES (3)'],
   ],

@@ -9,7 +9,7 @@ import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberResponse } from '../archived-node.ts';
 import { Records } from '../records.ts';
 
-/** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at the running time `seenMs`. */
+/** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at running time `seenMs`. */
 export type SnapshotSighting = readonly [timeline: number, index: Index, seenMs: number];
 
 /** A reading of both clocks by one process. */

@@ -39,7 +39,7 @@ export interface RestoreCheckDependencies {
 }
 
 export class RestoreCheck {
-  /** Entries that a restore needs and cannot get. If `first` is 1, the archive has no usable base snapshot. */
+  /** Unavailable entries that a restore needs. If `first` is 1, the archive has no usable base snapshot. */
   shortfall: Gap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
@@ -164,7 +164,7 @@ export class RestoreCheck {
     return { snapshot, chain: chain.filter(({ object }) => object.size > 0) };
   }
 
-  /** Decrypts one object of each new base. If the key was lost, the node has created another, and no name shows that. */
+  /** Decrypts one object of each new base snapshot, because names do not show that a lost key was replaced. */
   async #isBaseUsable(reader: ArchiveReader, { snapshot, chain }: RestoreBasis): Promise<boolean> {
     const { indexPath, parts = [] } = snapshot ?? {};
     const path = snapshot?.path ?? chain[0]?.object.path;
