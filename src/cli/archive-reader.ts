@@ -1,23 +1,17 @@
 /** Opens a restore point of a running cluster, for `undo`, `fork` and `sql --at`. */
 
 import type { Past, PastOptions } from '../recovery/point-in-time/index.ts';
-import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
+import { placeOf, S3_OPTIONS } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
+import { section, text, type Values, type Options } from './options.ts';
 import { withProgress } from './progress.ts';
-import type { Values } from './usage.ts';
 
-export const PAST_OPTIONS: typeof S3_OPTIONS & Readonly<Record<'from' | 'cluster', { readonly type: 'string' }>> = {
-  from: { type: 'string' },
-  cluster: { type: 'string' },
+export const PAST_OPTIONS: typeof S3_OPTIONS & Options<{ from: string; cluster: string }> = section('Archive', {
+  from: text('LOCATION')`location of the archive (or DQLITE_ARCHIVE; default: the location that the nodes use)`,
+  cluster: text('ID')`read this cluster's archive (default: the running cluster and those it was restored from)`,
   ...S3_OPTIONS,
-};
-
-export const PAST_USAGE: string = `Archive:
-  --from LOCATION          location of the archive (or DQLITE_ARCHIVE; default: the location that the nodes use)
-  --cluster ID             read this cluster's archive (default: the running cluster and those it was restored from)
-
-${S3_USAGE}`;
+});
 
 type PastValues = Values<typeof PAST_OPTIONS & typeof CONNECTION_OPTIONS>;
 

@@ -1,9 +1,9 @@
 /** `dqlite-node bootstrap`: bootstraps a cluster. All its nodes must have been started with the same `--join` list. */
 
-import { LeaderAccess } from '../client/internal.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
-import { readOptions } from './usage.ts';
+import { LeaderAccess } from '../client/internal.ts';
+import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { optionsHelp, parseOptions } from './options.ts';
 
 export const USAGE: string = `dqlite-node bootstrap -s <host:port,...>
 
@@ -15,7 +15,7 @@ in LIST becomes the first member, and the others join it. The command waits up t
 If a node in LIST already belongs to a cluster, the command changes nothing and exits with 0. It fails if the nodes'
 archive holds data from an earlier cluster (docs/operations/disaster-recovery.md).
 
-${CONNECTION_USAGE}`;
+${optionsHelp(CONNECTION_OPTIONS)}`;
 
 /** The timeout for each response. The node first contacts all other nodes and reads its archive. */
 const ANSWER_MS = 60_000;
@@ -27,7 +27,7 @@ const MEMBERS_MS = 3000;
 const PATIENCE_MS = 3000;
 
 export async function run(args: string[]): Promise<number> {
-  const values = readOptions(args, CONNECTION_OPTIONS);
+  const values = parseOptions(args, CONNECTION_OPTIONS);
   const { servers, host } = connectionOf(values);
   const startMs = performance.now();
   let printed = '';

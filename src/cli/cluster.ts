@@ -1,9 +1,12 @@
 /** `dqlite-node cluster`: shows or changes the cluster configuration, one operation per invocation. */
 
-import type { ClusterPermissions } from '../client/index.ts';
-import { LeaderAccess } from '../client/internal.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { toJson } from '../base/lib/json.ts';
+import type { ClusterPermissions } from '../client/index.ts';
+import { LeaderAccess } from '../client/internal.ts';
+import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { flag, optionsHelp, parseArguments } from './options.ts';
+import { clientNamed, permissionNamed, permissionsTable, enforcementText } from './permissions.ts';
 import {
   describeServers,
   listDatabases,
@@ -16,10 +19,13 @@ import {
 } from './shell/cluster-admin.ts';
 import { Output } from './shell/io.ts';
 import { formatter, type Mode } from './shell/modes.ts';
-import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { clientNamed, permissionNamed, permissionsTable, enforcementText } from './permissions.ts';
-import { asUsage, closestOf, readArguments, UsageError } from './usage.ts';
+import { asUsage, closestOf, UsageError } from './usage.ts';
 import { runWitness } from './witness.ts';
+
+const OPTIONS = {
+  json: flag`print JSON`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node cluster -s <host:port,...> <command> [--json]
 
@@ -42,18 +48,12 @@ Commands:
   revoke CLIENT [DATABASE] revoke a client's permission on a database, or all of its permissions
 
 Options:
-  --json                   print JSON
-${CONNECTION_USAGE}
+${optionsHelp(OPTIONS)}
 
 SERVER is a member's id or address, as "list" prints it. CLIENT is a file that contains the client's credentials,
 certificate or HTTP token. It can also be a key or name from the output of "permissions", "shared" for all clients that
 use the shared key, or "everybody" for all clients.
 The cluster secret always gives full access (docs/operations/security.md).`;
-
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  json: { type: 'boolean' },
-} as const;
 
 /** The arguments of each command, as shown in the usage. */
 const COMMANDS: Readonly<Record<string, string>> = {
@@ -74,7 +74,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
 };
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const words = checkedWords(positionals);
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);

@@ -13,31 +13,33 @@ import {
 import { messageOf } from '../base/lib/errors.ts';
 import { withoutQuotes } from '../base/lib/user-text.ts';
 import { secretFileVariable, serversVariable } from './environment.ts';
-import { UsageError, type Values } from './usage.ts';
+import { section, text, repeated, type Values, type Options } from './options.ts';
+import { UsageError } from './usage.ts';
 
-export const PROTECTION_OPTIONS = {
-  'secret-file': { type: 'string' },
-  'tls-cert': { type: 'string' },
-  'tls-key': { type: 'string' },
-  'tls-ca': { type: 'string' },
-} as const;
-
-const SERVERS_OPTION = { type: 'string', short: 's', multiple: true } as const;
-
-/** The options of a command that connects to a cluster. `CONNECTION_USAGE` describes them. */
-export const CONNECTION_OPTIONS: typeof PROTECTION_OPTIONS & { readonly servers: typeof SERVERS_OPTION } = {
-  servers: SERVERS_OPTION,
-  ...PROTECTION_OPTIONS,
+export const TLS_OPTIONS: Options<Record<'tls-cert' | 'tls-key' | 'tls-ca', string>> = {
+  'tls-cert': text('FILE')`PEM certificate, instead of a secret. Requires --tls-key and --tls-ca`,
+  'tls-key': text('FILE')`private key for --tls-cert`,
+  'tls-ca': text('FILE')`certificate authority that the other side must be signed by`,
 };
 
-export const CONNECTION_USAGE = `  -s, --servers LIST       comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)
-  --secret-file FILE       the cluster secret or a client credentials file (or DQLITE_SECRET_FILE; DQLITE_SECRET
-                           holds the contents instead of a path)
-  --tls-cert, --tls-key, --tls-ca FILE
-                           PEM certificate, key and certificate authority, instead of a secret`;
+export interface ProtectionValues extends Values<typeof TLS_OPTIONS> {
+  readonly 'secret-file'?: string | undefined;
+}
 
-type ProtectionValues = Values<typeof PROTECTION_OPTIONS>;
-type ClientValues = Values<typeof CONNECTION_OPTIONS>;
+interface ClientValues extends ProtectionValues {
+  readonly servers?: string[] | undefined;
+}
+
+/** The options of a command that connects to a cluster. */
+export const CONNECTION_OPTIONS: Options<ClientValues> = section('Connection', {
+  servers: {
+    ...repeated('LIST')`comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)`,
+    short: 's',
+  },
+  'secret-file': text('FILE')`the cluster secret or a client credentials file (or DQLITE_SECRET_FILE; DQLITE_SECRET
+    holds the contents instead of a path)`,
+  ...TLS_OPTIONS,
+});
 
 /**
  * Returns the servers and a host that connects with the given secret or certificates. It falls back to plaintext only

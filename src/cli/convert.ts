@@ -1,11 +1,12 @@
 /** `dqlite-node convert`: makes a data directory usable by C dqlite and by versions before 0.5.0. */
 
-import { convert, survey } from '../recovery/index.ts';
 import { nodeHost, silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
+import { convert, survey } from '../recovery/index.ts';
 import { obstacleSections } from './inspect-text.ts';
+import { parseArguments } from './options.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, readArguments } from './usage.ts';
+import { namedWords } from './usage.ts';
 
 export const USAGE = `dqlite-node convert <dir>
 
@@ -16,7 +17,7 @@ The conversion needs free disk space for one copy of the databases. It works aft
 or repeat. If you start this version on the directory again, it returns to the page file.`;
 
 export async function run(args: string[]): Promise<number> {
-  const [directory] = namedWords(readArguments(args, {}).positionals, ['dir']);
+  const [directory] = namedWords(parseArguments(args, {}).positionals, ['dir']);
   const host = nodeHost();
   const isConverted = await withProgress('converting', update =>
     convert(host, directory, (done, total) => update(done, total, bytesText(done))),

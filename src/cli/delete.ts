@@ -1,13 +1,19 @@
 /** `dqlite-node delete`: deletes a database from a running cluster. */
 
-import { absentDatabase, LeaderAccess } from '../client/internal.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
+import { absentDatabase, LeaderAccess } from '../client/internal.ts';
 import { confirmed } from './confirm.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { flag, optionsHelp, parseArguments } from './options.ts';
 import { SqlSession } from './shell/session.ts';
-import { namedWords, readArguments } from './usage.ts';
+import { namedWords } from './usage.ts';
+
+const OPTIONS = {
+  yes: flag`do not ask for confirmation`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--yes]
 
@@ -15,16 +21,10 @@ Deletes a database from all nodes, after asking for confirmation. Clients that a
 and their next write recreates it. If the cluster has an archive, the data stays restorable for the retention period.
 The name of a frozen database stays frozen, so no client can recreate it.
 
-  --yes                    do not ask for confirmation
-${CONNECTION_USAGE}`;
-
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  yes: { type: 'boolean' },
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = namedWords(positionals, ['database']);
   const { servers, host } = connectionOf(values);
   const access = new LeaderAccess(host, servers);

@@ -13,21 +13,24 @@ import { connect, DqliteError, type Client } from '../client/index.ts';
 import { FailoverWatch } from './demo-failover.ts';
 import { openPage } from './demo-page.ts';
 import { simulateVisitors } from './demo-visitors.ts';
+import { flag, integer, optionsHelp, parseOptions } from './options.ts';
 import { stopSignal } from './serve.ts';
 import { aligned } from './shell/width.ts';
-import { numberOption, readOptions } from './usage.ts';
 
-export const USAGE = `dqlite-node demo [--port N] [--once]
+const NODES = 3;
+
+const OPTIONS = {
+  port: integer(1, 65535 - NODES + 1)`port of the first node; the other two use the next two ports (default: 9001)`,
+  once: flag`exit after the failover instead of running until Ctrl-C, and do not open a browser`,
+};
+
+export const USAGE: string = `dqlite-node demo [--port N] [--once]
 
 Runs three nodes with sample data in a temporary directory, kills the leader during writes, and opens the web console.
 
-  --port N                 port of the first node; the other two use the next two ports (default: 9001)
-  --once                   exit after the failover instead of running until Ctrl-C, and do not open a browser`;
-
-const OPTIONS = { port: { type: 'string' }, once: { type: 'boolean' } } as const;
+${optionsHelp(OPTIONS)}`;
 
 const DEFAULT_PORT = 9001;
-const NODES = 3;
 const DATABASE = 'demo.db';
 const MAIN = fileURLToPath(new URL('main.js', import.meta.url));
 const START_MS = 20_000;
@@ -122,8 +125,8 @@ class DemoNode {
 }
 
 export async function run(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS);
-  const port = numberOption('port', values.port, [1, 65535 - NODES + 1]) ?? DEFAULT_PORT;
+  const values = parseOptions(args, OPTIONS);
+  const port = values.port ?? DEFAULT_PORT;
   const directory = await mkdtemp(path.join(os.tmpdir(), 'dqlite-demo-'));
   const addresses = Array.from({ length: NODES }, (_, i) => `127.0.0.1:${port + i}`);
   const isOnce = values.once === true;

@@ -8,8 +8,13 @@ import type { Logger } from '../base/host/index.ts';
 import { decisive, optional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { pathWithShim, withHook } from '../drivers/register/index.ts';
+import { text, optionsHelp, parseArguments } from './options.ts';
 import { parseEndpoint, probe, spawnFailure } from './supervisor/index.ts';
-import { asUsage, readArguments, UsageError } from './usage.ts';
+import { asUsage, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)`,
+};
 
 export const USAGE: string = `dqlite-node exec [--dir <path>] -- <command...>
 
@@ -18,7 +23,7 @@ on this machine. That can be any machine, and the application can keep running. 
 
     dqlite-node exec -- npm run reset-password
 
-  --dir PATH               data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)
+${optionsHelp(OPTIONS)}
 
 If the supervisor has its secret in DQLITE_SECRET, set that variable here too.`;
 
@@ -75,7 +80,7 @@ async function environmentIn(directory: string): Promise<NodeJS.ProcessEnv> {
 
 export async function run(args: string[]): Promise<number> {
   const end = args.includes('--') ? args.indexOf('--') : args.length;
-  const { values, positionals } = readArguments(args.slice(0, end), { dir: { type: 'string' } });
+  const { values, positionals } = parseArguments(args.slice(0, end), OPTIONS);
   const [program, ...words] = args.slice(end + 1);
   if (positionals.length > 0)
     throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);

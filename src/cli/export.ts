@@ -1,12 +1,20 @@
 /** `dqlite-node export`: saves a database from a running server as a plain SQLite file. */
 
-import { exportDatabase, exportMatching, type ExportedDatabase } from '../recovery/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { counted } from '../base/lib/counted.ts';
-import { MATCH_OPTIONS, MATCH_USAGE, matchOption, runMatching } from './match.ts';
+import { exportDatabase, exportMatching, type ExportedDatabase } from '../recovery/index.ts';
+import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { MATCH_OPTIONS, matchOption, runMatching } from './match.ts';
+import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
 import { withProgress } from './progress.ts';
-import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  force: flag`overwrite the file if it exists`,
+  resume: flag`with --match, keep the existing files and export only the missing ones`,
+  ...MATCH_OPTIONS,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node export -s <host:port,...> <database> <file> [--force]
 dqlite-node export -s <host:port,...> --match <pattern> <directory> [--force | --resume]
@@ -14,20 +22,10 @@ dqlite-node export -s <host:port,...> --match <pattern> <directory> [--force | -
 Saves a consistent snapshot of a database as a standard SQLite file in rollback-journal mode. Works with dqlite-node and
 C dqlite servers. With --match, it saves one file per database, and lists the databases that failed (dqlite-node only).
 
-  --force                  overwrite the file if it exists
-${MATCH_USAGE}
-  --resume                 with --match, keep the existing files and export only the missing ones
-${CONNECTION_USAGE}`;
-
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  ...MATCH_OPTIONS,
-  resume: { type: 'boolean' },
-  force: { type: 'boolean' },
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const { servers, host } = connectionOf(values);
   const { force = false, resume = false } = values;
   if (force && resume) throw new UsageError('--force cannot be combined with --resume');
@@ -45,7 +43,7 @@ export async function run(args: string[]): Promise<number> {
       },
     });
   }
-  if (resume) throw new UsageError('--resume requires --match');
+  checkRequires(values, 'match', ['resume']);
   const [database, path] = namedWords(positionals, ['database', 'file']);
   const pages = await withProgress('exporting', update => {
     const onProgress = (written: number, total: number): void => update(written, total, bytesText(written));

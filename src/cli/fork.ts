@@ -1,10 +1,19 @@
 /** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
 import { checkForkTarget, forkInstantly } from '../recovery/index.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, restoring } from './archive-reader.ts';
+import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { atOption } from './moment.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { text, optionsHelp, parseArguments } from './options.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  as: text('NAME')`name of the copy; that database must be new or empty`,
+  at: text('TIME')`the restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry number (default: the current
+    state; from the archive, that of about a second ago)`,
+  ...CONNECTION_OPTIONS,
+  ...PAST_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
 
@@ -12,22 +21,10 @@ Copies a database to a new name in the same cluster, for experiments or to exami
 current state is instant. With --at, --from or --cluster, or while a member runs C dqlite or an earlier version, the
 copy is made from the archive (serve --archive).
 
-  --as NAME                name of the copy; that database must be new or empty
-  --at TIME                the restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry number (default: the
-                           current state; from the archive, that of about a second ago)
-${CONNECTION_USAGE}
-
-${PAST_USAGE}`;
-
-const OPTIONS = {
-  as: { type: 'string' },
-  at: { type: 'string' },
-  ...PAST_OPTIONS,
-  ...CONNECTION_OPTIONS,
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = namedWords(positionals, ['database']);
   const { as } = values;
   if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy');

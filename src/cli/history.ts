@@ -2,6 +2,7 @@
 
 import { counted } from '../base/lib/counted.ts';
 import { HELPER_TABLES } from '../base/lib/helper-tables.ts';
+import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
 import {
   entryJson,
   historyWindows,
@@ -12,15 +13,30 @@ import {
   type HistoryOptions,
   type PastOptions,
 } from '../recovery/point-in-time/internal.ts';
-import type { Change, HistoryEntry } from '../recovery/point-in-time/index.ts';
-import { pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
+import { pastOptionsOf, PAST_OPTIONS } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
+import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { momentOption } from './moment.ts';
+import { flag, integer, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { printed } from './printed.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  match: text('PATTERN')`list the commits of all databases whose name matches, such as 'tenant-*', including deleted
+    ones`,
+  table: repeated('NAME')`show only this table, and only the commits that changed it; can be repeated`,
+  'min-rows': integer(0)`show only the commits that changed at least N rows`,
+  since: text('TIME')`the oldest commit to show: "10 minutes ago", 2026-12-24T09:30 (local time), or a log entry
+    number`,
+  until: text('TIME')`the newest commit to show (default: the latest one)`,
+  entry: integer(1)`show the rows of this log entry, with their values before and after it`,
+  limit: integer(0)`the number of commits or rows to show, or 0 for all (default: 20, and all with --json)`,
+  json: flag`print one JSON object per line`,
+  ...CONNECTION_OPTIONS,
+  ...PAST_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
 dqlite-node history -s <host:port,...> --match <pattern> [--table <name>] [--since <time>] [--min-rows <n>]
@@ -30,30 +46,7 @@ Lists the commits of a database, newest first, with the numbers of inserted, upd
 --entry, it shows the rows of one commit. It requires an archive (serve --archive). To revert a commit, use "undo --entry".
 The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only with --table or --json.
 
-  --match PATTERN          list the commits of all databases whose name matches, such as 'tenant-*', including deleted ones
-  --table NAME             show only this table, and only the commits that changed it; can be repeated
-  --min-rows N             show only the commits that changed at least N rows
-  --since TIME             the oldest commit to show: "10 minutes ago", 2026-12-24T09:30 (local time), or a log entry number
-  --until TIME             the newest commit to show (default: the latest one)
-  --entry N                show the rows of this log entry, with their values before and after it
-  --limit N                the number of commits or rows to show, or 0 for all (default: 20, and all with --json)
-  --json                   print one JSON object per line
-${CONNECTION_USAGE}
-
-${PAST_USAGE}`;
-
-const OPTIONS = {
-  match: { type: 'string' },
-  table: { type: 'string', multiple: true },
-  'min-rows': { type: 'string' },
-  since: { type: 'string' },
-  until: { type: 'string' },
-  entry: { type: 'string' },
-  limit: { type: 'string' },
-  json: { type: 'boolean' },
-  ...PAST_OPTIONS,
-  ...CONNECTION_OPTIONS,
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 /** Enough to fill one screen. */
 const SHOWN = 20;
@@ -65,20 +58,13 @@ interface Output {
 }
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const match = matchOption(values);
   if (match !== undefined) namedWords(positionals, []);
   const database = match === undefined ? namedWords(positionals, ['database'])[0] : { match };
-  const count = (name: 'entry' | 'limit' | 'min-rows', min: number): number | undefined =>
-    numberOption(name, values[name], [min, Number.MAX_SAFE_INTEGER]);
-  const [entry, minRows, tables, isJson] = [
-    count('entry', 1),
-    count('min-rows', 0),
-    values.table,
-    values.json === true,
-  ];
+  const { entry, 'min-rows': minRows, table: tables, json: isJson = false } = values;
   const [since, until] = (['since', 'until'] as const).map(name => momentOption(values[name], Date.now(), name));
-  const output = { limit: (count('limit', 0) ?? (isJson ? 0 : SHOWN)) || Infinity, isJson };
+  const output = { limit: (values.limit ?? (isJson ? 0 : SHOWN)) || Infinity, isJson };
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   const options = { ...pastOptionsOf(values, until), onLag: warnOfLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);

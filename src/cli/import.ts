@@ -2,6 +2,8 @@
 
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { bytesText } from '../base/lib/bytes-text.ts';
+import { counted } from '../base/lib/counted.ts';
 import {
   importDatabase,
   ONE_TRANSACTION_BYTES,
@@ -10,32 +12,29 @@ import {
   type ImportOptions,
 } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
-import { counted } from '../base/lib/counted.ts';
-import { withProgress } from './progress.ts';
-import {
-  addressOption,
-  CONNECTION_USAGE,
-  connectionOf,
-  CONNECTION_OPTIONS,
-  clientProtectionOf,
-} from './connection-options.ts';
+import { addressOption, connectionOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
+import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { startOwnNode } from './own-node.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { withProgress } from './progress.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  replace: flag`replace the contents of the database in one transaction. If that fails, nothing changes`,
+  add: flag`add the file's tables to a database that has other tables, keeping the database's user_version and
+    application_id`,
+  restart: flag`after an interrupted import, delete everything in the database and start again`,
+  dir: text('DIR')`import into the embedded node of a stopped application. The command starts the node with this data
+    directory, and stops it afterwards`,
+  address: text('HOST:PORT')`with --dir, the address of that node`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node import -s <host:port,...> <database> <file> [--replace | --add | --restart]
 
 Loads an SQLite file, including its -wal file if there is one, into a new or empty database. The file is not modified.
 Works with dqlite-node and C dqlite servers.
 
-  --replace                replace the contents of the database in one transaction. If that fails, nothing changes
-  --add                    add the file's tables to a database that has other tables, keeping the database's
-                           user_version and application_id
-  --restart                after an interrupted import, delete everything in the database and start again
-  --dir DIR --address HOST:PORT
-                           import into the embedded node of a stopped application. The command starts the node with
-                           this data directory and address, and stops it afterwards
-${CONNECTION_USAGE}
+${optionsHelp(OPTIONS)}
 
 Normally the file is uploaded as is, and the database becomes visible once the leader has checked it. This requires the
 "owner" permission and SQLite's default page size of 4096 bytes. While a member runs a version before 0.5.0,
@@ -55,17 +54,8 @@ Skipped with a note: auto_vacuum, unless the file replaces a database that has i
 Rejected: other virtual tables and tokenizers, UTF-16 databases, and files with an unfinished transaction.
 Foreign keys and CHECK constraints are not checked.`;
 
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  dir: { type: 'string' },
-  address: { type: 'string' },
-  add: { type: 'boolean' },
-  replace: { type: 'boolean' },
-  restart: { type: 'boolean' },
-} as const;
-
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const { servers, host } = connectionOf(values);
   const [database, file] = namedWords(positionals, ['database', 'file']);
   const ways = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };

@@ -3,36 +3,32 @@
  */
 
 import { nodeHost, silentLogger } from '../base/host/index.ts';
+import { bytesText } from '../base/lib/bytes-text.ts';
 import { assess, dumpDatabase, survey, type DirectoryDumpOptions, type EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedText } from './inspect-text.ts';
-import { bytesText } from '../base/lib/bytes-text.ts';
+import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { namedWords, UsageError } from './usage.ts';
 
-export const USAGE = `dqlite-node inspect <dir> [--entries] [--json]
+const OPTIONS = {
+  entries: flag`also list every log entry`,
+  json: flag`print JSON, with ids as strings`,
+  dump: flag`save a database as an SQLite file, as of the last log entry. In a cluster, the last entries may not be
+    committed yet. Needs free space for two copies of the database next to the file`,
+  force: flag`overwrite the file if it exists`,
+  salvage: flag`if the directory is damaged, use the data that precedes the damage, and write zeros for damaged pages`,
+};
+
+export const USAGE: string = `dqlite-node inspect <dir> [--entries] [--json]
 dqlite-node inspect --dump <dir> <database> <file> [--force] [--salvage]
 
 Shows the metadata, snapshots, log segments, configuration and databases in a dqlite-node or C dqlite data directory.
 It never writes to the directory, so the node can be running. Exits with 1 if the directory is damaged.
 
-  --entries                also list every log entry
-  --json                   print JSON, with ids as strings
-  --dump                   save a database as an SQLite file, as of the last log entry. In a cluster, the last entries
-                           may not be committed yet. Needs free space for two copies of the database next to the file
-  --force                  overwrite the file if it exists
-  --salvage                if the directory is damaged, use the data that precedes the damage, and write zeros for
-                           damaged pages`;
-
-const OPTIONS = {
-  entries: { type: 'boolean' },
-  json: { type: 'boolean' },
-  dump: { type: 'boolean' },
-  force: { type: 'boolean' },
-  salvage: { type: 'boolean' },
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   if (values.dump === true) {
     for (const name of ['entries', 'json'] as const) {
       if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`);
@@ -40,9 +36,7 @@ export async function run(args: string[]): Promise<number> {
     const [directory, database, path] = namedWords(positionals, ['dir', 'database', 'file']);
     return dump({ directory, database, path, force: values.force === true, salvage: values.salvage === true });
   }
-  for (const name of ['force', 'salvage'] as const) {
-    if (values[name] === true) throw new UsageError(`--${name} requires --dump`);
-  }
+  checkRequires(values, 'dump', ['force', 'salvage']);
   const [directory] = namedWords(positionals, ['dir']);
   return show(directory, values.entries === true, values.json === true);
 }

@@ -1,15 +1,16 @@
 /** Runs a command on the databases that `--match` selects: progress, interruption and the list of failures. */
 
-import { DatabasesError, type EachOptions } from '../client/index.ts';
 import { counted } from '../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { DatabasesError, type EachOptions } from '../client/index.ts';
+import { integer, text, type Values, type Options } from './options.ts';
 import { withProgress } from './progress.ts';
-import { numberOption, UsageError, type Values } from './usage.ts';
+import { UsageError } from './usage.ts';
 
-export const MATCH_OPTIONS = { match: { type: 'string' }, concurrency: { type: 'string' } } as const;
-
-export const MATCH_USAGE = `  --match PATTERN          all databases whose name matches, such as 'tenant-*' (* is any text, ? is one character)
-  --concurrency N          with --match, the number of databases in progress at once (default: 8)`;
+export const MATCH_OPTIONS: Options<{ match: string; concurrency: number }> = {
+  match: text('PATTERN')`all databases whose name matches, such as 'tenant-*' (* is any text, ? is one character)`,
+  concurrency: integer(1, 1000)`with --match, the number of databases in progress at once (default: 8)`,
+};
 
 const INTERRUPTED_EXIT = 130;
 /** Without a terminal, progress is a line at this interval. */
@@ -41,7 +42,7 @@ export function printLine(print: (line: string) => void, line: string): void {
 
 /** Returns the exit code. */
 export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task: Task<T>): Promise<number> {
-  const [match, concurrency] = [values.match!, numberOption('concurrency', values.concurrency, [1, 1000])];
+  const { match = '', concurrency } = values;
   const controller = new AbortController();
   const interrupt = (): void => controller.abort();
   // A second signal ends the process at once.
@@ -50,7 +51,9 @@ export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task:
   try {
     const results = await withProgress(task.title, update =>
       task.run({
-        ...{ match, concurrency, signal: controller.signal },
+        match,
+        concurrency,
+        signal: controller.signal,
         onProgress: ({ database, result, done, total }) => {
           for (const line of result === undefined ? [] : task.linesOf(result))
             printLine(console.log, `${database}: ${line}`);

@@ -1,11 +1,32 @@
 /** `dqlite-node migrate`: applies migrations, for deployments. */
 
-import { connect, connectMany, type Client, type Databases, type MigrateOptions } from '../client/index.ts';
-import type { ConnectOptions, MigrationState, MigrationStatus } from '../client/index.ts';
 import { counted } from '../base/lib/counted.ts';
-import { clientProtectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE, serversOf } from './connection-options.ts';
-import { MATCH_OPTIONS, MATCH_USAGE, matchOption, printLine, runMatching } from './match.ts';
-import { namedWords, readArguments, UsageError, type Values } from './usage.ts';
+import {
+  connect,
+  connectMany,
+  type Client,
+  type Databases,
+  type MigrateOptions,
+  type ConnectOptions,
+  type MigrationState,
+  type MigrationStatus,
+} from '../client/index.ts';
+import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
+import { MATCH_OPTIONS, matchOption, printLine, runMatching } from './match.ts';
+import { flag, repeated, text, optionsHelp, parseArguments, type Values } from './options.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  'no-create': flag`fail if the database does not exist, instead of creating it`,
+  status: flag`print each migration's state and change nothing; exit with 1 if migrate would refuse to run`,
+  'dry-run': flag`print what would be applied (or marked, with --baseline) and change nothing`,
+  baseline: flag`mark the migrations as applied without running them`,
+  to: text('NAME')`with --baseline, stop after this name or version`,
+  'ignore-history': repeated('TABLE')`ignore another tool's history table (or user_version); can be repeated`,
+  'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string`,
+  ...MATCH_OPTIONS,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node migrate -s <host:port,...> [options] <database> <directory>
 dqlite-node migrate -s <host:port,...> [options] --match <pattern> <directory>
@@ -15,32 +36,12 @@ several instances migrate at the same time. The directory contains numbered .sql
 Drizzle, dbmate, goose, golang-migrate, sqlx, sql-migrate, wrangler, Diesel, Flyway, Postgrator or the npm package sqlite.
 With --match, it continues after a failure and lists the databases that failed. To resume, run it again.
 
-${MATCH_USAGE}
-  --no-create              fail if the database does not exist, instead of creating it
-  --status                 print each migration's state and change nothing; exit with 1 if migrate would refuse to run
-  --dry-run                print what would be applied (or marked, with --baseline) and change nothing
-  --baseline               mark the migrations as applied without running them
-  --to NAME                with --baseline, stop after this name or version
-  --ignore-history TABLE   ignore another tool's history table (or user_version); can be repeated
-  --double-quoted-strings  treat a double-quoted name that is not a column as a string
-${CONNECTION_USAGE}`;
-
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  ...MATCH_OPTIONS,
-  'no-create': { type: 'boolean' },
-  status: { type: 'boolean' },
-  'dry-run': { type: 'boolean' },
-  baseline: { type: 'boolean' },
-  to: { type: 'string' },
-  'ignore-history': { type: 'string', multiple: true },
-  'double-quoted-strings': { type: 'boolean' },
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 const PROBLEMS: readonly MigrationState[] = ['changed', 'missing', 'failed', 'blocked'];
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const { status = false, baseline = false, to, 'dry-run': dryRun = false, 'ignore-history': ignoreHistory } = values;
   if (to !== undefined && !baseline) throw new UsageError('--to requires --baseline');
   if (status && (baseline || dryRun)) throw new UsageError('--status cannot be combined with --baseline or --dry-run');

@@ -1,34 +1,36 @@
 /** `dqlite-node move`: moves a supervised application to another machine. */
 
-import { askReport, LeaderAccess, requireFencing, type ServerConnection } from '../client/internal.ts';
-import { readReport } from '../client/cluster/index.ts';
 import { sleep } from '../base/host/index.ts';
-import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
-import { askLease } from './supervisor/index.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { readReport } from '../client/cluster/index.ts';
+import { askReport, LeaderAccess, requireFencing, type ServerConnection } from '../client/internal.ts';
+import type { ApplicationStatus } from '../protocol/lease/index.ts';
+import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { duration, text, optionsHelp, parseArguments } from './options.ts';
 import { serverNamed } from './shell/cluster-admin.ts';
-import { durationOption } from './units.ts';
-import { namedWords, readArguments } from './usage.ts';
+import { askLease } from './supervisor/index.ts';
+import { namedWords } from './usage.ts';
+
+const OPTIONS = {
+  name: text('NAME')`the application, if the cluster has more than one`,
+  'timeout-seconds': duration(1, 86_400)`how long to wait for the application (default: 5m)`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node move -s <host:port,...> [--name <name>] <server>
 
 Moves an application that "dqlite-node run" supervises to another machine, and waits until it is running there. The
 server is the address or id of that machine's node. New connections are held while the application restarts.
 
-  --name NAME              the application, if the cluster has more than one
-  --timeout-seconds DURATION
-                           how long to wait for the application (default: 5m)
-${CONNECTION_USAGE}`;
+${optionsHelp(OPTIONS)}`;
 
-const OPTIONS = { ...CONNECTION_OPTIONS, name: { type: 'string' }, 'timeout-seconds': { type: 'string' } } as const;
 const POLL_MS = 100;
 const ANSWER_MS = 10_000;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const [server] = namedWords(positionals, ['server']);
-  const seconds = durationOption('timeout-seconds', values['timeout-seconds'], [1, 86_400]) ?? 300;
+  const seconds = values['timeout-seconds'] ?? 300;
   const { servers, host } = connectionOf(values);
   const { clock } = host;
   const access = new LeaderAccess(host, servers);

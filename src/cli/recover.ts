@@ -5,14 +5,23 @@ import path from 'node:path';
 import { nodeHost } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
+import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
-import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../recovery/index.ts';
-import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
+import { placeOf, S3_OPTIONS } from './archive-options.ts';
 import { confirmed } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';
-import { idOption, readOptions, requiredOption, UsageError } from './usage.ts';
+import { flag, repeated, text, optionsHelp, parseOptions } from './options.ts';
+import { idOption, requiredOption, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  dir: text('PATH')`the data directory`,
+  member: repeated('ID,ADDRESS,ROLE')`a member of the new cluster; ROLE is voter, standby or spare; can be repeated`,
+  copy: flag`the directory is a copy, and the original cluster keeps running: leave its witness alone`,
+  yes: flag`do not ask for confirmation`,
+  ...S3_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node recover --dir <path> --member <id>,<address>,<role> [--member ...] [--yes]
 
@@ -28,27 +37,14 @@ in the data directory of a stopped dqlite-node or C dqlite node. Writes stored o
 If you specify several members, recover prints how to start them. If the cluster has a witness, recover tells it that
 the former members must not take over. The S3 options are for that.
 
-  --dir PATH               the data directory
-  --member ID,ADDRESS,ROLE a member of the new cluster; ROLE is voter, standby or spare; can be repeated
-  --copy                   the directory is a copy, and the original cluster keeps running: leave its witness alone
-  --yes                    do not ask for confirmation
-
-${S3_USAGE}`;
-
-const OPTIONS = {
-  dir: { type: 'string' },
-  member: { type: 'string', multiple: true },
-  copy: { type: 'boolean' },
-  yes: { type: 'boolean' },
-  ...S3_OPTIONS,
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 const ROLES = ['voter', 'standby', 'spare'] as const;
 /** go-dqlite files that also list members. */
 const GO_FILES = ['cluster.yaml', 'info.yaml'];
 
 export async function run(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS);
+  const values = parseOptions(args, OPTIONS);
   const dir = requiredOption('dir', values.dir);
   const configuration = configurationOf(values.member ?? []);
   const s3 = placeOf(undefined, values);

@@ -2,8 +2,9 @@
 
 import { statSync } from 'node:fs';
 import { nodeHost } from '../base/host/index.ts';
-import { DqliteError } from '../base/lib/errors.ts';
 import { counted } from '../base/lib/counted.ts';
+import { DqliteError } from '../base/lib/errors.ts';
+import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
 import {
   listClusters,
   listMoments,
@@ -11,16 +12,32 @@ import {
   type PlaceOptions,
   type Span,
 } from '../recovery/point-in-time/index.ts';
-import { checkDirectory, checkOutput, clusterListText, shortId } from '../recovery/index.ts';
-import { placeOf, S3_OPTIONS, S3_USAGE } from './archive-options.ts';
+import { placeOf, S3_OPTIONS } from './archive-options.ts';
 import { loadPast, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
 import { atOption } from './moment.ts';
+import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { onOneLine } from './shell/width.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  from: text('LOCATION')`the archive: a directory or s3://bucket/path (or DQLITE_ARCHIVE)`,
+  list: flag`list the available restore points, or the clusters if the location has several. With --database, list the
+    most recent changes to that database`,
+  at: text('TIME')`the restore point: "10 minutes ago", 2026-12-24T09:30 (local time; add Z for UTC), or a log entry
+    number (default: the latest entry)`,
+  database: text('NAME')`restore this database to an SQLite file (default: restore all databases into <directory>)`,
+  force: flag`overwrite existing files`,
+  dir: text('PATH')`restore into a data directory, from which a node can start a new cluster`,
+  address: text('HOST:PORT')`with --dir, the address of that node`,
+  cluster: text('ID')`the cluster's ID or a prefix of it, if the location has archives of several clusters`,
+  'secret-file': text('FILE')`the secret of the archived cluster (or DQLITE_SECRET_FILE, or the contents in
+    DQLITE_SECRET)`,
+  ...S3_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node restore --from <location> --list [--database <name> [--at <time>]]
 dqlite-node restore --from <location> [--at <time>] --database <name> <file>
@@ -29,35 +46,10 @@ dqlite-node restore --from <location> [--at <time>] --dir <path> --address <host
 
 Restores databases from an archive (serve --archive) to any point in time. No node needs to be running.
 
-  --from LOCATION          the archive: a directory or s3://bucket/path (or DQLITE_ARCHIVE)
-  --list                   list the available restore points, or the clusters if the location has several. With
-                           --database, list the most recent changes to that database
-  --at TIME                the restore point: "10 minutes ago", 2026-12-24T09:30 (local time; add Z for UTC), or a log
-                           entry number (default: the latest entry)
-  --database NAME          restore this database to an SQLite file (default: restore all databases into <directory>)
-  --force                  overwrite existing files
-  --dir PATH, --address HOST:PORT
-                           restore into a data directory, from which a node can start a new cluster
-  --cluster ID             the cluster's ID or a prefix of it, if the location has archives of several clusters
-  --secret-file FILE       the secret of the archived cluster (or DQLITE_SECRET_FILE, or the contents in DQLITE_SECRET)
-
-${S3_USAGE}`;
-
-const OPTIONS = {
-  from: { type: 'string' },
-  list: { type: 'boolean' },
-  at: { type: 'string' },
-  database: { type: 'string' },
-  force: { type: 'boolean' },
-  dir: { type: 'string' },
-  address: { type: 'string' },
-  cluster: { type: 'string' },
-  'secret-file': { type: 'string' },
-  ...S3_OPTIONS,
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const { from = targetVariable('DQLITE_ARCHIVE'), dir, address, database, force = false } = values;
   if (from === undefined || from === '') throw new UsageError('no archive location: use --from, or set DQLITE_ARCHIVE');
   const options = { ...clientProtectionOf(values), archive: placeOf(from, values), cluster: values.cluster };

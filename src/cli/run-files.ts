@@ -1,10 +1,9 @@
 /** The files of `dqlite-node run --replicate`: the application's hook, the first import, and the copies at their paths. */
 
-import type { Cluster } from '../client/index.ts';
 import { nodeHost, within, type Logger } from '../base/host/index.ts';
 import { optional } from '../base/lib/environment.ts';
 import { messageOf } from '../base/lib/errors.ts';
-import type { Node } from '../node/index.ts';
+import type { Cluster } from '../client/index.ts';
 import {
   beginWithoutFiles,
   CoverageRecord,
@@ -19,12 +18,15 @@ import {
   ReplicatedFiles,
   Setup,
   SupervisedFiles,
+  type FilesOptions,
+  type WithoutFilesOptions,
 } from '../drivers/register/index.ts';
-import type { FilesOptions, WithoutFilesOptions } from '../drivers/register/index.ts';
-import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from './supervisor/index.ts';
+import type { Node } from '../node/index.ts';
+import type { Values } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
+import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from './supervisor/index.ts';
 import { durationOption } from './units.ts';
-import { UsageError, type Values } from './usage.ts';
+import { UsageError } from './usage.ts';
 
 const WEEK_SECONDS = 7 * 86_400;
 /** A failover waits only this long for current copies. The hook updates a copy when the application inspects it. */

@@ -2,61 +2,50 @@
 
 import { isLoopback, isWildcard, parseAddress } from '../base/host/index.ts';
 import { isApplicationName } from '../protocol/lease/index.ts';
+import { text, flag, duration, integer, repeated, section, type Values, type Options } from './options.ts';
 import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from './supervisor/index.ts';
-import { durationOption } from './units.ts';
-import { numberOption, UsageError, type Values } from './usage.ts';
+import { UsageError } from './usage.ts';
 
-export const RUN_OPTIONS = {
-  replicate: { type: 'string', multiple: true },
-  'replicate-files': { type: 'string', multiple: true },
-  local: { type: 'string', multiple: true },
-  'file-age-seconds': { type: 'string' },
-  'allow-delete': { type: 'boolean' },
-  name: { type: 'string' },
-  'app-version': { type: 'string' },
-  all: { type: 'boolean' },
-  listen: { type: 'string' },
-  to: { type: 'string' },
-  health: { type: 'string' },
-  'hold-seconds': { type: 'string' },
-  'stop-timeout-seconds': { type: 'string' },
-  'max-restarts': { type: 'string' },
-  'transaction-idle-seconds': { type: 'string' },
-} as const;
+const DAY_SECONDS = 86_400;
 
-export const RUN_USAGE = `Application:
-  --replicate PATH         an SQLite file to replicate, or a glob; can be repeated (or DQLITE_REPLICATE)
-  --replicate-files GLOB   other files to replicate, of up to 16 MiB each, such as 'data/keys/**'; can be repeated
-                           (or DQLITE_REPLICATE_FILES)
-  --local PATH             a file, or a glob, that stays on its machine on purpose, such as a cache or a backup;
-                           can be repeated (or DQLITE_LOCAL)
-  --file-age-seconds DURATION
-                           how old the copy of the database at that path may be, or "off" for no copy (default: 60s)
-  --allow-delete           deleting a replicated file deletes its database (or DQLITE_ALLOW_DELETE=1)
-  --name NAME              the application's name in the cluster (default: app)
-  --app-version TEXT       the version that "status" compares between machines (default: from package.json)
-  --all                    run the application on every machine, starting one instance at a time. Requires --to
-  --stop-timeout-seconds DURATION
-                           how long the application may take to exit before it is killed (default: 10s)
-  --max-restarts N         exit with the application's exit code when it fails again after N restarts in a row on
-                           this machine (default: no limit)
-  --transaction-idle-seconds DURATION
-                           how long a write transaction may be idle before it is rolled back (default: 10m, or 30s
-                           with --all; 0: no limit)
-
-Connections:
-  --to HOST:PORT           where the application listens. It counts as running once this port accepts connections
-  --listen [HOST]:PORT     accept TCP connections here and forward them to the running application. Requires --to
-  --hold-seconds DURATION  how long a new connection waits while no application is running (default: 60s)
-  --health [HOST]:PORT     serve GET /active, which returns 200 only where the application is running, and GET /live`;
+export const RUN_OPTIONS: Options<
+  Record<'replicate' | 'replicate-files' | 'local', string[]> &
+    Record<'file-age-seconds' | 'name' | 'app-version' | 'to' | 'listen' | 'health', string> &
+    Record<'stop-timeout-seconds' | 'max-restarts' | 'transaction-idle-seconds' | 'hold-seconds', number> &
+    Record<'allow-delete' | 'all', boolean>
+> = section('Application', {
+  replicate: repeated('PATH')`an SQLite file to replicate, or a glob; can be repeated (or DQLITE_REPLICATE)`,
+  'replicate-files': repeated('GLOB')`other files to replicate, of up to 16 MiB each, such as 'data/keys/**'; can be
+    repeated (or DQLITE_REPLICATE_FILES)`,
+  local: repeated('PATH')`a file, or a glob, that stays on its machine on purpose, such as a cache or a backup; can be
+    repeated (or DQLITE_LOCAL)`,
+  'file-age-seconds': text('DURATION')`how old the copy of the database at that path may be, or "off" for no copy
+    (default: 60s)`,
+  'allow-delete': flag`deleting a replicated file deletes its database (or DQLITE_ALLOW_DELETE=1)`,
+  name: text('NAME')`the application's name in the cluster (default: app)`,
+  'app-version': text('TEXT')`the version that "status" compares between machines (default: from package.json)`,
+  all: flag`run the application on every machine, starting one instance at a time. Requires --to`,
+  'stop-timeout-seconds': duration(0, DAY_SECONDS)`how long the application may take to exit before it is killed
+    (default: 10s)`,
+  'max-restarts': integer(0, 1_000_000)`exit with the application's exit code when it fails again after N restarts in a
+    row on this machine (default: no limit)`,
+  'transaction-idle-seconds': duration(0, DAY_SECONDS)`how long a write transaction may be idle before it is rolled back
+    (default: 10m, or 30s with --all; 0: no limit)`,
+  ...section('Connections', {
+    to: text('HOST:PORT')`where the application listens. It counts as running once this port accepts connections`,
+    listen: text('[HOST]:PORT')`accept TCP connections here and forward them to the running application. Requires --to`,
+    'hold-seconds': duration(1, DAY_SECONDS)`how long a new connection waits while no application is running (default:
+    60s)`,
+    health: text('[HOST]:PORT')`serve GET /active, which returns 200 only where the application is running, and GET
+    /live`,
+  }),
+});
 
 type RunValues = Values<typeof RUN_OPTIONS>;
 type ApplicationOptions = Omit<
   MachineOptions,
   'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting'
 >;
-
-const DAY_SECONDS = 86_400;
 
 /** `address` is that of the node. Throws UsageError. */
 export function applicationOf(values: RunValues, address: string, isClustered: boolean): ApplicationOptions {
@@ -78,10 +67,9 @@ export function applicationOf(values: RunValues, address: string, isClustered: b
   return {
     ...{ application: name, address, isEverywhere: all, to, health, version },
     listen: listen && { endpoint: listen, advertised: advertised(listen, address, isClustered && !all) },
-    maxRestarts: numberOption('max-restarts', values['max-restarts'], [0, 1_000_000]) ?? Infinity,
-    holdMs: 1000 * (durationOption('hold-seconds', values['hold-seconds'], [1, DAY_SECONDS]) ?? 60),
-    stopTimeoutMs:
-      1000 * (durationOption('stop-timeout-seconds', values['stop-timeout-seconds'], [0, DAY_SECONDS]) ?? 10),
+    maxRestarts: values['max-restarts'] ?? Infinity,
+    holdMs: 1000 * (values['hold-seconds'] ?? 60),
+    stopTimeoutMs: 1000 * (values['stop-timeout-seconds'] ?? 10),
   };
 }
 
@@ -90,7 +78,7 @@ export function applicationOf(values: RunValues, address: string, isClustered: b
  * and a single instance blocks nobody but itself. Throws UsageError.
  */
 export function transactionIdleMsOf(values: RunValues): number | undefined {
-  const seconds = durationOption('transaction-idle-seconds', values['transaction-idle-seconds'], [0, DAY_SECONDS]);
+  const seconds = values['transaction-idle-seconds'];
   if (seconds !== undefined) return seconds * 1000;
   return values.all === true ? undefined : 600_000;
 }

@@ -1,23 +1,32 @@
 /** `dqlite-node run`: runs a node, and an application on the machine that holds its lease. */
 
 import path from 'node:path';
-import { LeaderAccess } from '../client/internal.ts';
-import { survey } from '../client/cluster/index.ts';
-import { hostOfClient, LOG_LEVELS, nodeHost, sleep, stderrLogger } from '../base/host/index.ts';
-import type { Host, Logger, Protection } from '../base/host/index.ts';
-import { leaseTimes } from '../protocol/lease/index.ts';
+import {
+  hostOfClient,
+  nodeHost,
+  sleep,
+  stderrLogger,
+  type Host,
+  type Logger,
+  type Protection,
+} from '../base/host/index.ts';
 import { addressList, decisive, optional } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
+import { survey } from '../client/cluster/index.ts';
+import { LeaderAccess } from '../client/internal.ts';
+import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
 import type { Node, NodeOptions } from '../node/index.ts';
 import { archiveOf, timingOf, witnessOf } from '../node/options.ts';
-import { NO_SETUP, recordVotingOnly } from '../drivers/register/index.ts';
-import { Machine } from './supervisor/index.ts';
+import { leaseTimes } from '../protocol/lease/index.ts';
 import { protectionOf } from './connection-options.ts';
 import { shareSettings } from './exec.ts';
+import { NODE_OPTIONS, nodeOptionsOf } from './node-options.ts';
+import { optionsHelp, parseArguments, type Values } from './options.ts';
 import { prepareWithoutFiles, RunFiles } from './run-files.ts';
-import { applicationOf, RUN_OPTIONS, RUN_USAGE, transactionIdleMsOf } from './run-options.ts';
-import { OPTIONS as NODE_OPTIONS, optionsOf, startNode, type StartedNode } from './serve.ts';
-import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
+import { applicationOf, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
+import { startNode, type StartedNode } from './serve.ts';
+import { Machine } from './supervisor/index.ts';
+import { UsageError } from './usage.ts';
 
 export const USAGE: string = `dqlite-node run --address <host:port> --join <host:port,...> [options] -- <command...>
 
@@ -28,7 +37,7 @@ all machines have started (docs/guides/existing-applications.md).
     dqlite-node run --address 10.0.0.1:9001 --join 10.0.0.1:9001,10.0.0.2:9001,10.0.0.3:9001 \\
       --secret-file cluster.secret --replicate data/app.db --listen :8080 --to 127.0.0.1:3000 -- npm start
 
-${RUN_USAGE}
+${optionsHelp(RUN_OPTIONS)}
 
 Node:
   --address HOST:PORT      address that other nodes use to reach this node (or DQLITE_ADDRESS)
@@ -42,7 +51,7 @@ With only two machines, add --witness (docs/guides/two-machines.md).
 SIGTERM and SIGINT stop the application and hand it over to another machine. The exit code is then the application's,
 or 0 if the signal ended it. SIGHUP, SIGQUIT and SIGUSR2 are passed on to the application.`;
 
-const OPTIONS = { ...NODE_OPTIONS, ...RUN_OPTIONS } as const;
+const OPTIONS = { ...NODE_OPTIONS, ...RUN_OPTIONS };
 type RunValues = Values<typeof OPTIONS>;
 type Prepare = Parameters<Machine['run']>[1];
 
@@ -54,8 +63,8 @@ const SPARE_MS = 1000;
 
 export async function run(args: string[]): Promise<number> {
   const { values, command } = parse(args);
-  const logger = stderrLogger(choiceOption('log-level', values['log-level'] ?? 'info', LOG_LEVELS));
-  const served = optionsOf(values, logger);
+  const logger = stderrLogger(values['log-level'] ?? 'info');
+  const served = nodeOptionsOf(values, logger);
   const application = applicationOf(values, served.address, served.join !== undefined);
   const options: NodeOptions = {
     ...served,
@@ -122,7 +131,7 @@ function reservedPathsOf(options: NodeOptions, { secretFile }: Protection): stri
 /** Splits the options from the command, and fills in options from the environment. Throws UsageError. */
 function parse(args: string[]): { readonly values: RunValues; readonly command: readonly string[] } {
   const end = args.includes('--') ? args.indexOf('--') : args.length;
-  const { values, positionals } = readArguments(args.slice(0, end), OPTIONS);
+  const { values, positionals } = parseArguments(args.slice(0, end), OPTIONS);
   const command = args.slice(end + 1);
   if (positionals.length > 0)
     throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
@@ -145,7 +154,7 @@ function parse(args: string[]): { readonly values: RunValues; readonly command: 
       dir: values.dir ?? decisive(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
       'secret-file': values['secret-file'] ?? (hasSecret ? undefined : optional(env, 'DQLITE_SECRET_FILE')),
     };
-    return { values: { ...values, ...filled } as RunValues, command };
+    return { values: { ...values, ...filled }, command };
   } catch (error) {
     throw error instanceof TypeError ? new UsageError(error.message) : error;
   }

@@ -2,9 +2,17 @@
 
 import { fchmodSync, fstatSync } from 'node:fs';
 import { fileText, clientFile, createSecret, ownClientFile, readSecret, type SecretKeys } from '../base/host/index.ts';
-import { readArguments, UsageError } from './usage.ts';
+import { flag, text, optionsHelp, parseArguments } from './options.ts';
+import { UsageError } from './usage.ts';
 
-export const USAGE = `dqlite-node secret > cluster.secret
+const OPTIONS = {
+  client: flag`generate client credentials from the cluster secret`,
+  name: text('NAME')`give this client its own key, so that it can have its own permissions ("dqlite-node cluster
+    grant"). Without --name, all clients share one key`,
+  former: text('FILE')`the client's previous credentials: keep its key and permissions after a secret rotation`,
+};
+
+export const USAGE: string = `dqlite-node secret > cluster.secret
 dqlite-node secret --client [--name NAME] cluster.secret > client.secret
 
 The first form generates a cluster secret of 256 random bits. Pass the file to every node (serve --secret-file). The
@@ -13,24 +21,15 @@ nodes then encrypt all connections and reject clients without credentials.
 The second form generates client credentials, for connect({ secret }) and for --secret-file in other commands. Clients
 cannot impersonate a node, but they have full access until you enforce permissions ("dqlite-node cluster permissions on").
 
-  --client                 generate client credentials from the cluster secret
-  --name NAME              give this client its own key, so that it can have its own permissions ("dqlite-node cluster
-                           grant"). Without --name, all clients share one key
-  --former FILE            the client's previous credentials: keep its key and permissions after a secret rotation
+${optionsHelp(OPTIONS)}
 
 If the output is redirected to a file, the file is made readable by its owner only. To rotate the secret without
 downtime, see docs/operations/security.md.`;
 
-const OPTIONS = {
-  client: { type: 'boolean' },
-  name: { type: 'string' },
-  former: { type: 'string' },
-} as const;
-
 const NAME = /^[\w.-]{1,60}$/;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const { name, former } = values;
   if (values.client !== true) {
     if (name !== undefined || former !== undefined) throw new UsageError('--name and --former require --client');

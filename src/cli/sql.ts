@@ -1,5 +1,9 @@
 /** `dqlite-node sql`: an interactive SQL shell, which can also run a script. */
 
+import { loadPast, pastOptionsOf, PAST_OPTIONS } from './archive-reader.ts';
+import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { atOption } from './moment.ts';
+import { choice, flag, parsed, text, optionsHelp, parseArguments, checkRequires, type Values } from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { Completion } from './shell/completion.ts';
 import { Editor } from './shell/editor.ts';
@@ -8,47 +12,38 @@ import { MODES, type Mode } from './shell/modes.ts';
 import { Script } from './shell/script.ts';
 import { inTurn } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE } from './archive-reader.ts';
-import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { atOption } from './moment.ts';
-import { choiceOption, readArguments, UsageError, type Values } from './usage.ts';
+import { UsageError } from './usage.ts';
+
+const onOrOff = parsed('on|off', (name, value) => {
+  if (value !== 'on' && value !== 'off') throw new UsageError(`--${name} must be on or off, not "${value}"`);
+  return value === 'on';
+});
+
+const OPTIONS = {
+  mode: choice('MODE', MODES)`output format: ${MODES.join(', ')} (default: box on a terminal, otherwise list)`,
+  json: flag`short for --mode json`,
+  csv: flag`short for --mode csv`,
+  headers: onOrOff`print column names (default: on in csv mode, off in list mode)`,
+  'no-create': flag`fail if the database does not exist, instead of creating it with the first write`,
+  'double-quoted-strings': flag`treat a double-quoted name that is not a column as a string (needed for old dumps)`,
+  'foreign-keys': onOrOff`enforce foreign keys (default: on, but a script that defines tables may load child rows first
+    and rebuild tables)`,
+  encoding: text('NAME')`encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252`,
+  at: text('TIME')`query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry
+    number. Requires an archive`,
+  ...CONNECTION_OPTIONS,
+  ...PAST_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
 
 Runs the SQL argument. Without one, it opens an interactive shell on a terminal (enter .help for its commands), or runs
 standard input as a script and stops at the first error.
 
-  --mode MODE              output format: ${MODES.join(', ')}
-                           (default: box on a terminal, otherwise list)
-  --json, --csv            short for --mode json and --mode csv
-  --headers on|off         print column names (default: on in csv mode, off in list mode)
-  --no-create              fail if the database does not exist, instead of creating it with the first write
-  --double-quoted-strings  treat a double-quoted name that is not a column as a string (needed for old dumps)
-  --foreign-keys on|off    enforce foreign keys (default: on, but a script that defines tables may load child rows
-                           first and rebuild tables)
-  --encoding NAME          encoding of scripts that are not UTF-8 or UTF-16, such as windows-1252
-  --at TIME                query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log
-                           entry number. Requires an archive
-${CONNECTION_USAGE}
-
-${PAST_USAGE}
+${optionsHelp(OPTIONS)}
 
 Exit codes: 0 on success, 1 if a statement or the connection failed, 2 for a usage error, 130 if interrupted.
 The shell history is stored in ~/.dqlite_node_history, or in the file specified by DQLITE_NODE_HISTORY.`;
-
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  mode: { type: 'string' },
-  json: { type: 'boolean' },
-  csv: { type: 'boolean' },
-  headers: { type: 'string' },
-  'no-create': { type: 'boolean' },
-  'double-quoted-strings': { type: 'boolean' },
-  'foreign-keys': { type: 'string' },
-  encoding: { type: 'string' },
-  at: { type: 'string' },
-  ...PAST_OPTIONS,
-} as const;
 
 const INTERRUPTED_EXIT = 130;
 
@@ -57,10 +52,9 @@ const LIKE_SQL =
   /^\s*(?:(?:ALTER|ANALYZE|CREATE|DELETE|DROP|EXPLAIN|INSERT|PRAGMA|REINDEX|REPLACE|SELECT|UPDATE|VACUUM|VALUES|WITH)(?:[\s;(]|$)|\.[a-z]+(?:\s|$))/i;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const at = atOption(values.at);
-  const stray = Object.keys(PAST_OPTIONS).find(name => values[name as keyof typeof PAST_OPTIONS] !== undefined);
-  if (at === undefined && stray !== undefined) throw new UsageError(`--${stray} requires --at`);
+  checkRequires(values, 'at', Object.keys(PAST_OPTIONS));
   const access = connectionOf(values);
   const [database, text, ...more] = positionals;
   if (database === undefined || database === '') throw new UsageError('missing <database>');
@@ -80,10 +74,10 @@ export async function run(args: string[]): Promise<number> {
     output,
     say: text => void process.stderr.write(text),
     mode: chosenMode(values) ?? (output.isTerminal ? 'box' : 'list'),
-    headers: onOrOff('headers', values.headers),
+    headers: values.headers,
     doubleQuotedStrings: values['double-quoted-strings'] === true,
     create: values['no-create'] !== true,
-    foreignKeys: onOrOff('foreign-keys', values['foreign-keys']),
+    foreignKeys: values['foreign-keys'],
     encoding: values.encoding,
     isInteractive,
     reportsChanges: isInteractive || (text !== undefined && output.isTerminal),
@@ -105,17 +99,9 @@ export async function run(args: string[]): Promise<number> {
 }
 
 function chosenMode(values: Values<typeof OPTIONS>): Mode | undefined {
-  const chosen = [values.mode, values.json === true ? 'json' : undefined, values.csv === true ? 'csv' : undefined];
-  const [mode, ...others] = chosen.filter(name => name !== undefined);
-  if (others.length > 0) throw new UsageError('use only one of --mode, --json and --csv');
-  return mode === undefined ? undefined : choiceOption('mode', mode, MODES);
-}
-
-function onOrOff(name: string, text: string | undefined): boolean | undefined {
-  if (text !== undefined && text !== 'on' && text !== 'off') {
-    throw new UsageError(`--${name} must be on or off, not "${text}"`);
-  }
-  return text === undefined ? undefined : text === 'on';
+  const chosen = [values.mode, values.json && 'json', values.csv && 'csv'].filter(Boolean) as Mode[];
+  if (chosen.length > 1) throw new UsageError('use only one of --mode, --json and --csv');
+  return chosen[0];
 }
 
 async function runScript(shell: Shell, text: string | undefined): Promise<number> {

@@ -1,21 +1,25 @@
 /** `dqlite-node status`: prints the state of a cluster. */
 
-import { clusterStatus } from '../client/cluster/index.ts';
 import { toJson } from '../base/lib/json.ts';
-import { CONNECTION_USAGE, connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { clusterStatus } from '../client/cluster/index.ts';
+import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { flag, optionsHelp, parseOptions } from './options.ts';
 import { Output } from './shell/io.ts';
 import { restartCheckText, statusText } from './status-text.ts';
-import { readOptions } from './usage.ts';
+
+const OPTIONS = {
+  json: flag`print JSON, with ids as strings`,
+  'restart-check': flag`for rolling restarts: exit with 0 if it is safe to restart the next node. Archive and permission
+    problems are printed as warnings and do not affect the exit code`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node status -s <host:port,...> [--json] [--restart-check]
 
 Shows the leader, the state of each member, and how many more failures the cluster can tolerate. It queries the listed
 servers and all members in parallel, for up to 2s each, and works even if some are down or run C dqlite.
 
-  --json                   print JSON, with ids as strings
-  --restart-check          for rolling restarts: exit with 0 if it is safe to restart the next node. Archive and
-                           permission problems are printed as warnings and do not affect the exit code
-${CONNECTION_USAGE}
+${optionsHelp(OPTIONS)}
 
 Exit codes:
   0  healthy: there is a leader, every member is up to date and could restart with all its data, the archive (if any)
@@ -23,14 +27,8 @@ Exit codes:
   1  not healthy: the first lines of the output ("problems" in JSON) give the reasons
   2  usage error`;
 
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  json: { type: 'boolean' },
-  'restart-check': { type: 'boolean' },
-} as const;
-
 export async function run(args: string[]): Promise<number> {
-  const values = readOptions(args, OPTIONS);
+  const values = parseOptions(args, OPTIONS);
   let isChangingOver = false;
   const { servers, host } = connectionOf(values, () => isChangingOver);
   let status = await clusterStatus(host, servers);

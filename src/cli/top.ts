@@ -1,6 +1,5 @@
 /** `dqlite-node top`: lists the statements that take the most time. */
 
-import { absentDatabase, LeaderAccess } from '../client/internal.ts';
 import { counted } from '../base/lib/counted.ts';
 import {
   MAX_EXPLAINED,
@@ -9,40 +8,13 @@ import {
   type StatementTotals,
   type StatisticsReport,
 } from '../base/lib/statement-statistics.ts';
-import { addressOption, CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { absentDatabase, LeaderAccess } from '../client/internal.ts';
+import { addressOption, CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { Output } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';
 import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
-import { choiceOption, namedWords, numberOption, readArguments, UsageError } from './usage.ts';
-
-export const USAGE: string = `dqlite-node top -s <host:port,...> [database] [--sort KEY] [--limit N] [--plans] [--json]
-
-Lists the statements with the most execution time on the leader, in one database or in all that you may read. It
-proposes an index for a statement that scans a table, if SQLite's planner would use it. It never creates one.
-
-  --sort KEY               time (default), total (time and both waits), mean, p99, max, lock, commit, calls, errors,
-                           rows, changed or scanned
-  --limit N                the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice
-  --plans                  print the full text and the query plan of each statement
-  --databases              list the totals of each database instead
-  --node ADDRESS           ask this member instead of the leader. Each node counts what it has run since it started
-  --reset                  set the node's statistics to zero (requires the admin permission)
-  --json                   print JSON
-${CONNECTION_USAGE}
-
-Columns: TIME is the execution time without waiting, LOCK the wait for the write lock, and COMMIT the wait for
-replication. ROWS were returned, CHANGED were written, and SCANNED were read in full scans.`;
-
-const OPTIONS = {
-  ...CONNECTION_OPTIONS,
-  sort: { type: 'string', default: 'time' },
-  limit: { type: 'string' },
-  plans: { type: 'boolean' },
-  databases: { type: 'boolean' },
-  node: { type: 'string' },
-  reset: { type: 'boolean' },
-  json: { type: 'boolean' },
-} as const;
+import { namedWords, numberOption, UsageError } from './usage.ts';
 
 const ORDERS = {
   time: 'executionMs',
@@ -59,14 +31,36 @@ const ORDERS = {
   scanned: 'fullScanSteps',
 } as const;
 
+const OPTIONS = {
+  sort: choice('KEY', Object.keys(ORDERS) as (keyof typeof ORDERS)[])`time (default), total (time and both waits), mean,
+    p99, max, lock, commit, calls, errors, rows, changed or scanned`,
+  limit: text('N')`the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice`,
+  plans: flag`print the full text and the query plan of each statement`,
+  databases: flag`list the totals of each database instead`,
+  node: text('ADDRESS')`ask this member instead of the leader. Each node counts what it has run since it started`,
+  reset: flag`set the node's statistics to zero (requires the admin permission)`,
+  json: flag`print JSON`,
+  ...CONNECTION_OPTIONS,
+};
+
+export const USAGE: string = `dqlite-node top -s <host:port,...> [database] [--sort KEY] [--limit N] [--plans] [--json]
+
+Lists the statements with the most execution time on the leader, in one database or in all that you may read. It
+proposes an index for a statement that scans a table, if SQLite's planner would use it. It never creates one.
+
+${optionsHelp(OPTIONS)}
+
+Columns: TIME is the execution time without waiting, LOCK the wait for the write lock, and COMMIT the wait for
+replication. ROWS were returned, CHANGED were written, and SCANNED were read in full scans.`;
+
 const DEFAULT_LIMIT = 10;
 /** On a terminal, the last column is cut at the edge of the screen, but keeps at least this width. */
 const MIN_SQL_WIDTH = 60;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionals.length === 0 ? [] : namedWords(positionals, ['database']);
-  const sort = ORDERS[choiceOption('sort', values.sort, Object.keys(ORDERS) as (keyof typeof ORDERS)[])];
+  const sort = ORDERS[values.sort ?? 'time'];
   const limit =
     numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
   const address = values.node === undefined ? undefined : addressOption(values.node, '--node');

@@ -1,8 +1,7 @@
 /** `dqlite-node undo`: reverts one commit, or rolls back tables or a whole database in a running cluster. */
 
-import { DqliteError } from '../base/lib/errors.ts';
-import { restorePointText } from '../recovery/point-in-time/past-question.ts';
 import { counted } from '../base/lib/counted.ts';
+import { DqliteError } from '../base/lib/errors.ts';
 import {
   openEntry,
   type Past,
@@ -11,13 +10,31 @@ import {
   type TableDifference,
   type UndoOptions,
 } from '../recovery/point-in-time/index.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, PAST_USAGE, restoring } from './archive-reader.ts';
+import { restorePointText } from '../recovery/point-in-time/past-question.ts';
+import { loadPast, pastOptionsOf, PAST_OPTIONS, restoring } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
+import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { momentOption, understoodText } from './moment.ts';
-import { namedWords, numberOption, readArguments, UsageError } from './usage.ts';
+import { flag, integer, repeated, text, optionsHelp, parseArguments, checkRequires } from './options.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  entry: integer(1)`the log entry to revert`,
+  merge: flag`with --entry: also revert rows in which later writes changed only other columns`,
+  to: text('TIME')`the restore point: "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC",
+    @1798104600, or a log entry number`,
+  table: repeated('NAME')`table, view, index or trigger to restore; can be repeated`,
+  missing: flag`restore only missing rows, and leave existing rows unchanged`,
+  'trust-keys': flag`assume that a row with the same key is the same row, even if its values have changed`,
+  force: flag`commit even if this breaks foreign keys, views or triggers of other tables; with --entry: leave out the
+    tables that cannot be reverted`,
+  find: flag`list the most recent changes to the database, or to --table, and change nothing`,
+  yes: flag`do not ask for confirmation`,
+  ...CONNECTION_OPTIONS,
+  ...PAST_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge]
 dqlite-node undo -s <host:port,...> <database> --to <time> [--table <name> [--missing]]
@@ -32,45 +49,17 @@ rolls back the whole database. Rows written after the restore point are deleted,
 The command shows a preview and asks for confirmation. The undo runs as one transaction and can itself be undone. It
 requires an archive (serve --archive). See docs/operations/undo.md for runbooks.
 
-  --entry N                the log entry to revert
-  --merge                  with --entry: also revert rows in which later writes changed only other columns
-  --to TIME                the restore point: "10 minutes ago", 2026-12-24T09:30 (local time), "2026-12-24 09:30:00 UTC",
-                           @1798104600, or a log entry number
-  --table NAME             table, view, index or trigger to restore; can be repeated
-  --missing                restore only missing rows, and leave existing rows unchanged
-  --trust-keys             assume that a row with the same key is the same row, even if its values have changed
-  --force                  commit even if this breaks foreign keys, views or triggers of other tables; with --entry:
-                           leave out the tables that cannot be reverted
-  --find                   list the most recent changes to the database, or to --table, and change nothing
-  --yes                    do not ask for confirmation
-${CONNECTION_USAGE}
-
-${PAST_USAGE}`;
-
-const OPTIONS = {
-  entry: { type: 'string' },
-  merge: { type: 'boolean' },
-  to: { type: 'string' },
-  table: { type: 'string', multiple: true },
-  missing: { type: 'boolean' },
-  'trust-keys': { type: 'boolean' },
-  force: { type: 'boolean' },
-  find: { type: 'boolean' },
-  yes: { type: 'boolean' },
-  ...PAST_OPTIONS,
-  ...CONNECTION_OPTIONS,
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = namedWords(positionals, ['database']);
   const to = momentOption(values.to, Date.now(), 'to');
-  const { table: tables, missing, 'trust-keys': trustKeys, force, merge } = values;
-  const entry = numberOption('entry', values.entry, [1, Number.MAX_SAFE_INTEGER]);
+  const { table: tables, missing, 'trust-keys': trustKeys, force, merge, entry } = values;
   if (entry !== undefined && (to ?? missing ?? values.find) !== undefined) {
     throw new UsageError('--entry cannot be combined with --to, --missing or --find');
   }
-  if (merge === true && entry === undefined) throw new UsageError('--merge requires --entry');
+  checkRequires(values, 'entry', ['merge']);
   if (values.find !== true) {
     if ((to ?? entry) === undefined)
       throw new UsageError('--to or --entry is required: "dqlite-node history" lists the commits');

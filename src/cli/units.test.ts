@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
-import { archiveOf } from './archive-options.ts';
-import { limitsOf } from './limit-options.ts';
-import { rolesOf } from './role-options.ts';
+import { NODE_OPTIONS, nodeOptionsOf } from './node-options.ts';
+import { parseOptions } from './options.ts';
 import { durationOption, durationText, sizeOption } from './units.ts';
 
 test('parses sizes with decimal and binary units, and bare numbers as bytes', () => {
@@ -34,11 +34,13 @@ test('converts durations to the unit in the name of the option', () => {
 });
 
 test('serve passes converted values to the node', () => {
-  const engine = limitsOf({ 'busy-timeout-ms': '30s', 'max-step-ms': '7', 'max-database-bytes': '2GB' })!;
+  const limits = '--busy-timeout-ms 30s --max-step-ms 7 --max-database-bytes 2GB';
+  const others = '--replace-after-seconds 5m --remove-after-seconds 1000000000 --archive a --archive-days 2w';
+  const values = parseOptions(`--address 127.0.0.1:1 --dir d ${limits} ${others}`.split(' '), NODE_OPTIONS);
+  const { engine = {}, roles, archive } = nodeOptionsOf(values, silentLogger);
   assert.deepEqual([engine.busyTimeoutMs, engine.maxStepMs, engine.maxDatabaseBytes], [30_000, 7, 2e9]);
-  const roles = rolesOf({ 'replace-after-seconds': '5m', 'remove-after-seconds': '1000000000' });
   assert.deepEqual(roles, { voters: undefined, standbys: undefined, replaceAfterMs: 300_000, removeAfterMs: 1e12 });
-  assert.equal((archiveOf({ archive: 'a', 'archive-days': '2w' }) as { days: number }).days, 14);
+  assert.equal((archive as { days: number }).days, 14);
 });
 
 test('prints sizes and durations in the form that options accept', () => {

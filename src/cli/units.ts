@@ -8,6 +8,8 @@ const BYTES = { b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, kib: 2 ** 10, mib: 2 
 /** The unit of a bare number, keyed by the last word of the option's name. */
 const BARE_UNITS = { ms: 'ms', seconds: 's', days: 'd' } as const;
 
+export type DurationName = `${string}-${keyof typeof BARE_UNITS}`;
+
 /** Returns the value in multiples of `bare`, which is also the unit of a bare integer. NaN if the text is invalid. */
 function parse(text: string, units: Readonly<Record<string, number>>, bare: number): number {
   if (/^\d+$/.test(text)) return Number(text);
@@ -28,7 +30,7 @@ export function sizeOption(name: string, text: string | undefined): number | und
 
 /** Returns a duration in the unit of the option's suffix; undefined if the option is missing. Throws UsageError. */
 export function durationOption(
-  name: `${string}-${keyof typeof BARE_UNITS}`,
+  name: DurationName,
   text: string | undefined,
   [min, max]: readonly [min: number, max: number],
 ): number | undefined {

@@ -14,13 +14,7 @@ export class HelpRequest extends Error {}
 
 type Options = NonNullable<ParseArgsConfig['options']>;
 
-/** The parsed values of a set of options. */
-export type Values<O extends Options> = ReturnType<typeof parseArgs<{ options: O; strict: true }>>['values'];
-
-/** Parses a command line that takes only options. Throws UsageError or HelpRequest. */
-export function readOptions<O extends Options>(args: string[], options: O): Values<O> {
-  return readArguments(args, options, false).values;
-}
+type Values<O extends Options> = ReturnType<typeof parseArgs<{ options: O; strict: true }>>['values'];
 
 /** Parses options and positional arguments. Throws UsageError or HelpRequest. */
 export function readArguments<O extends Options>(

@@ -1,18 +1,18 @@
 /** `dqlite-node verify`: checks that the databases of a running cluster can be restored from its archive. */
 
 import { LeaderAccess } from '../client/internal.ts';
-import { connectionOf, CONNECTION_OPTIONS, CONNECTION_USAGE } from './connection-options.ts';
-import { readOptions } from './usage.ts';
+import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
+import { optionsHelp, parseOptions } from './options.ts';
 
 export const USAGE: string = `dqlite-node verify -s <host:port,...>
 
 Asks a node to read the archive up to the current log entry and compare every page with its databases. Nodes also do
 this automatically once a day. Exits with 1 if the archive differs or cannot be restored.
 
-${CONNECTION_USAGE}`;
+${optionsHelp(CONNECTION_OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const values = readOptions(args, CONNECTION_OPTIONS);
+  const values = parseOptions(args, CONNECTION_OPTIONS);
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   const { entry, defect } = await cluster.verifyArchive();

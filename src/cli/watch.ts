@@ -3,29 +3,27 @@
 import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
 import { absentDatabase, AS_STORED } from '../client/internal.ts';
 import { feedOptionsDefect } from '../protocol/feed-position.ts';
-import { CONNECTION_OPTIONS, CONNECTION_USAGE, connectionOf } from './connection-options.ts';
+import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
+import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { printed } from './printed.ts';
-import { namedWords, readArguments, UsageError } from './usage.ts';
+import { namedWords, UsageError } from './usage.ts';
+
+const OPTIONS = {
+  table: repeated('NAME')`show only this table; can be repeated`,
+  after: text('POSITION')`continue after the event with this "position" (default: start now)`,
+  initial: flag`print all current rows first, unless the feed continues at --after`,
+  ...CONNECTION_OPTIONS,
+};
 
 export const USAGE: string = `dqlite-node watch -s <host:port,...> <database> [--table <name>] [--after <position>] [--initial]
 
 Prints the rows that each commit inserts, updates and deletes, as one line of JSON per event, until it is interrupted.
 The first line has the starting position. If its node fails, the command continues on another one without losing changes.
 
-  --table NAME             show only this table; can be repeated
-  --after POSITION         continue after the event with this "position" (default: start now)
-  --initial                print all current rows first, unless the feed continues at --after
-${CONNECTION_USAGE}`;
-
-const OPTIONS = {
-  table: { type: 'string', multiple: true },
-  after: { type: 'string' },
-  initial: { type: 'boolean' },
-  ...CONNECTION_OPTIONS,
-} as const;
+${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
-  const { values, positionals } = readArguments(args, OPTIONS);
+  const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = namedWords(positionals, ['database']);
   const { table: tables, after, initial } = values;
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');

@@ -181,7 +181,13 @@ const DEFAULT_ELECTION_TIMEOUT_MS = 3000;
 const HEARTBEAT_PER_LATENCY = 1.5;
 const ELECTION_TIMEOUT_PER_LATENCY = 15;
 
-const MAX_TIME_MS = 3_600_000;
+/** The ranges that the command line checks too. */
+export const RANGES = {
+  latencyMs: [1, 3_600_000],
+  slowStatementMs: [0, 3_600_000],
+  voters: [1, 99],
+  archiveDays: [1, 36_500],
+} as const;
 const MAX = Number.MAX_SAFE_INTEGER;
 
 type Check = (name: string, value: unknown) => void;
@@ -250,11 +256,11 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   insecure: ofType('boolean'),
   server: ofType('object'),
   dial: ofType('function'),
-  latencyMs: range(1, MAX_TIME_MS),
+  latencyMs: range(...RANGES.latencyMs),
   leases: ofType('boolean'),
   thread: ofType('boolean'),
   dedicatedThread: ofType('boolean'),
-  slowStatementMs: range(0, MAX_TIME_MS),
+  slowStatementMs: range(...RANGES.slowStatementMs),
   doubleQuotedStrings: ofType('boolean'),
   maxConnections: range(1, MAX),
   maxRequestBytes: range(1, MAX),
@@ -316,7 +322,7 @@ export function checkedOptions(options: NodeOptions): NodeOptions {
 
 const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, Check>> = {
   voters: (name, value) => {
-    range(1, 99)(name, value);
+    range(...RANGES.voters)(name, value);
     if ((value as number) % 2 === 0)
       refuse(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
   },
@@ -347,7 +353,7 @@ export function witnessOf({ witness }: Pick<NodeOptions, 'witness'>): PlaceOptio
   return typeof witness === 'string' ? { to: witness } : witness;
 }
 
-const isClusterPrefix = (id: unknown): boolean => typeof id === 'string' && /^[\da-f]{8,32}$/.test(id);
+export const isClusterPrefix = (id: unknown): boolean => typeof id === 'string' && /^[\da-f]{8,32}$/.test(id);
 
 const S3_NAMES = [
   'endpoint',
@@ -389,7 +395,7 @@ function checkArchive(value: unknown): void {
   if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
     refuse('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
   }
-  if (days !== undefined) range(1, 36_500)('archive.days', days);
+  if (days !== undefined) range(...RANGES.archiveDays)('archive.days', days);
 }
 
 function checkWitness(value: unknown): void {
@@ -407,7 +413,7 @@ export function checkHttp(value: unknown): void {
   address('http.address', listen);
   checkNames(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`http.${name}`, text);
-  if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isToken))) {
+  if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isHttpToken))) {
     refuse('http.tokens must be an array of strings of at least 16 characters without whitespace');
   }
   if ((texts.cert === undefined) !== (texts.key === undefined)) refuse('http.cert and http.key must be set together');
@@ -418,7 +424,7 @@ export function checkHttp(value: unknown): void {
 }
 
 /** Shorter tokens could be guessed. */
-const isToken = (token: unknown): boolean => typeof token === 'string' && /^\S{16,}$/.test(token);
+export const isHttpToken = (token: unknown): boolean => typeof token === 'string' && /^\S{16,}$/.test(token);
 
 const UNLIMITED_BY_DEFAULT = new Set(['maxVacuumBytes', 'maxTransactionBytes']);
 

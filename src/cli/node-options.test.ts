@@ -3,13 +3,13 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { temporaryDirectory } from '../../test/support/temporary.ts';
-import { httpOf } from './http-options.ts';
+import { httpOptionsOf } from './node-options.ts';
 
 test('parses a token file in common text formats, and reports the line number of an error', t => {
   const file = path.join(temporaryDirectory(t), 'tokens');
   const tokens = (content: string | Uint8Array): readonly string[] | undefined => {
     writeFileSync(file, content);
-    return httpOf({ http: '127.0.0.1:0', 'http-token-file': file })?.tokens;
+    return httpOptionsOf({ http: '127.0.0.1:0', 'http-token-file': file })?.tokens;
   };
   const [shop, reports] = ['0123456789abcdef0123456789abcdef', 'reports-0123456789'];
   const text = `# the web shop\r\n${shop}\r\n\r\n ${reports}  # until May\r\n`;

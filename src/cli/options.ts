@@ -1,0 +1,112 @@
+/**
+ * Option tables. One row defines an option's name, value, valid range and help text:
+ *
+ *     'min-rows': integer(0)`show only the commits that changed at least N rows`,
+ *
+ * The help text is a template so that it can span lines. `optionsHelp` wraps it.
+ */
+
+import { durationOption, sizeOption, type DurationName } from './units.ts';
+import { choiceOption, numberOption, readArguments, UsageError } from './usage.ts';
+
+export interface Option<Value> {
+  readonly type: 'string' | 'boolean';
+  readonly short?: string;
+  readonly multiple?: boolean;
+  /** Stands for the value in the help. */
+  readonly placeholder?: string;
+  /** Empty for an option that is accepted but not listed. */
+  readonly help: string;
+  readonly section?: string;
+  /** Throws UsageError. */
+  readonly parse?: (name: string, text: string) => Value;
+}
+
+type Table = Readonly<Record<string, Option<unknown>>>;
+
+/** The parsed options. Those that are not on the command line are missing. */
+export type Values<T extends Table> = {
+  readonly [Name in keyof T]?: (T[Name] extends Option<infer Value> ? Value : never) | undefined;
+};
+
+/** The type of a table that parses to `V`. Exported tables need one. */
+export type Options<V> = { readonly [Name in keyof V]-?: Option<Exclude<V[Name], undefined>> };
+
+type Row<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
+
+function row<Value>(option: Omit<Option<Value>, 'help'>): Row<Value> {
+  return (help, ...inserted) => ({ ...option, help: String.raw(help, ...inserted) });
+}
+
+export function parsed<Value>(placeholder: string, parse: (name: string, text: string) => Value): Row<Value> {
+  return row({ type: 'string', placeholder, parse });
+}
+
+export const flag: Row<boolean> = row({ type: 'boolean' });
+
+export const text = (placeholder: string): Row<string> => row({ type: 'string', placeholder });
+
+export const repeated = (placeholder: string): Row<string[]> => row({ type: 'string', placeholder, multiple: true });
+
+export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): Row<number> =>
+  parsed('N', (name, value) => numberOption(name, value, [min, max])!);
+
+/** The value and the range have the unit that ends the option's name. */
+export const duration = (min: number, max: number): Row<number> =>
+  parsed('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
+
+export const size: Row<number> = parsed('SIZE', (name, value) => sizeOption(name, value)!);
+
+export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): Row<Word> =>
+  parsed(placeholder, (name, value) => choiceOption(name, value, words));
+
+/** Lists the options under a heading in the help. */
+export function section<T extends Table>(heading: string, table: T): T {
+  return Object.fromEntries(Object.entries(table).map(([name, one]) => [name, { section: heading, ...one }])) as T;
+}
+
+/** Parses options and positional arguments. Throws UsageError or HelpRequest. */
+export function parseArguments<T extends Table>(
+  args: string[],
+  table: T,
+  allowPositionals = true,
+): { readonly values: Values<T>; readonly positionals: readonly string[] } {
+  const { values, positionals } = readArguments<Table>(args, table, allowPositionals);
+  const entries = Object.entries(values).map(([name, value]) => {
+    const { parse } = table[name]!;
+    return [name, parse === undefined ? value : parse(name, value as string)];
+  });
+  return { values: Object.fromEntries(entries) as Values<T>, positionals };
+}
+
+/** Parses a command line that takes only options. Throws UsageError or HelpRequest. */
+export const parseOptions = <T extends Table>(args: string[], table: T): Values<T> =>
+  parseArguments(args, table, false).values;
+
+/** Throws UsageError if one of the `dependent` options is given without `required`. */
+export function checkRequires<V extends object>(values: V, required: keyof V & string, dependent: string[]): void {
+  const given = dependent.find(name => values[name as keyof V] !== undefined);
+  if (given !== undefined && values[required] === undefined) throw new UsageError(`--${given} requires --${required}`);
+}
+
+const HELP_COLUMN = 27;
+/** Matches as many words as fit between `HELP_COLUMN` and column 120. */
+const HELP_LINE = /\S.{0,92}(?= |$)/g;
+
+/** Returns the list of options for `--help`. */
+export function optionsHelp(table: Table): string {
+  const lines: string[] = [];
+  let heading: string | undefined;
+  for (const [name, { short, placeholder = '', help, section }] of Object.entries(table)) {
+    if (help === '') continue;
+    if (section !== heading) lines.push('', `${section}:`);
+    heading = section;
+    let label = `  ${short === undefined ? '' : `-${short}, `}--${name} ${placeholder}`.trimEnd();
+    for (const line of help.replaceAll(/\s+/g, ' ').match(HELP_LINE)!) {
+      if (label.length >= HELP_COLUMN) lines.push(label);
+      lines.push((label.length >= HELP_COLUMN ? '' : label).padEnd(HELP_COLUMN) + line);
+      label = '';
+    }
+  }
+  return lines.join('\n').replace(/^\n/, '');
+}
