@@ -49,6 +49,25 @@ test('hides double-quoted tokens that may be strings', () => {
   assert.equal(normalized(sql, { strictNames: false }), expected);
 });
 
+test('hides values that SQLite accepts without single quotes', () => {
+  for (const [sql, expected] of [
+    ["VACUUM INTO 'secret'", 'VACUUM INTO ?'],
+    ['VACUUM INTO "secret"', 'VACUUM INTO ?'],
+    ['EXPLAIN VACUUM main INTO secret', 'EXPLAIN VACUUM main INTO ?'],
+    ['VACUUM main', 'VACUUM main'],
+    ["ATTACH '' AS a KEY secret", 'ATTACH ?'],
+    ['ATTACH DATABASE [secret] AS a KEY "secret"', 'ATTACH ?'],
+    ['DETACH secret', 'DETACH ?'],
+    ['EXPLAIN SAVEPOINT secret', 'EXPLAIN SAVEPOINT ?'],
+    ['CREATE TABLE t (a DEFAULT [secret], b DEFAULT `secret`)', 'CREATE TABLE t (a DEFAULT ?, b DEFAULT ?)'],
+    ['CREATE VIEW v AS SELECT "secret" FROM "t"', 'CREATE VIEW v AS SELECT ? FROM "t"'],
+    ['CREATE VIRTUAL TABLE t USING fts5(a, content="secret")', 'CREATE VIRTUAL TABLE t USING fts5(a, content=?)'],
+  ] as const) {
+    assert.equal(normalized(sql), expected);
+    assert.doesNotMatch(outline(normalized(sql)) + normalized(sql, { strictNames: false }), /secret/);
+  }
+});
+
 test('a statement that failed to compile is normalized to only its verb and table', () => {
   for (const [sql, expected] of [
     ["SELECT 'O'Brien from secret'", 'SELECT'],
