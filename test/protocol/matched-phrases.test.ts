@@ -14,7 +14,7 @@ import { accessDenied } from '../../src/core/engine/index.ts';
 import { certificateErrorText } from '../../src/base/host/tls/defects.ts';
 import { TOO_SLOW } from '../../src/base/lib/errors.ts';
 import { decodeRequest } from '../../src/protocol/wire/requests.ts';
-import { membershipFailure } from '../../src/core/server/membership.ts';
+import { membershipFailure } from '../../src/core/server/node-requests.ts';
 
 const CERTIFICATE_ERRORS = ['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID', 'INVALID_PURPOSE', 'UNABLE_TO_GET_ISSUER_CERT'];
 const UNKNOWN_REQUEST_TYPE = 255;

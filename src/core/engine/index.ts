@@ -1,7 +1,7 @@
 export { Activities } from './activity.ts';
 export type { ChangeListener, CommittedChange } from './database/changes.ts';
 export { ReplicatedDatabase } from './database/database.ts';
-export { nameError } from './database/database-name.ts';
+export { nameError } from './database/catalog.ts';
 export { advanceEpoch } from './epoch-change.ts';
 export { Engine } from './engine.ts';
 export type { ProposedCommand, ObstacleKind, Replicator } from './interfaces.ts';
@@ -10,7 +10,7 @@ export type { Parameters, BoundValue } from './rows/json/parameters.ts';
 export type { StatementDescription } from './rows/form.ts';
 export { frame, headOf, type RowStyle, type ValueStyle } from './rows/json/rows.ts';
 export * from './failure.ts';
-export { commandError } from './database/foreign-command.ts';
+export { commandError } from './database/catalog.ts';
 export type { LiveSubscriber, LiveSubscription } from './live/live-queries.ts';
 export { LongWrite } from './session/long-write.ts';
 export { bufferBytesOf, defaultEngineOptions, type EngineOptions } from './options.ts';

@@ -10,7 +10,7 @@ import type { PagePool, PageStore, TableNotice } from '../pages/index.ts';
 import type { SqlConnection, InstanceBroken, Sqlite, SqlError } from '../sqlite/index.ts';
 import type { ChangeHub } from './database/changes.ts';
 import type { EntryBuffers } from './database/entry-buffers.ts';
-import type { SlowWrites } from './text/long-texts.ts';
+import type { SlowWrites } from './text/statement-cache.ts';
 import type { EngineOptions } from './options.ts';
 import type { LockBarrier } from './database/lock-barrier.ts';
 import type { Pause } from './database/pause.ts';

@@ -34,7 +34,7 @@ import {
   type Term,
 } from '../raft/index.ts';
 import type { StoredDatabase } from '../pages/index.ts';
-import { dataChecksum, SLICE_SIZE } from './data-checksum.ts';
+import { dataChecksum, SLICE_SIZE } from './segment-writer.ts';
 import { loadDirectory, type LoadedDirectory } from './load-directory.ts';
 import { isReadableAs, type SegmentLoader } from './load-segments.ts';
 import { loadState } from './load-state.ts';
@@ -43,7 +43,7 @@ import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
 import { isSetAside, METADATA, PAGES, PAGES_SUSPECT, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage, PageStorageOptions } from './page-storage.ts';
-import { firstKept, type LogRetention } from './retention.ts';
+import { firstKept, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
@@ -52,7 +52,6 @@ import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from '.
 import type { ReceiveOptions, SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
-import { ObsoleteSegments } from './useless-segments.ts';
 import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this part of the current one is full. */

@@ -4,11 +4,10 @@
  * needs the segment, so it can be removed.
  */
 
+import { FileError, readExactly, type File, type Files, type Readable } from '../../base/host/index.ts';
 import { findLaterBatch } from '../disk-format/index.ts';
-import { FileError, readExactly, type File, type Files } from '../../base/host/index.ts';
-import type { RaftEntry, Index } from '../raft/index.ts';
+import type { Index, RaftEntry } from '../raft/index.ts';
 import { damaged } from './damage.ts';
-import { BufferedReader } from './read-ahead.ts';
 import { runScan } from './read.ts';
 import type { SegmentIndex } from './segment-index.ts';
 
@@ -114,5 +113,45 @@ export class SegmentReader {
   #damage({ name, lastIndex }: SegmentIndex, offset: number, index: Index, what: string, cause?: unknown): Error {
     const lost = `entries ${index} to ${lastIndex} are affected`;
     return damaged({ directory: this.#directory, file: name, offset, what, lost }, cause);
+  }
+}
+
+const WINDOW_SIZE = 512 * 1024;
+
+/**
+ * Reads a file in large chunks for a caller that reads it in order in small ones. Each read of a file goes to another
+ * thread and back, which takes longer than reading the data. Use it for one run of reads only: it does not see later
+ * writes.
+ */
+class BufferedReader implements Readable {
+  readonly path: string;
+  readonly #file: Readable;
+  #window: Uint8Array = new Uint8Array(0);
+  #windowOffset = 0;
+  #size: number | undefined = undefined;
+
+  constructor(file: Readable) {
+    this.path = file.path;
+    this.#file = file;
+  }
+
+  async size(): Promise<number> {
+    this.#size ??= await this.#file.size();
+    return this.#size;
+  }
+
+  /** Like `File.read`. */
+  async read(target: Uint8Array, offset: number): Promise<number> {
+    if (target.length >= WINDOW_SIZE) return this.#file.read(target, offset);
+    const isInside = offset >= this.#windowOffset && offset + target.length <= this.#windowOffset + this.#window.length;
+    if (!isInside) {
+      const window = new Uint8Array(WINDOW_SIZE);
+      this.#window = window.subarray(0, await this.#file.read(window, offset));
+      this.#windowOffset = offset;
+    }
+    const start = offset - this.#windowOffset;
+    const found = this.#window.subarray(start, start + target.length);
+    target.set(found);
+    return found.length;
   }
 }

@@ -5,8 +5,9 @@
  * The bytes after the last batch are always zeros, because C dqlite rejects a segment that ends inside a batch.
  */
 
-import { encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
 import { readExactly, type File } from '../../base/host/index.ts';
+import type { Clock } from '../../base/host/types.ts';
+import { crc32, encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } from '../disk-format/index.ts';
 
 /** When a batch exceeds the allocated part, zeros are added up to a multiple of this size. */
 const PREALLOCATION_STEP = 256 * 1024;
@@ -170,4 +171,25 @@ export class SegmentWriter {
     await this.#checking;
     await this.#file.close();
   }
+}
+
+/** Bytes that are checksummed before other work may run. */
+export const SLICE_SIZE: number = 4 * 1024 * 1024;
+
+/** The checksum of a batch's data. A large batch takes so long that other work must run in between. */
+export async function dataChecksum(data: readonly Uint8Array[], clock: Clock): Promise<number> {
+  let crc = 0;
+  let sinceYield = 0;
+  for (const piece of data) {
+    for (let start = 0; start < piece.length; start += SLICE_SIZE) {
+      const slice = piece.subarray(start, start + SLICE_SIZE);
+      if (sinceYield + slice.length > SLICE_SIZE && sinceYield > 0) {
+        await new Promise<void>(resolve => clock.defer(resolve));
+        sinceYield = 0;
+      }
+      crc = crc32(slice, crc);
+      sinceYield += slice.length;
+    }
+  }
+  return crc;
 }

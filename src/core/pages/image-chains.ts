@@ -7,8 +7,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { VersionPin } from './version-pin.ts';
-import { ImageNodes, NONE } from './nodes.ts';
+import { ImageNodes, NONE, VersionPin } from './nodes.ts';
 import { COLD } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 

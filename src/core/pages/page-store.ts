@@ -24,11 +24,10 @@ import { Queue } from '../../base/lib/queue.ts';
 import { Flush } from './flush.ts';
 import { LOCK_BYTE_PAGE, sizeField, writeTemplate } from './header.ts';
 import { ImageChains } from './image-chains.ts';
-import type { VersionPin } from './version-pin.ts';
-import { COLD, type PageLimits, type PagePool, type PageMapping } from './page-pool.ts';
+import type { VersionPin } from './nodes.ts';
+import { COLD, type PageLimits, type PageMapping, type PagePool } from './page-pool.ts';
 import { PageSet } from './page-set.ts';
 import { shareVersion, type SharedVersion } from './shared-version.ts';
-import { SizeHistory } from './sizes.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { StoredBases } from './stored-bases.ts';
 import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
@@ -447,5 +446,53 @@ export class PageStore implements SqlitePages {
     this.pool.databasePages -= this.size;
     this.#images.destroy();
     this.#bases.keep(() => false);
+  }
+}
+
+/** The size of a database in pages, by version. */
+class SizeHistory {
+  /** Each version that changed the size, with the new size, in ascending order. */
+  readonly #changes: { readonly version: number; readonly pages: number }[];
+  /** The size at the newest version. */
+  newest: number;
+
+  constructor(version: number, pages: number) {
+    this.#changes = [{ version, pages }];
+    this.newest = pages;
+  }
+
+  /** Returns the size at a pinned version. */
+  at(version: number): number {
+    const changes = this.#changes;
+    if (version >= changes[changes.length - 1]!.version) return this.newest;
+    let low = 0;
+    let high = changes.length - 1;
+    while (low < high) {
+      const middle = (low + high + 1) >> 1;
+      if (changes[middle]!.version <= version) low = middle;
+      else high = middle - 1;
+    }
+    return changes[low]!.pages;
+  }
+
+  /** Sets the size from a new version on. */
+  change(version: number, pages: number): void {
+    this.#changes.push({ version, pages });
+    this.newest = pages;
+  }
+
+  /** Forgets all changes after this version. */
+  undo(version: number): void {
+    const changes = this.#changes;
+    while (changes[changes.length - 1]!.version > version) changes.pop();
+    this.newest = changes[changes.length - 1]!.pages;
+  }
+
+  /** Forgets size changes older than the oldest readable version. */
+  forget(oldest: number): void {
+    const changes = this.#changes;
+    let kept = 0;
+    while (kept + 1 < changes.length && changes[kept + 1]!.version <= oldest) kept++;
+    if (kept > 0) changes.splice(0, kept);
   }
 }

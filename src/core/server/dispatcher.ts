@@ -15,37 +15,39 @@ import {
   SQLITE_MISUSE,
 } from '../../base/lib/sqlite-codes.ts';
 import {
-  bytesKey,
-  missingDatabase,
-  nameError,
-  executionRequest,
-  noDatabase,
-  noStatement,
-  SqlError,
-  type ResponseSink,
-  type RowSource,
-  type Session,
-} from '../engine/index.ts';
-import {
   encodeResponse,
+  EXTENSION_ID,
+  feature,
   setTransactionStatus,
   writeEmpty,
   writeFailure,
   writeResult,
   type WireRequest,
+  type WireResponse,
 } from '../../protocol/wire/index.ts';
+import {
+  bytesKey,
+  executionRequest,
+  missingDatabase,
+  nameError,
+  noDatabase,
+  noStatement,
+  SqlError,
+  type Dialect,
+  type Engine,
+  type ResponseSink,
+  type RowSource,
+  type Session,
+} from '../engine/index.ts';
 import { MirrorSender } from './mirror-sender.ts';
-import { handleDriverRequest } from './driver-requests.ts';
-import { DatabaseWatchSender } from './database-watch-sender.ts';
+import { FileReceiver, handleDriverRequest } from './driver-requests.ts';
+import { DatabaseWatchSender, FeedSender, retain } from './feed-sender.ts';
 import { DumpStream, type ChunkSource } from './dump.ts';
-import { negotiate, type Negotiated } from './features.ts';
-import { FeedSender, retain } from './feed-sender.ts';
 import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
 import { LiveSender } from './live-sender.ts';
 import { handleNodeRequest } from './node-requests.ts';
-import { prepareRefusal } from './prepare-refusal.ts';
-import { FileReceiver } from './receiver.ts';
 import type { ClientStream } from './stream.ts';
+import { GUARANTEED_SHARES } from './request-memory.ts';
 
 /** Sent in the response to CLIENT, as C dqlite does. Nothing enforces it. */
 const HEARTBEAT_TIMEOUT_MS = 15_000;
@@ -449,4 +451,64 @@ export class Dispatcher implements ResponseSink {
     writeFailure(this.#node.writer, code, message);
     this.#responder.sendResponse();
   }
+}
+
+/**
+ * Limits prepared statements, because a client may forget to finalize them.
+ * Returns why the client cannot prepare another statement of `length` bytes, or undefined.
+ */
+function prepareRefusal({ options, preparedBytes }: Engine, session: Session, length: number): string | undefined {
+  const { maxStatements, maxPreparedBytes } = options;
+  if (session.preparedCount >= maxStatements) {
+    return `this connection has reached its limit of ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
+  }
+  if (preparedBytes + length <= maxPreparedBytes) return undefined;
+  // One client must not keep others from preparing theirs.
+  if (session.preparedBytes + length <= maxPreparedBytes / GUARANTEED_SHARES) return undefined;
+  return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize unused statements`;
+}
+
+/** The fields of WELCOME that only clients of this project get. */
+type Granted = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
+
+/** All features except the cluster identity, which a node may not know yet. */
+const ALWAYS_GRANTED = Object.values(feature).reduce<number>((all, one) => all | one, 0) & ~feature.clusterId;
+
+interface Negotiated {
+  readonly granted: Granted;
+  /** For the databases that the client opens from now on. */
+  readonly dialect: Dialect;
+  /** The client wants to know whether a failed statement has kept changed rows. */
+  readonly reportsKeptRows: boolean;
+  /** OPEN states how long writes wait for the lock. */
+  readonly hasLockTimeout: boolean;
+  /** Responses report the transaction status. */
+  readonly reportsTransaction: boolean;
+  /** A statement can begin a transaction. */
+  readonly hasLazyBegin: boolean;
+}
+
+/**
+ * Which features the gateway grants to a client of this project (wire spec section 3.2.1).
+ * Returns undefined for clients of other projects. `id` and `wanted` are from CLIENT. `clusterId`: the identity of this
+ * node's cluster, if it has one.
+ */
+function negotiate(id: bigint, wanted: number | undefined, clusterId: string | undefined): Negotiated | undefined {
+  if (id !== EXTENSION_ID || wanted === undefined) return undefined;
+  const has = (one: number): boolean => (wanted & one) !== 0;
+  const cluster = has(feature.clusterId) ? clusterId : undefined;
+  const features = (wanted & ALWAYS_GRANTED) | (cluster === undefined ? 0 : feature.clusterId);
+  return {
+    granted: { features, cluster },
+    dialect: {
+      storedValues: has(feature.storedValues),
+      strictNames: has(feature.strictNames),
+      isLocal: has(feature.localReads),
+      mustExist: has(feature.mustExist),
+    },
+    reportsKeptRows: has(feature.keptRows),
+    hasLockTimeout: has(feature.lockTimeout),
+    reportsTransaction: has(feature.transactionStatus),
+    hasLazyBegin: has(feature.lazyBegin),
+  };
 }

@@ -3,8 +3,10 @@
  * OUTCOME (wire spec sections 3.27 to 3.29).
  */
 
-import { noDatabase, Session } from '../engine/index.ts';
-import { outcomeState, sessionOption, type WireRequest } from '../../protocol/wire/index.ts';
+import { outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';
+import type { Epoch } from '../../protocol/lease/index.ts';
+import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { bytesKey, nameError, noDatabase, Session, SqlError, type Engine, type Upload } from '../engine/index.ts';
 import type { GatewayNode, Respond } from './gateway-node.ts';
 
 type DriverRequest = Extract<WireRequest, { kind: 'session' | 'tag' | 'outcome' }>;
@@ -53,4 +55,44 @@ function handleOutcome(
       return respond({ ...response, state: outcomeState[found], tail: 0, response: new Uint8Array() });
     return respond({ ...response, state: outcomeState.committed, tail: found.tail, response: found.response });
   });
+}
+
+/** Handles UPLOAD: receives an SQLite file, one chunk per request (wire spec section 3.23). */
+export class FileReceiver {
+  readonly #engine: Engine;
+  readonly #user: string;
+  /** Undefined between two files. */
+  #upload: Upload | undefined = undefined;
+
+  /** `user` is the identity that the client's permissions are granted to. */
+  constructor(engine: Engine, user: string) {
+    this.#engine = engine;
+    this.#user = user;
+  }
+
+  get isReceiving(): boolean {
+    return this.#upload !== undefined;
+  }
+
+  /** Takes a chunk. Calls back, possibly synchronously, when the client may send the next one. Throws SqlError. */
+  add(
+    { name, options, content }: Extract<WireRequest, { kind: 'upload' }>,
+    epoch: Epoch | undefined,
+    answer: (error: SqlError | undefined) => void,
+  ): void {
+    const problem = nameError(name);
+    if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
+    const isLast = (options & uploadOption.last) !== 0;
+    this.#upload ??= this.#engine.upload(bytesKey(name), this.#user, (options & uploadOption.replace) !== 0, epoch);
+    this.#upload.add(content, isLast, error => {
+      if (isLast || error !== undefined) this.close();
+      answer(error);
+    });
+  }
+
+  /** Ends the upload, if it is not complete. */
+  close(): void {
+    this.#upload?.close();
+    this.#upload = undefined;
+  }
 }

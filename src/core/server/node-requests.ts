@@ -1,17 +1,26 @@
 /** Handles requests about the node and its cluster. `dispatcher.ts` handles database requests. */
 
-import { bytesKey, accessDenied, reportStatistics, SqlError } from '../engine/index.ts';
 import { readLeaseRequest, type LeaseRequest } from '../../protocol/lease/index.ts';
 import { unreachable } from '../../base/lib/assert.ts';
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
+import { decodeUtf8, Writer } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { DQLITE_PARSE, SQLITE_ERROR, SQLITE_MISUSE, SQLITE_PROTOCOL } from '../../base/lib/sqlite-codes.ts';
+import {
+  DQLITE_PARSE,
+  SQLITE_BUSY,
+  SQLITE_ERROR,
+  SQLITE_IOERR_LEADERSHIP_LOST,
+  SQLITE_IOERR_NOT_LEADER,
+  SQLITE_IOERR_READ,
+  SQLITE_MISUSE,
+  SQLITE_NOTFOUND,
+  SQLITE_PROTOCOL,
+} from '../../base/lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter } from '../../base/lib/statement-statistics.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import type { RaftErrorCode } from '../raft/index.ts';
-import type { GatewayNode, Requester, Respond } from './gateway-node.ts';
-import { handleLog } from './log-request.ts';
-import { membershipFailure } from './membership.ts';
+import { accessDenied, bytesKey, reportStatistics, SqlError } from '../engine/index.ts';
+import type { RaftEntry, RaftErrorCode } from '../raft/index.ts';
+import { decodeCommand, framesSize } from '../disk-format/index.ts';
+import type { GatewayNode, Requester, RequestFailure, Respond } from './gateway-node.ts';
 import { handlePermissions } from './permission-requests.ts';
 import { handleWitnessSync, setWitness } from './witness-requests.ts';
 
@@ -226,3 +235,77 @@ function handleDatabases({ engine }: GatewayNode, { user }: Requester, respond: 
   const readable = engine.readableBy(user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }
+
+/** One request reads about this much of the log. */
+const MAX_LOG_BYTES = 1024 * 1024;
+
+/** Handles LOG: the committed commands of one database after an entry (wire spec section 3.39). */
+function handleLog(
+  { cluster, index, term, name }: Extract<WireRequest, { kind: 'log' }>,
+  node: GatewayNode,
+  { user }: Requester,
+  respond: Respond,
+): void {
+  const key = bytesKey(name);
+  // The log has deleted rows.
+  const refusal = node.engine.permissions.refusal(user, key, 'owner');
+  if (refusal !== undefined) return respond(refusal);
+  const committed = node.commitIndex();
+  const isSameHistory = index <= committed && (node.clusterId() ?? cluster) === cluster;
+  const reading = isSameHistory ? node.readLog?.({ index, term }, committed, MAX_LOG_BYTES) : undefined;
+  if (reading === undefined) {
+    return respond({ code: SQLITE_NOTFOUND, message: `the log does not continue entry ${index} of term ${term}` });
+  }
+  reading
+    .then(entries => ({ entries, commands: commandsOf(entries, key) }))
+    .then(
+      ({ entries, commands }) =>
+        respond({
+          kind: 'log',
+          index: index + entries.length,
+          term: entries.at(-1)?.term ?? term,
+          committed,
+          commands,
+        }),
+      (error: unknown) => respond({ code: SQLITE_IOERR_READ, message: `cannot read the log: ${messageOf(error)}` }),
+    );
+}
+
+function commandsOf(entries: readonly RaftEntry[], key: string): Uint8Array {
+  const writer = new Writer();
+  for (const { type, data } of entries) {
+    const command = type === 'command' ? decodeCommand(data) : undefined;
+    if (command?.kind !== 'frames' || bytesKey(command.name) !== key) continue;
+    if (command.source !== undefined)
+      throw new Error('a fork has replaced the database, and does not contain its pages');
+    // Receipts follow the pages. They hold responses to other clients.
+    const size = framesSize(command.name, command.count);
+    writer.safeUint64(size);
+    writer.raw(data.subarray(0, size));
+  }
+  return writer.written();
+}
+
+const FAILURES: Readonly<Record<RaftErrorCode, RequestFailure>> = {
+  notLeader: { code: SQLITE_IOERR_NOT_LEADER, message: 'server is not the leader' },
+  leadershipLost: { code: SQLITE_IOERR_LEADERSHIP_LOST, message: 'server has lost leadership' },
+  cannotChange: { code: SQLITE_BUSY, message: 'a configuration change is already in progress' },
+  duplicateId: { code: SQLITE_ERROR, message: 'server ID already in use' },
+  duplicateAddress: { code: SQLITE_ERROR, message: 'server address already in use' },
+  badId: { code: SQLITE_ERROR, message: 'server ID is not valid' },
+  badRole: { code: SQLITE_ERROR, message: 'server role is not valid' },
+  notFound: { code: SQLITE_ERROR, message: 'Resource not found' },
+  noConnection: { code: SQLITE_ERROR, message: 'no connection to remote server available' },
+  notClosed: {
+    code: SQLITE_ERROR,
+    message:
+      'the witness did not confirm the change: restore access to its store and retry, or turn the witness off first',
+  },
+  lastVoter: {
+    code: SQLITE_ERROR,
+    message: 'the last voter cannot be removed or demoted: the cluster would have no leader',
+  },
+};
+
+/** Errors for membership requests, with C raft's messages where they exist (wire spec section 4.6). */
+export const membershipFailure = (error: RaftErrorCode): RequestFailure => FAILURES[error];

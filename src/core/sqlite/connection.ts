@@ -57,13 +57,12 @@ import {
 import { findCounters, readCounter, writeCounter } from './internals/counters.ts';
 import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
 import { SqlError } from './error.ts';
-import { StatementAnalysis } from './statement-analysis.ts';
+import { StatementAnalysis, VIRTUAL_TABLES, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type View } from './main-file.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
 import { findValueLayout } from './internals/value-layout.ts';
 import { Budget } from './temp-file.ts';
-import { VIRTUAL_TABLES, VirtualTables } from './virtual-tables.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 /**

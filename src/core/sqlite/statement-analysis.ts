@@ -1,17 +1,17 @@
 /** What the authorizer finds out about a statement while it is compiled. */
 
+import { fold, quoteName } from '../../base/sql/quote.ts';
 import {
+  isChange,
   STMT_KEY_ACTION,
   STMT_ONLY_TEMPORARY,
   STMT_SESSION,
-  isChange,
   writesDatabase,
   type Authorization,
 } from './authorizer.ts';
 import { ACTION_DELETE, ACTION_INSERT, ACTION_SELECT, ACTION_UPDATE, AUTHORIZER_DENY } from './constants.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
-import type { VirtualTables } from './virtual-tables.ts';
 
 /**
  * The maximum nesting depth of triggers and foreign key actions. Each level needs up to 920 bytes of SQLite's stack and
@@ -102,5 +102,40 @@ export class StatementAnalysis {
       this.refusal = `the triggers and foreign key actions of this statement are nested more than ${MAX_CHAIN} levels deep`;
     }
     return this.refusal !== undefined;
+  }
+}
+
+/** How the names of tables end in which SQLite's modules keep the content of a virtual table. */
+const SHADOW = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
+
+/** Returns a row for each virtual table: its name, and whether it is a full-text table. */
+export const VIRTUAL_TABLES = `SELECT lower(name), sql LIKE '%USING%fts%' FROM sqlite_schema
+  WHERE sql BETWEEN 'CREATE VIRTUAL' AND 'CREATE VIRTUAM'`;
+
+/** The virtual tables that a connection has found in its schema. */
+export class VirtualTables {
+  /** Folded names. SQL's `lower()` folds like `fold`. */
+  readonly #names = new Set<string>();
+  readonly fullText: Set<string> = new Set();
+
+  clear(): void {
+    this.#names.clear();
+    this.fullText.clear();
+  }
+
+  add(name: string, isFullText: boolean): void {
+    this.#names.add(name);
+    if (isFullText) this.fullText.add(name);
+  }
+
+  /** Whether the content of a virtual table is in this table. Only SQLite changes it. */
+  isShadow(table: string): boolean {
+    const name = SHADOW.exec(fold(table))?.[1];
+    return name !== undefined && this.#names.has(name);
+  }
+
+  /** Returns queries that read a row of each full-text table. */
+  get probes(): string[] {
+    return Array.from(this.fullText, name => `SELECT 1 FROM main.${quoteName(name)} LIMIT 1`);
   }
 }

@@ -39,5 +39,5 @@ export {
   writeRowsEnd,
 } from './rows.ts';
 export { RowsReader } from './rows-reader.ts';
-export { setTransactionStatus, type TransactionStatus } from './transaction-status.ts';
+export { setTransactionStatus, type TransactionStatus } from './framing.ts';
 export { type WireValue, writeBlob, writeValue } from './values.ts';

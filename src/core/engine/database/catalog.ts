@@ -3,15 +3,28 @@
  * name and a stored version, until something needs it again.
  */
 
-import { DamagedSlot, PAGE_SIZE, type PagePool, type StoredChange, type StoredDatabase } from '../../pages/index.ts';
-import type { StoredVersion, PageMapping } from '../../pages/index.ts';
 import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
-import type { FramesCommand } from '../../disk-format/index.ts';
+import { DecodeError } from '../../../base/lib/bytes.ts';
+import {
+  DamagedSlot,
+  LOCK_BYTE_PAGE,
+  PAGE_SIZE,
+  sizeField,
+  sortedPages,
+  statedSize,
+  VersionWriter,
+  type PageFile,
+  type PageMapping,
+  type PagePool,
+  type StoredChange,
+  type StoredDatabase,
+  type StoredVersion,
+} from '../../pages/index.ts';
+import { decodeCommand, MAX_UNWRITTEN_PAGES, type FramesCommand } from '../../disk-format/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
-import type { SplitDatabase, ObstacleKind } from '../interfaces.ts';
+import type { ObstacleKind, SplitDatabase } from '../interfaces.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import { DormantWrite } from './dormant-write.ts';
 import { obstacleOf } from './batch-slice.ts';
 
 interface DormantDatabase extends StoredDatabase {
@@ -206,4 +219,92 @@ export class Catalog {
     for (const database of [...this.#active.values(), ...this.#dormant.values()]) database.changedIndex = index;
     for (const { changes } of this.#active.values()) changes.restored(index);
   }
+}
+
+/**
+ * Applies a committed transaction straight to the page file. A database whose page 1 is unreadable cannot be woken, but
+ * its log entries must not block those of the other databases (design rules, "Damage").
+ */
+class DormantWrite {
+  readonly #writer: VersionWriter;
+  #pageCount = 0;
+  /** The size that page 1 has set. */
+  #statedSize: number | undefined = undefined;
+  /** The size so far, in pages. */
+  size: number;
+
+  /** `close` must be called. */
+  constructor(file: PageFile, base: StoredVersion) {
+    this.#writer = new VersionWriter(file, base);
+    this.size = base.size;
+  }
+
+  /**
+   * Follows the rules of `ReplicatedDatabase.apply`. Returns the new version after the last part. Throws DecodeError, or
+   * like `PageFile`. The same command can then be added again.
+   */
+  add(command: FramesCommand): StoredVersion | undefined {
+    const { part, count, lastPage, firstPageIndex } = command;
+    if ((part?.pagesBefore ?? 0) !== this.#pageCount) throw new DecodeError('parts of a transaction are missing', 0);
+    const positions = new Map(Array.from({ length: count }, (_, i) => [command.pageNumber(i), i]));
+    positions.delete(LOCK_BYTE_PAGE);
+    this.size = Math.max(this.size, lastPage);
+    this.#writer.resize(this.size);
+    this.#writer.write(sortedPages(positions.keys()), page => command.pageData(positions.get(page)!));
+    if (firstPageIndex !== -1) {
+      const first = command.pageData(firstPageIndex);
+      this.#statedSize = sizeField(first) === 0 && this.#pageCount + positions.size === 1 ? 1 : statedSize(first);
+    }
+    if (part?.isLast === false) return void (this.#pageCount += positions.size);
+    this.#writer.resize(this.#statedSize ?? this.size);
+    return this.#writer.finish();
+  }
+
+  close(): void {
+    this.#writer.close();
+  }
+}
+
+/** dqlite's limit in bytes. */
+const MAX_NAME_SIZE = 511;
+
+/**
+ * Database names (wire spec section 6.4). A name is an opaque byte string, and almost any name is valid.
+ * Returns why a name is rejected, or undefined if it is allowed.
+ */
+export function nameError(name: Uint8Array): string | undefined {
+  if (name.length === 0) return 'the database name must not be empty';
+  if (name.length > MAX_NAME_SIZE)
+    return `the database name is ${name.length} bytes long; the limit is ${MAX_NAME_SIZE}`;
+  const text = String.fromCharCode(...name);
+  if (text === ':memory:') return '":memory:" is not a valid database name: all databases are replicated';
+  for (const suffix of ['-wal', '-journal']) {
+    if (text.endsWith(suffix)) return `a database name cannot end in "${suffix}"`;
+  }
+  return undefined;
+}
+
+/**
+ * Returns why a command from another node could not be applied, or undefined. Must be called before the command is
+ * stored. `pendingBytes` is an upper bound on the size of earlier unapplied entries.
+ */
+export function commandError(
+  data: Uint8Array,
+  pendingBytes: number,
+  databases: { growingSizeOf(key: string): number },
+): string | undefined {
+  let command;
+  try {
+    command = decodeCommand(data);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    return error.message;
+  }
+  if (command.kind !== 'frames') return undefined;
+  const { firstPageIndex, lastPage } = command;
+  const stated = firstPageIndex === -1 ? undefined : statedSize(command.pageData(firstPageIndex));
+  const size = Math.max(lastPage, stated ?? 0);
+  const maxGrowth = MAX_UNWRITTEN_PAGES + (pendingBytes + data.length) / PAGE_SIZE;
+  if (size <= maxGrowth || size <= maxGrowth + databases.growingSizeOf(bytesKey(command.name))) return undefined;
+  return `it would grow a database to ${size} pages without writing them`;
 }

@@ -36,7 +36,7 @@ import type {
   ClosableDatabase,
 } from '../interfaces.ts';
 import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
-import { SlowWrites } from '../text/long-texts.ts';
+import { SlowWrites } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
 import { inPartOrder, isLast, isPartial, obstacleOf, type BatchSlice } from './batch-slice.ts';

@@ -17,9 +17,8 @@ import {
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { RowCursor } from '../rows/cursor.ts';
+import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { maxValueOf, tryFastRead } from '../rows/fast-read.ts';
-import { rowWriter } from '../rows/row-writer.ts';
 import { countersOf, runRequest, type RequestClient } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';

@@ -14,7 +14,7 @@ import { rejectTail, type ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
 import { tryFastRead } from '../rows/fast-read.ts';
-import { readJobOf } from '../runners/read-job.ts';
+import { readJobOf } from '../runners/read-messages.ts';
 import type { ReadRunners } from '../runners/read-runners.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { StatisticsStore } from '../statistics/store.ts';

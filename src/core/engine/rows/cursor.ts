@@ -5,10 +5,12 @@
 
 import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
-import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { beginMessage, endMessage, responseType, writeColumns, writeRowsEnd } from '../../../protocol/wire/index.ts';
+import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { FAST_READ_BYTES, SLICE_MS } from '../options.ts';
-import type { RowWriter } from './row-encoder.ts';
+import { RowEncoder, type RowWriter } from './row-encoder.ts';
+import type { JsonForm } from './form.ts';
+import { JsonRows } from './json/rows.ts';
 
 /**
  * A message ends with the row that reaches this size, header included: the rule of C dqlite, so that both send the same
@@ -148,4 +150,15 @@ export class RowCursor {
     this.rows += rows;
     return false;
   }
+}
+
+/** An encoder holds the encoded column names of its statement, which take longer to produce than a short result. */
+const encoders = new WeakMap<SqlStatement, RowEncoder>();
+
+/** Returns the writer for the rows of a statement. Without `form`, they are messages of dqlite's protocol. */
+export function rowWriter(statement: SqlStatement, maxRowBytes: number, form: JsonForm | undefined): RowWriter {
+  if (form !== undefined) return new JsonRows(statement, maxRowBytes, form.style);
+  let encoder = encoders.get(statement);
+  if (encoder?.maxRowBytes !== maxRowBytes) encoders.set(statement, (encoder = new RowEncoder(statement, maxRowBytes)));
+  return encoder;
 }

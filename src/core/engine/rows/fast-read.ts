@@ -7,8 +7,8 @@
 import type { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import type { RemoteRead } from '../runners/remote-read.ts';
 import type { RowCursor } from './cursor.ts';
-import type { ReadMove } from './move.ts';
 
 /**
  * Limit for the instructions between two clock checks times the bytes of a value. The slowest ones, comparisons that
@@ -60,4 +60,16 @@ export function tryFastRead(
   } finally {
     if (connection.sqlite.broken === undefined) connection.checkClockEvery(undefined);
   }
+}
+
+/** Describes how a slow read continues on a runner. */
+export interface ReadMove {
+  /** How long it may compute on this thread. */
+  readonly maxMs: number;
+  /** Largest value that it may touch on this thread, in bytes. */
+  readonly maxValueBytes: number;
+  /** The statement is part of a transaction, which must not end when the statement is stopped. */
+  readonly keepsTransaction?: boolean;
+  /** Starts it again on a runner. */
+  run(): RemoteRead;
 }

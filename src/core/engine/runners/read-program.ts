@@ -21,10 +21,9 @@ import {
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { explain, EXPLAIN_MS } from '../statistics/explain.ts';
+import { explain, EXPLAIN_MS } from '../statistics/index-advice.ts';
 import { compile } from '../text/compile.ts';
-import { RowCursor } from '../rows/cursor.ts';
-import { rowWriter } from '../rows/row-writer.ts';
+import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { TIME_LIMIT_ADVICE } from './time-limit.ts';
 import { CHUNK_SIZE } from './read-messages.ts';

@@ -2,7 +2,7 @@
 
 import { Reader, Writer } from '../../../base/lib/bytes.ts';
 import { TOO_SLOW } from '../../../base/lib/errors.ts';
-import { fingerprint } from '../../../base/lib/fingerprint.ts';
+import { fingerprint, Fingerprint } from '../../../base/lib/fingerprint.ts';
 import {
   SQLITE_BUSY_SNAPSHOT,
   SQLITE_CONSTRAINT,
@@ -15,8 +15,8 @@ import {
 } from '../../../base/lib/sqlite-codes.ts';
 import { ParameterTuple } from '../../../protocol/wire/index.ts';
 import {
-  STMT_INTROSPECTS,
   SqlError,
+  STMT_INTROSPECTS,
   type ClientCounters,
   type SqlConnection,
   type SqlStatement,
@@ -24,12 +24,11 @@ import {
 import type { EngineOptions } from '../options.ts';
 import type { ExecutionMode, ExecutionRequest } from '../request.ts';
 import { bindParameters, parametersAfter } from '../rows/bind.ts';
-import { RowCursor } from '../rows/cursor.ts';
-import { RowDigest } from '../rows/row-digest.ts';
-import { rowWriter } from '../rows/row-writer.ts';
+import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { countersOf, runRequest, runStatement, type StepOutcome } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { statementKind } from '../text/sql-text.ts';
+import type { RowWriter } from '../rows/row-encoder.ts';
 import type { ReadJob } from './read-messages.ts';
 import type { ReadDigest, RecordedStatement, TransactionStatement } from './write-messages.ts';
 
@@ -200,4 +199,38 @@ function repeatQuery(statement: SqlStatement, from: TransactionStatement, maxRow
   const { result, error } = sqlite.at(timeAndSeed, () => runStatement(statement, counters, limits, bind, repeat));
   if (error !== undefined) throw error;
   return result;
+}
+
+/** A digest of the rows that a cursor has produced. It does not depend on how they were divided into messages. */
+class RowDigest implements RowWriter {
+  readonly #encoder: RowWriter;
+  readonly fingerprint: Fingerprint = new Fingerprint();
+  rows = 0;
+
+  constructor(encoder: RowWriter) {
+    this.#encoder = encoder;
+  }
+
+  get columnCount(): number {
+    return this.#encoder.columnCount;
+  }
+
+  refresh(isStored: boolean, rows: number): void {
+    this.#encoder.refresh(isStored, rows);
+  }
+
+  begin(writer: Writer): number {
+    return this.#encoder.begin(writer);
+  }
+
+  writeRow(writer: Writer): void {
+    const start = writer.offset;
+    this.#encoder.writeRow(writer);
+    this.fingerprint.add(writer.bytes, start, writer.offset);
+    this.rows++;
+  }
+
+  end(writer: Writer, start: number, isLast: boolean): void {
+    this.#encoder.end(writer, start, isLast);
+  }
 }

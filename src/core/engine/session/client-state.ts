@@ -11,30 +11,29 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import {
+  HARMLESS_FLAGS,
   STMT_CHECK,
   STMT_DEFINES,
   STMT_INTROSPECTS,
   STMT_SESSION,
   STMT_SETTING,
   STMT_STICKY,
-  HARMLESS_FLAGS,
   type ClientCounters,
   type SqlConnection,
   type SqlError,
 } from '../../sqlite/index.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
-import { OptimisticTransaction } from './optimistic-transaction.ts';
-import { EarlyResponses } from './early-responses.ts';
-import { LockConfirmation } from './lock-confirmation.ts';
-import type { LongTransaction } from './long-transaction.ts';
-import type { TransactionRecord } from './transaction-record.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import type { RequestTag } from '../database/receipts.ts';
 import type { LockOwner } from '../database/write-lock.ts';
-import type { DoneCallback, ConnectionHolder, SessionEngine } from '../interfaces.ts';
+import type { ConnectionHolder, DoneCallback, SessionEngine } from '../interfaces.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import type { SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
+import { OptimisticTransaction } from './optimistic-transaction.ts';
+import { EarlyResponses } from './early-responses.ts';
+import type { LongTransaction } from './long-transaction.ts';
+import type { TransactionRecord } from './transaction-record.ts';
 
 /** The size of each client's statement cache. */
 const CACHED_STATEMENTS = 64;
@@ -386,3 +385,59 @@ export class ClientState implements ClientCounters {
 
 const newCache = (): StatementCache<CompiledSql> =>
   new StatementCache(({ statement }) => statement.finalize(), CACHED_STATEMENTS);
+
+/**
+ * Confirms leadership once for a transaction that holds the write lock (design rules, "One confirmation per lock"). No
+ * other version can appear under the lock, so one confirmation covers all responses until the lock is released. The
+ * confirmation must be later than the start of the request that took the lock.
+ */
+class LockConfirmation {
+  readonly #engine: SessionEngine;
+  readonly #database: ReplicatedDatabase;
+  /** The database's `proposedVersion` when the request that took the lock started. */
+  readonly #proposedBefore: number;
+  #hasPassedBarrier = false;
+  /** The responses that wait for the running read barrier. Undefined if none is running. */
+  #waiting: DoneCallback[] | undefined = undefined;
+
+  constructor(engine: SessionEngine, database: ReplicatedDatabase, proposedBefore: number) {
+    this.#engine = engine;
+    this.#database = database;
+    this.#proposedBefore = proposedBefore;
+  }
+
+  get #isConfirmed(): boolean {
+    return this.#hasPassedBarrier || this.#database.acknowledgedVersion > this.#proposedBefore;
+  }
+
+  /** Starts a read barrier ahead of the first statement, unless a pending commit will confirm leadership. */
+  start(): void {
+    const { newest, committed } = this.#database.store;
+    if (newest === committed || newest <= this.#proposedBefore) this.#whenConfirmed(() => {});
+  }
+
+  /** Starts a read barrier while the request waits for the lock, because early responses cannot wait for a commit. */
+  startInQueue(): void {
+    this.#whenConfirmed(() => {});
+  }
+
+  /** Calls back, possibly synchronously, when `version` is committed and leadership is confirmed. */
+  whenSendable(version: number, callback: DoneCallback): void {
+    this.#database.whenCommitted(version, error => {
+      if (error === undefined) this.#whenConfirmed(callback);
+      else callback(error);
+    });
+  }
+
+  #whenConfirmed(callback: DoneCallback): void {
+    if (this.#isConfirmed) return callback(undefined);
+    if (this.#waiting !== undefined) return void this.#waiting.push(callback);
+    const waiting = [callback];
+    this.#waiting = waiting;
+    this.#engine.whenSendable(error => {
+      this.#waiting = undefined;
+      this.#hasPassedBarrier = error === undefined;
+      for (const confirmed of waiting) confirmed(error);
+    });
+  }
+}

@@ -4,6 +4,8 @@ import type { SqlError } from '../../sqlite/index.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { GroupMember } from '../database/write-group.ts';
 import { noDatabase } from '../failure.ts';
+import type { ExecutionRequest } from '../request.ts';
+import { LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
 import type { PendingResponse } from './response.ts';
 
@@ -41,5 +43,42 @@ export abstract class GroupRequest implements GroupMember {
 
   groupLost(error: SqlError): void {
     this.response.failNow(error);
+  }
+}
+
+/** An autocommit write that runs in a group with those of other clients (`write-group.ts`). */
+export class GroupWrite extends GroupRequest {
+  readonly #request: ExecutionRequest;
+
+  constructor(client: ClientState, request: ExecutionRequest, response: PendingResponse, runAlone: () => void) {
+    super(client, response, runAlone);
+    this.#request = request;
+  }
+
+  /** Runs the statement in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
+  join(): boolean {
+    const { engine, level } = this.client;
+    // A statement without permission runs alone, where it is rejected with the reason.
+    if (level < LEVEL.write || engine.writeRefusal() !== undefined || this.#isLong) return false;
+    return this.joinGroup();
+  }
+
+  /** Whether the statement took long the last time, so that it need not be tried here. */
+  get #isLong(): boolean {
+    const { database, engine } = this.client;
+    const { writeRunners, options } = engine;
+    return writeRunners !== undefined && (options.maxFastWriteMs === 0 || database.slowWrites.has(this.#request.key));
+  }
+
+  run(statements: GroupStatements): GroupOutcome | undefined {
+    const mayMove = this.client.engine.writeRunners?.isAvailable === true;
+    return statements.run(this.#request, this.client, mayMove, this.response.meter);
+  }
+
+  groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void {
+    this.client.takeCounters(outcome);
+    this.response.groupPublished(version, isCreator);
+    if (outcome.error === undefined) this.response.succeed(false);
+    else this.response.fail(outcome.error);
   }
 }

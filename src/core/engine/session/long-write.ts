@@ -12,7 +12,7 @@ import type { LockOwner } from '../database/write-lock.ts';
 import { RunnerPages } from './runner-pages.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { countersOf } from '../rows/run-statement.ts';
-import { readJobOf } from '../runners/read-job.ts';
+import { readJobOf } from '../runners/read-messages.ts';
 import type { RemoteWrite, WriteJob, WriteResult, WriteStart } from '../runners/write-messages.ts';
 import type { WriteReport } from '../runners/write-meter.ts';
 import { isLongChange, statementName } from '../text/sql-text.ts';

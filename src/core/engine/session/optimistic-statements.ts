@@ -7,10 +7,13 @@ import { needsRows } from '../request.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, permissionError } from '../text/refusal.ts';
 import { hasStatement } from '../text/sql-text.ts';
-import { OptimisticCommit } from './concurrent-commit.ts';
+import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import type { OptimisticTransaction, RequestStatement } from './optimistic-transaction.ts';
 import type { NextAction, RunningRequest } from './statement-step.ts';
 import { TransactionRecord } from './transaction-record.ts';
+import type { ClientState } from './client-state.ts';
+import { GroupRequest } from './group-request.ts';
+import type { PendingResponse } from './response.ts';
 
 export class OptimisticStatements {
   readonly #running: RunningRequest;
@@ -146,3 +149,44 @@ export class OptimisticStatements {
 /** Whether a statement returns rows and changes nothing, not even on its connection. */
 const isRead = (statement: SqlStatement): boolean =>
   statement.isReadOnly && !statement.needsLock && statement.columnCount > 0;
+
+/**
+ * The COMMIT of an optimistic transaction in a write group. Its record is replayed without interruption, between the
+ * writes of other clients, and commits together with them.
+ */
+class OptimisticCommit extends GroupRequest {
+  readonly #transaction: OptimisticTransaction;
+
+  constructor(
+    client: ClientState,
+    transaction: OptimisticTransaction,
+    response: PendingResponse,
+    runAlone: () => void,
+  ) {
+    super(client, response, runAlone);
+    this.#transaction = transaction;
+  }
+
+  /** Runs the record in the open group, or begins one. Returns false if the transaction needs the lock for itself. */
+  join(): boolean {
+    return this.#transaction.mayJoin && commitRefusal(this.client) === undefined && this.joinGroup();
+  }
+
+  run(statements: GroupStatements): GroupOutcome | undefined {
+    return this.response.meter.timed(this.client.engine.sqlite, () => this.#transaction.runInGroup(statements));
+  }
+
+  groupCommitted({ error, ...counters }: GroupOutcome, version: number, isCreator: boolean): void {
+    const client = this.client;
+    if (error === undefined) client.takeCounters(counters);
+    if (client.optimistic === this.#transaction) {
+      // Drop the private pages.
+      client.connection().rollBack();
+      client.statementEnded('commit', error);
+    }
+    this.response.groupPublished(version, isCreator && error === undefined);
+    if (error !== undefined) return this.response.fail(error);
+    this.response.newRowids = this.#transaction.newRowids;
+    this.response.succeed(false);
+  }
+}

@@ -28,8 +28,7 @@ import {
 import type { SessionEngine } from '../interfaces.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';
 import { bindParameters, integersOf, parametersAfter } from '../rows/bind.ts';
-import { RowCursor } from '../rows/cursor.ts';
-import { rowWriter } from '../rows/row-writer.ts';
+import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { countersOf, runRequest, runStatement, type StepOutcome, type RequestClient } from '../rows/run-statement.ts';
 import { MAX_OPTIMISTIC_BYTES, SLICE_MS } from '../options.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';

@@ -2,7 +2,7 @@
  * Decides where a request compiles and runs its SQL.
  *
  * 1. An autocommit read compiles and runs on the committed version, on a shared connection (`shared-read.ts`).
- * 2. An autocommit write joins a write group if it can (`group-write.ts`).
+ * 2. An autocommit write joins a write group if it can (`group-request.ts`).
  * 3. Everything else runs on the client's dedicated connection (`dedicated-statements.ts`).
  *
  * `response.ts` decides when the response may be sent.
@@ -11,7 +11,7 @@
 import { SqlError } from '../../sqlite/index.ts';
 import type { ClientState } from './client-state.ts';
 import { clientClosed, databaseLocked, emptyStatement, needsLeader, statementTail } from '../failure.ts';
-import { GroupWrite } from './group-write.ts';
+import { GroupWrite } from './group-request.ts';
 import { mayCompileOnRunner } from './long-write.ts';
 import { DedicatedStatements } from './dedicated-statements.ts';
 import type { ReadStatement } from '../database/readers.ts';

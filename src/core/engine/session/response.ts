@@ -5,7 +5,7 @@
  * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
  * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
  * reveals nothing about the data. A transaction that holds the write lock confirms leadership only once
- * (`lock-confirmation.ts`), and may be answered early (`early-responses.ts`).
+ * (`client-state.ts`), and may be answered early (`early-responses.ts`).
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';
@@ -23,7 +23,7 @@ import type { RowCursor } from '../rows/cursor.ts';
 import { leadershipLost, resultCanceled } from '../failure.ts';
 import type { DoneCallback, StreamResponse } from '../interfaces.ts';
 import type { ResponseSink, ExecutionRequest } from '../request.ts';
-import type { ReadMove } from '../rows/move.ts';
+import type { ReadMove } from '../rows/fast-read.ts';
 import { StatementMeter } from '../statistics/meter.ts';
 import type { RemoteRows } from './moving-rows.ts';
 import { RowProducer } from './row-stream.ts';

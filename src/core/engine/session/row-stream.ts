@@ -1,5 +1,5 @@
 /**
- * Produces a statement's rows chunk by chunk as the client reads them, either on the main thread (`dedicated-rows.ts`)
+ * Produces a statement's rows chunk by chunk as the client reads them, either on the main thread (`moving-rows.ts`)
  * or, for a slow read, on a runner (`moving-rows.ts`).
  */
 
@@ -9,9 +9,8 @@ import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
 import type { RowCursor } from '../rows/cursor.ts';
 import type { DoneCallback, OldReader, StreamEngine, StreamResponse } from '../interfaces.ts';
 import type { RowSource } from '../request.ts';
-import type { ReadMove } from '../rows/move.ts';
-import { MovingRows, RemoteRows } from './moving-rows.ts';
-import { DedicatedRows } from './dedicated-rows.ts';
+import type { ReadMove } from '../rows/fast-read.ts';
+import { DedicatedRows, MovingRows, RemoteRows } from './moving-rows.ts';
 
 export class RowProducer implements RowSource, OldReader {
   readonly mayStop = true;

@@ -7,24 +7,27 @@ import type { Writer } from '../../../base/lib/bytes.ts';
 import { TOO_SLOW } from '../../../base/lib/errors.ts';
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import {
+  HARMLESS_FLAGS,
+  SqlError,
   STMT_CHECK,
   STMT_EDITS_SCHEMA,
   STMT_LONG,
   STMT_MAY_WRITE,
   STMT_STICKY,
-  SqlError,
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { LEVEL } from '../permissions.ts';
 import { bindParameters } from '../rows/bind.ts';
-import { RowCursor } from '../rows/cursor.ts';
-import { rowWriter } from '../rows/row-writer.ts';
+import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { runRequest, type StepOutcome } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
 import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
+import { maxValueOf, type ReadMove } from '../rows/fast-read.ts';
+import { readJobOf } from '../runners/read-messages.ts';
+import { DatabaseImage } from '../database/database-image.ts';
 import type { ClientState } from './client-state.ts';
 import type { EarlyResponses } from './early-responses.ts';
 import { isKnownToBeSlow } from './long-write.ts';
@@ -32,7 +35,6 @@ import type { MovedWrite } from './moved-write.ts';
 import { moveAfterMs, mustMoveBefore, readRecorded, runRecorded } from './recorded-step.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
-import { moveOf } from './transaction-read.ts';
 
 /** `next`: run the request's next statement. `stop`: the request has been answered, or continues later. */
 export type NextAction = 'next' | 'stop';
@@ -247,4 +249,42 @@ function applyEffects(
   // SQLite reports ATTACH and DETACH as read-only, but they change the schema too.
   const changesSchema = kind === 'other' && (!statement.isReadOnly || (statement.sqlFlags & STMT_STICKY) !== 0);
   client.statementEnded(kind, failure, changesSchema || (statement.sqlFlags & STMT_EDITS_SCHEMA) !== 0);
+}
+
+/**
+ * Reads in a transaction of a client that has not written, although it may have the write lock. If one takes a long
+ * time, it starts again on a runner, at the version that the transaction reads.
+ * Returns how a slow read continues on a runner, or undefined if it can only run here. Throws SqlError.
+ */
+function moveOf(statement: SqlStatement, request: ExecutionRequest, client: ClientState): ReadMove | undefined {
+  const { engine, database, inTransaction, isBound, storedValues } = client;
+  const { connection, sqlFlags } = statement;
+  const { readRunners, options, clock } = engine;
+  // Temporary tables and some settings are on this connection only.
+  if (!inTransaction || isBound || readRunners?.isAvailable !== true) return undefined;
+  const hasPrivatePages = client.mayHaveWritten && (client.ownsWriteLock || client.optimistic !== undefined);
+  if ((sqlFlags & ~HARMLESS_FLAGS) !== 0 || hasPrivatePages) return undefined;
+  const { file } = connection;
+  const { store } = database;
+  const { maxFastMs } = options;
+  const isAlwaysLong = (sqlFlags & STMT_LONG) !== 0;
+  // A runner needs the version that the transaction reads. If the transaction has not read anything yet, this statement
+  // fixes its version.
+  if (isAlwaysLong && file.pin === undefined) connection.execute('SELECT 1 FROM sqlite_schema LIMIT 1');
+  if (maxFastMs === 0 && file.pin === undefined) return undefined;
+  // An uncommitted version could be undone while a runner reads it.
+  if (file.version > store.committed) return undefined;
+  return {
+    maxMs: isAlwaysLong ? 0 : maxFastMs,
+    maxValueBytes: maxValueOf(statement),
+    keepsTransaction: true,
+    run: () => {
+      const version = new DatabaseImage(database, undefined, file.pin?.version ?? store.committed);
+      return readRunners.start(
+        { ...readJobOf(request, storedValues, clock.wallMs()), flags: connection.flags },
+        version,
+        client.meter,
+      );
+    },
+  };
 }
