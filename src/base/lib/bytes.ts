@@ -5,6 +5,8 @@
  */
 
 export const WORD_SIZE = 8;
+/** The page size of every replicated database, as in C dqlite. */
+export const PAGE_SIZE = 4096;
 
 /** Rounds `size` up to a multiple of 8. */
 export function pad8(size: number): number {

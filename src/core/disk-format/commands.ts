@@ -6,7 +6,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, Reader, WORD_SIZE, Writer, pad8 } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, Reader, WORD_SIZE, Writer, pad8 } from '../../base/lib/bytes.ts';
 import { decodeReceipts, type LoggedReceipt } from './receipts.ts';
 
 const FORMAT = 1;
@@ -17,8 +17,6 @@ const FORMAT = 1;
  * a dqlite-node extension.
  */
 const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fork: 0xd8 } as const;
-
-const PAGE_SIZE = 4096;
 
 /** SQLite's limit (SQLITE_MAX_PAGE_COUNT). */
 const MAX_PAGE_NUMBER = 2 ** 32 - 2;

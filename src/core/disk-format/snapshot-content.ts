@@ -4,7 +4,7 @@
  * also reads databases with a WAL, as C nodes before 1.17 write them.
  */
 
-import { DecodeError, pad8, Reader, textLength, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, pad8, Reader, textLength, WORD_SIZE, Writer } from '../../base/lib/bytes.ts';
 import { MAX_UNWRITTEN_PAGES, NAME_SIZE_MAX } from './commands.ts';
 import { StreamSplitter } from './stream-splitter.ts';
 import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from './wal.ts';
@@ -17,7 +17,6 @@ const GROUP_PAGES = 512;
 const HEADER_SIZE = 16;
 /** After the name of a database: the size of its main file and of its WAL. */
 const SIZES_SIZE = 16;
-const PAGE_SIZE = 4096;
 const WAL_FRAME_SIZE = WAL_FRAME_HEADER_SIZE + PAGE_SIZE;
 /** SQLite's limit for the pages of a database. */
 const PAGES_MAX = 4_294_967_294;

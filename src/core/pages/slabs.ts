@@ -8,7 +8,9 @@
 
 import { assert } from '../../base/lib/assert.ts';
 
-export const PAGE_SIZE = 4096;
+import { PAGE_SIZE } from '../../base/lib/bytes.ts';
+
+export { PAGE_SIZE };
 /** The number of images in a slab. */
 export const SLAB_IMAGES = 8192;
 /** Threads that read the node's slabs number their own ones from here: no node has 256 GiB of them. */

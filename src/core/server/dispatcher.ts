@@ -213,7 +213,7 @@ export class Dispatcher implements ResponseSink {
     const index = node.commitIndex();
     // A 0.3.0 client skips waiting for this index if its own node still claims to be the leader. Assume that the client
     // has caught up only if that node knows the current leader.
-    if (node.knowsThisLeader(member)) session.client.assumedBase = index;
+    if (node.knowsThisLeader(member)) session.client.transaction.assumedBase = index;
     this.#respond({ kind: 'readIndex', index });
     return true;
   }

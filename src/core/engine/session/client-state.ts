@@ -40,6 +40,29 @@ const CACHED_STATEMENTS = 64;
 /** Integrity checks cannot be cached, because they start during compilation (`SqlConnection.prepare`). */
 const CACHEABLE_FLAGS = (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES | HARMLESS_FLAGS) & ~STMT_CHECK;
 
+/** Replaced when a transaction ends. */
+class TransactionState {
+  /** `PRAGMA delete_database` was run in the open transaction. */
+  deleteOnCommit = false;
+  /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
+  wantsForeignKeysOff = false;
+  /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
+  hasShippedPages = false;
+  /** The default base of shipped pages: the index that READINDEX returned in the open transaction. */
+  assumedBase: number | undefined = undefined;
+  /**
+   * The shipped pages change the schema. SQLite must discard its parsed schema, because some statements, such as ALTER
+   * TABLE, do not check whether it is current.
+   */
+  hasNewSchema = false;
+  /** Why shipped pages were rejected. The client may already have sent COMMIT. */
+  shippingError: SqlError | undefined = undefined;
+  /** The number of successful writes in the open transaction. */
+  writes = 0;
+  /** The open transaction has attempted a statement other than a read. */
+  mayHaveWritten = false;
+}
+
 export class ClientState implements ClientCounters {
   readonly engine: SessionEngine;
   readonly database: ReplicatedDatabase;
@@ -75,33 +98,15 @@ export class ClientState implements ClientCounters {
   /** Started while the latest request waited for the lock. */
   #queuedConfirmation: LockConfirmation | undefined = undefined;
   #earlyResponses: EarlyResponses | undefined = undefined;
-  /** `PRAGMA delete_database` was run in the open transaction. */
-  deleteOnCommit = false;
+  transaction: TransactionState = new TransactionState();
   /** The open optimistic transaction, until it takes the lock. */
   optimistic: OptimisticTransaction | undefined = undefined;
   /** The statements of the open transaction, once it has some that a replay would need. */
   record: TransactionRecord | undefined = undefined;
   /** Set while the open transaction is on a runner. */
   long: LongTransaction | undefined = undefined;
-  /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
-  wantsForeignKeysOff = false;
-  /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
-  hasShippedPages = false;
-  /** The default base of shipped pages: the index that READINDEX returned in the open transaction. */
-  assumedBase: number | undefined = undefined;
-  /**
-   * The shipped pages change the schema. SQLite must discard its parsed schema, because some statements, such as ALTER
-   * TABLE, do not check whether it is current.
-   */
-  hasNewSchema = false;
-  /** Why shipped pages were rejected. The client may already have sent COMMIT. */
-  shippingError: SqlError | undefined = undefined;
-  /** The number of successful writes in the open transaction. */
-  transactionWrites = 0;
   /** What the client may do with the database (LEVEL). */
   level: number;
-  /** The open transaction has attempted a statement other than a read. */
-  mayHaveWritten = false;
   /** How long a write waits for the lock; undefined means the engine's default. */
   lockTimeoutMs: number | undefined = undefined;
   /** An idle transaction is rolled back only when another writer wants the lock. */
@@ -311,15 +316,8 @@ export class ClientState implements ClientCounters {
     this.long = this.record = undefined;
     this.#transactionSinceMs = undefined;
     this.#abortCause = abortCause;
-    this.deleteOnCommit = false;
-    this.wantsForeignKeysOff = false;
-    this.hasShippedPages = false;
-    this.assumedBase = undefined;
-    if (this.hasNewSchema) this.#connection?.forgetSchema();
-    this.hasNewSchema = false;
-    this.shippingError = undefined;
-    this.transactionWrites = 0;
-    this.mayHaveWritten = false;
+    if (this.transaction.hasNewSchema) this.#connection?.forgetSchema();
+    this.transaction = new TransactionState();
   }
 
   /**

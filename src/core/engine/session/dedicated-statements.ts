@@ -329,7 +329,7 @@ export class DedicatedStatements implements LockedWork {
   #deleteDatabase(connection: SqlConnection, tail: number): NextAction {
     const refusal = deletionRefusal(this.#client, connection.isWriting);
     if (refusal !== undefined) throw refusal;
-    this.#client.deleteOnCommit = true;
+    this.#client.transaction.deleteOnCommit = true;
     if (this.#position.advance(tail)) return 'next';
     this.#succeedWithoutRows(false);
     return 'stop';

@@ -25,8 +25,7 @@ interface Client extends ShadowClient {
   readonly engine: ShadowClient['engine'] & { guard(work: () => void): void };
   readonly database: ReplicatedDatabase;
   readonly isSticky: boolean;
-  readonly mayHaveWritten: boolean;
-  readonly transactionWrites: number;
+  readonly transaction: { readonly mayHaveWritten: boolean; readonly writes: number };
 }
 
 /** Lasts as long as one transaction holds the lock. */
@@ -46,7 +45,7 @@ export class EarlyResponses {
   constructor(client: Client) {
     this.#client = client;
     this.#before = countersOf(client);
-    this.#hadWritten = client.mayHaveWritten;
+    this.#hadWritten = client.transaction.mayHaveWritten;
   }
 
   /** Returns whether a statement can be answered early at all. */
@@ -94,7 +93,7 @@ export class EarlyResponses {
   #catchUp(count: number): boolean {
     const client = this.#client;
     // The shadow connection has neither the client's settings nor its temporary triggers.
-    if (client.isSticky || this.#hadWritten || this.#writes.length !== client.transactionWrites) return false;
+    if (client.isSticky || this.#hadWritten || this.#writes.length !== client.transaction.writes) return false;
     if (this.#repeated === undefined) {
       this.#repeated = 0;
       client.database.committedShadow.begin(client.engine.sqlite, this.#before);

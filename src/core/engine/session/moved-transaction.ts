@@ -66,7 +66,7 @@ export class MovedTransaction {
     const flags = connection.autocommit ? record.flags : connection.flags;
     this.#restart(connection, kind, true);
     connection.flags = flags;
-    client.mayHaveWritten = true;
+    client.transaction.mayHaveWritten = true;
     record.exempt(record.jobOf(this.#request));
     const long = (client.long = new LongTransaction(client, record));
     this.#send(long, kind);
@@ -112,7 +112,7 @@ export class MovedTransaction {
       timeAndSeed: { wallMs, seed: seed.slice() },
       counters: countersOf(client),
       flags: client.connection().flags,
-      guardsForeignKeys: client.wantsForeignKeysOff,
+      guardsForeignKeys: client.transaction.wantsForeignKeysOff,
     };
     const error = engine.writeRefusal();
     const refusal = error && { code: error.code, message: error.message, offset: -1 };
@@ -244,9 +244,14 @@ export class MovedTransaction {
           rowid: error === undefined ? counters.lastInsertId : undefined,
         });
       }
-      if (error === undefined && !traits.isReadOnly) client.transactionWrites++;
+      if (error === undefined && !traits.isReadOnly) client.transaction.writes++;
       if (kind === 'pragma' && client.storedValues) {
-        client.wantsForeignKeysOff = wantsForeignKeysOff(sql, statement.offset, tail, client.wantsForeignKeysOff);
+        client.transaction.wantsForeignKeysOff = wantsForeignKeysOff(
+          sql,
+          statement.offset,
+          tail,
+          client.transaction.wantsForeignKeysOff,
+        );
       }
       // The runner cannot undo this statement alone any more.
       const refusal = isOpen ? admissionRefusal(client, result.rows) : undefined;
@@ -301,7 +306,7 @@ export class MovedTransaction {
     long.close();
     record!.drop();
     // Plan with the statistics that produced the recorded results. Old ones are reloaded after the transaction.
-    client.hasNewSchema ||= long.hasDiverged;
+    client.transaction.hasNewSchema ||= long.hasDiverged;
     this.#restart(connection, kind, record!.needsBegin, !long.hasDiverged);
     const replaySlice = (): void => {
       if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');

@@ -110,8 +110,8 @@ export class OptimisticStatements {
     client.finish(request.key, compiled);
     if (outcome === undefined) return 'needs lock';
     if (!statement.isReadOnly) {
-      client.mayHaveWritten = true;
-      if (outcome.error === undefined) client.transactionWrites++;
+      client.transaction.mayHaveWritten = true;
+      if (outcome.error === undefined) client.transaction.writes++;
     }
     position.goTo(position.offset, position.usedParameters + statement.parameterCount);
     client.statementEnded(kind, outcome.error);

@@ -38,7 +38,7 @@ type ReplayCheck = Pick<RecordedStatement, 'resultDigest' | 'rowid' | 'maxRows'>
  */
 export function moveAfterMs({ client, request }: Running, kind: StatementKind): number | undefined {
   // Until its first write, a transaction may still get shipped pages, which only the main thread can take.
-  if (!client.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
+  if (!client.transaction.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
   // Such a statement is slow because of its size, and a move would copy it twice.
@@ -59,7 +59,13 @@ export function mustMoveBefore({ connection, isReadOnly, sqlFlags }: SqlStatemen
 export function mayMoveTransaction(client: ClientState): boolean {
   const { engine, database, record } = client;
   if (!client.ownsWriteLock || !isRecorded(client) || engine.writeRunners?.isAvailable !== true) return false;
-  if (client.hasShippedPages || client.deleteOnCommit || client.isLeaving || client.long !== undefined) return false;
+  if (
+    client.transaction.hasShippedPages ||
+    client.transaction.deleteOnCommit ||
+    client.isLeaving ||
+    client.long !== undefined
+  )
+    return false;
   // A transaction that has read an old version must fail, instead of starting again on the newest one.
   const isCurrent = client.connection().file.version === database.store.newest;
   return isCurrent && (record === undefined || record.statements !== undefined);
@@ -176,7 +182,7 @@ function runAndRecord(
     timeAndSeed,
     counters: countersOf(client),
     flags,
-    guardsForeignKeys: client.wantsForeignKeysOff,
+    guardsForeignKeys: client.transaction.wantsForeignKeysOff,
     resultDigest: resultDigest.resultDigest,
     rowid: resultDigest.rowid,
     maxRows: resultDigest.maxRows,

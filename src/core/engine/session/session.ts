@@ -191,7 +191,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     try {
       shipPages(this.client, request, commitIndex);
     } catch (error) {
-      if (error instanceof SqlError && this.client.inTransaction) this.client.shippingError = error;
+      if (error instanceof SqlError && this.client.inTransaction) this.client.transaction.shippingError = error;
       throw error;
     }
   }
@@ -334,7 +334,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   /** The deletion may still be undone, so the client must ask again with OPEN. The deleting session gets its response. */
   databaseDeleted(): void {
-    if (this.#mustExist && !this.client.deleteOnCommit) this.forget(noDatabase());
+    if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.forget(noDatabase());
   }
 
   #permissionsLost(): void {

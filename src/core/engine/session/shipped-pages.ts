@@ -32,17 +32,19 @@ export function shipPages(
   if (client.abortCause !== undefined) throw transactionAborted(client.abortCause);
   const file = client.openConnection?.file;
   const hasLock = client.ownsWriteLock && client.optimistic === undefined;
-  if (!hasLock || file?.set === undefined || client.mayHaveWritten || client.deleteOnCommit) {
+  if (!hasLock || file?.set === undefined || client.transaction.mayHaveWritten || client.transaction.deleteOnCommit) {
     const message =
       'pages can be shipped only in a transaction that began with BEGIN IMMEDIATE and has made no other writes';
     throw new SqlError(SQLITE_MISUSE, message);
   }
-  if (request.size > 0 || request.pages.length > 0) checkBase(client, request.base ?? client.assumedBase, commitIndex);
-  client.hasShippedPages = true;
+  if (request.size > 0 || request.pages.length > 0)
+    checkBase(client, request.base ?? client.transaction.assumedBase, commitIndex);
+  client.transaction.hasShippedPages = true;
   const { store } = file;
   write(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
   const { firstPage } = file.set;
-  client.hasNewSchema ||= firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
+  client.transaction.hasNewSchema ||=
+    firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
   if (!store.mayHave(request.size)) throw new SqlError(SQLITE_FULL, databasesFull(store));
   // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);

@@ -59,7 +59,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   statement.connection.file.published = 0;
   const isRead = onlyReads(running, statement, kind);
   const early = earlyResponsesFor(running, compiled, kind);
-  if (client.inTransaction && !isRead) client.mayHaveWritten = true;
+  if (client.inTransaction && !isRead) client.transaction.mayHaveWritten = true;
   const isQuery = isRead && request.mode === 'query' && statement.columnCount > 0;
   if (isQuery && client.earlyResponses !== undefined) {
     if ((statement.sqlFlags & STMT_LONG) !== 0) return readAfterCommit(running, compiled);
@@ -115,8 +115,8 @@ function earlyResponsesFor(
  * An attempt that must keep its transaction cannot be stopped while it reads pages. That is acceptable only if it
  * replaces the same attempt of `moveOf`, or if there are no runners.
  */
-const mayTryRead = ({ engine, isSticky, mayHaveWritten }: ClientState): boolean =>
-  engine.readRunners === undefined || (!isSticky && !mayHaveWritten);
+const mayTryRead = ({ engine, isSticky, transaction }: ClientState): boolean =>
+  engine.readRunners === undefined || (!isSticky && !transaction.mayHaveWritten);
 
 /** Buffers the rows, because they must be complete before they can be tested. Throws SqlError. */
 function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyResponses): 'stop' {
@@ -190,13 +190,13 @@ function runUnlessLong(
   const mayMove = fastMs !== undefined;
   if (mayMove && !restarts && mustMoveBefore(statement, kind)) {
     // Reload the statistics afterwards, so that the next transaction need not move.
-    client.hasNewSchema = true;
+    client.transaction.hasNewSchema = true;
     return 'long';
   }
   const rules = {
     kind,
     inTransaction,
-    guardsForeignKeys: client.wantsForeignKeysOff,
+    guardsForeignKeys: client.transaction.wantsForeignKeysOff,
     maxSpoolBytes,
     maxStepMs,
     grantedMs: fastMs ?? maxStepMs,
@@ -214,7 +214,7 @@ function runUnlessLong(
     if (!inTransaction) database.slowWrites.add(request.key);
     return 'long';
   }
-  if (outcome.error === undefined && inTransaction && !statement.isReadOnly) client.transactionWrites++;
+  if (outcome.error === undefined && inTransaction && !statement.isReadOnly) client.transaction.writes++;
   return outcome;
 }
 
@@ -231,7 +231,12 @@ function applyEffects(
   const { sql } = request;
   if (!inTransaction) moved.autocommitEnded(kind);
   else if (kind === 'pragma' && storedValues) {
-    client.wantsForeignKeysOff = wantsForeignKeysOff(sql, position.offset, tail, client.wantsForeignKeysOff);
+    client.transaction.wantsForeignKeysOff = wantsForeignKeysOff(
+      sql,
+      position.offset,
+      tail,
+      client.transaction.wantsForeignKeysOff,
+    );
   }
   const isConcurrent = kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
   // A read-only client must never get the lock, so it gets a deferred transaction instead.
@@ -240,7 +245,8 @@ function applyEffects(
   client.finish(request.key, compiled);
   position.usedParameters += parameterCount;
   let version = connection.file.published;
-  if (failure === undefined && kind === 'commit' && client.deleteOnCommit) version = database.deleteContent();
+  if (failure === undefined && kind === 'commit' && client.transaction.deleteOnCommit)
+    version = database.deleteContent();
   else if (version > 0) database.changes.published();
   if (version > 0) {
     response.published(version, tail, kind === 'other' && statement.isReadOnly);
@@ -262,7 +268,8 @@ function moveOf(statement: SqlStatement, request: ExecutionRequest, client: Clie
   const { readRunners, options, clock } = engine;
   // Temporary tables and some settings are on this connection only.
   if (!inTransaction || isBound || readRunners?.isAvailable !== true) return undefined;
-  const hasPrivatePages = client.mayHaveWritten && (client.ownsWriteLock || client.optimistic !== undefined);
+  const hasPrivatePages =
+    client.transaction.mayHaveWritten && (client.ownsWriteLock || client.optimistic !== undefined);
   if ((sqlFlags & ~HARMLESS_FLAGS) !== 0 || hasPrivatePages) return undefined;
   const { file } = connection;
   const { store } = database;

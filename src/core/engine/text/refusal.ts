@@ -16,14 +16,14 @@ export function writeRefusal(
   kind: StatementKind,
   length: number,
 ): SqlError | undefined {
-  const { database, engine, deleteOnCommit, hasShippedPages } = client;
+  const { database, engine, transaction } = client;
   const { connection, sqlFlags } = statement;
   // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
   const refusal = engine.writeRefusal() ?? permissionError(client, statement, kind);
   if (refusal !== undefined) return refusal;
-  if (deleteOnCommit) return onlyStatement();
+  if (transaction.deleteOnCommit) return onlyStatement();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
-  if (hasShippedPages)
+  if (transaction.hasShippedPages)
     return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
   const { maxSchemaBytes } = engine.options;
   if ((sqlFlags & STMT_DEFINES) !== 0) return database.schemaSize.refusal(connection, length, maxSchemaBytes);
@@ -84,13 +84,8 @@ export function permissionError(
 }
 
 /** Checks the COMMIT of a transaction that has written. */
-export function commitRefusal({
-  database,
-  engine,
-  deleteOnCommit,
-  level,
-  shippingError,
-}: ClientState): SqlError | undefined {
+export function commitRefusal({ database, engine, level, transaction }: ClientState): SqlError | undefined {
+  const { deleteOnCommit, shippingError } = transaction;
   if (level < LEVEL.write) return engine.permissions.denial(database.key, 'write');
   if (shippingError !== undefined) return shippingError;
   return engine.writeRefusal() ?? (deleteOnCommit && !database.store.mayShrink ? cannotShrink() : undefined);
@@ -98,7 +93,7 @@ export function commitRefusal({
 
 /** Checks `PRAGMA delete_database` (wire spec section 5.12). `isWriting` is true if its transaction holds the lock. */
 export function deletionRefusal(
-  { database, engine, transactionWrites, level }: ClientState,
+  { database, engine, transaction, level }: ClientState,
   isWriting: boolean,
 ): SqlError | undefined {
   if (level < LEVEL.owner) return engine.permissions.denial(database.key, 'owner');
@@ -106,7 +101,7 @@ export function deletionRefusal(
     const message = 'PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.';
     return new SqlError(SQLITE_ERROR, message);
   }
-  if (transactionWrites > 0) return onlyStatement();
+  if (transaction.writes > 0) return onlyStatement();
   return database.store.mayShrink ? undefined : cannotShrink();
 }
 

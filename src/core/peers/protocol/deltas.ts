@@ -7,13 +7,12 @@
  * that share a slot only produce larger messages.
  */
 
-import { DecodeError, uint32At, type Reader, type Writer } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, uint32At, type Reader, type Writer } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../base/lib/crc32.ts';
 import type { RaftEntry } from '../../raft/index.ts';
 import { decodeCommand, type FramesCommand } from '../../disk-format/index.ts';
 import { DELTA_DATA_MAX, ENTRY_HEADER_SIZE } from './codes.ts';
 
-const PAGE_SIZE = 4096;
 const SLOTS = 1024;
 /** Keeps keys within the small integers of V8. */
 const KEY_MASK = 2 ** 30 - 1;
