@@ -21,7 +21,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'a long read misses the writes of its optimistic transaction': {
     route: 'optimistic-read-handover',
     file: STATEMENTS,
-    find: 'client.mayHaveWritten = true;\n            if (outcome.error',
+    find: 'client.transaction.mayHaveWritten = true;\n            if (outcome.error',
     replace: 'if (outcome.error',
   },
   'a transaction continues without its writes after a long one did not get the lock': {

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { patchedBuild, type Patch } from '../support/builds/patched-build.ts';
 import { run } from '../support/child.ts';
 
-const CONFIRMATION = 'core/engine/session/lock-confirmation';
+const CONFIRMATION = 'core/engine/session/client-state';
 const CLIENT = 'core/engine/session/client-state';
 
 /** `scenario` is part of the name of the test that must fail. */

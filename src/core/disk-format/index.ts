@@ -1,54 +1,15 @@
 /** Encodes and decodes data directory files and log commands (docs/internals/raft-and-disk-format.md). */
 
-export {
-  type LogCommand,
-  FramesCommand,
-  MAX_UNWRITTEN_PAGES,
-  type PageImages,
-  type FramesPart,
-  decodeCommand,
-  encodeFork,
-  framesSize,
-  isFork,
-  isPart,
-  writeFrames,
-} from './commands.ts';
+export * from './commands.ts';
 export { crc32 } from '../../base/lib/crc32.ts';
 export { formatFileName, parseFileName, type FileName, type SnapshotFileName } from './file-name.ts';
 export type { FileScan, ReadRequest } from './file-window.ts';
 export { isLz4Frame, lz4ContentSize, Lz4FrameDecoder, StoredFrameWriter } from './lz4.ts';
-export {
-  chooseMetadata,
-  decodeMetadata,
-  encodeMetadata,
-  metadataFile,
-  type Metadata,
-  type MetadataChoice,
-  type MetadataFile,
-} from './metadata.ts';
+export * from './metadata.ts';
 export { receiptsSize, writeReceipts, type LoggedReceipt } from './receipts.ts';
-export {
-  batchHeaderSize,
-  encodeBatchHeader,
-  encodeSegmentHeader,
-  OPEN_SEGMENT_SIZE,
-  SEGMENT_HEADER_SIZE,
-  type EntryType,
-  type SegmentEntry,
-  type StoredEntry,
-} from './segment.ts';
+export * from './segment.ts';
 export { findLaterBatch, scanSegment, type SegmentBatch, type SegmentVerdict } from './segment-scan.ts';
-export {
-  encodeDatabaseHeader,
-  encodePageSources,
-  encodeSnapshotHeader,
-  isSharedContent,
-  pageSourcesSize,
-  snapshotContentSize,
-  SnapshotContentReader,
-  type DatabaseExtent,
-  type SnapshotSink,
-} from './snapshot-content.ts';
+export * from './snapshot-content.ts';
 export { decodeSnapshotMeta, encodeSnapshotMeta, type SnapshotMeta } from './snapshot-meta.ts';
 export { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader, type WalFrame } from './wal.ts';
 export { decodeRootFile, encodeRootFile, isRootFile } from './root-file.ts';

@@ -18,17 +18,7 @@ export { main as runnerMain } from './runners/read-program.ts';
 export { main as writerMain } from './runners/write-program.ts';
 export { changeFreeze, FREEZE_KINDS, type FreezeChange } from './freeze.ts';
 export { changePermissions, type PermissionChange } from './permission-change.ts';
-export {
-  EVERYBODY,
-  MEMBER,
-  NODE,
-  PERMISSIONS,
-  PERMISSIONS_DATABASE,
-  accessDenied,
-  type PermissionGrant,
-  type Permission,
-  type PermissionState,
-} from './permissions.ts';
+export * from './permissions.ts';
 export { Session, type Dialect } from './session/session.ts';
 export { reportStatistics } from './statistics/report.ts';
 export { DatabaseImage } from './database/database-image.ts';

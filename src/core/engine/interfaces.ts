@@ -57,15 +57,30 @@ export interface Replicator {
   fail(error: unknown): void;
 }
 
+// --- The engine -------------------------------------------------------------------------------------------------
+
+/** What every part of the engine may use. */
+export interface EngineBase {
+  readonly clock: Clock;
+  readonly options: EngineOptions;
+  readonly observer: DurationObserver | undefined;
+  readonly pause: Pause;
+  readonly pool: PagePool;
+  readonly sqlite: Sqlite;
+  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
+  guard(work: () => void): void;
+  /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
+  whenSendable(callback: DoneCallback): void;
+  /** Returns why a write is rejected now, or undefined. */
+  writeRefusal(): SqlError | undefined;
+  /** Logs a violated invariant that was handled. */
+  logError(what: string, error: unknown): void;
+}
+
 // --- Databases --------------------------------------------------------------------------------------------------
 
-export interface DatabaseEngine<Database> {
-  readonly clock: Clock;
-  readonly pause: Pause;
-  readonly observer: DurationObserver | undefined;
-  readonly pool: PagePool;
+export interface DatabaseEngine<Database> extends EngineBase {
   readonly flusher: { consider(): void };
-  readonly options: EngineOptions;
   readonly unfinished: Set<SplitDatabase>;
   /** The lock barriers that are up. */
   readonly lockBarriers: Set<LockBarrier>;
@@ -74,10 +89,6 @@ export interface DatabaseEngine<Database> {
   dropIfUnused(database: Database): void;
   /** Called when a statement needs the shared connections of a database. */
   databaseUsed(database: Database): void;
-  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
-  guard(work: () => void): void;
-  /** Calls back, possibly synchronously, when a response that depends only on committed data may be sent. */
-  whenSendable(callback: DoneCallback): void;
 }
 
 /** A database with a split transaction whose last part is not committed yet. */
@@ -175,18 +186,14 @@ export interface ConnectionSource {
   holderClosed(holder: ConnectionHolder): void;
 }
 
-export interface SessionEngine extends StreamEngine {
-  whenSendable(callback: DoneCallback): void;
+export interface SessionEngine extends EngineBase, StreamEngine {
   /** If undefined, every statement runs on this thread. */
   readonly readRunners: LongReads | undefined;
   /** If undefined, every write runs on this thread. */
   readonly writeRunners: LongWrites | undefined;
-  readonly options: EngineOptions;
-  readonly sqlite: Sqlite;
   /** Calls back when this node can run or reject requests: immediately, or after an election or a restart of SQLite. */
   whenReady(ready: () => void): void;
-  /** Returns why a write is rejected now, or undefined. */
-  writeRefusal(): SqlError | undefined;
+
   /** What each client may do with each database. */
   readonly permissions: {
     sessionLevelOf(client: string, key: string): number;
@@ -194,7 +201,6 @@ export interface SessionEngine extends StreamEngine {
     denial(key: string, right: 'write' | 'owner'): SqlError;
   };
   readonly epochs: { refusal(epoch: Epoch | undefined): SqlError | undefined };
-  readonly observer: DurationObserver | undefined;
   readonly statistics: StatisticsStore;
   readonly unread: UnreadResponses;
   /** Whether all members have a page file. */
@@ -207,33 +213,22 @@ export interface SessionEngine extends StreamEngine {
   recordedBytes: number;
   readonly connections: ConnectionSource;
   readonly heapLimiter: { keep(): void };
-  /** Runs work that calls into SQLite outside any request. If the SQLite instance breaks, the work may not finish. */
-  guard(work: () => void): void;
   readonly proposer: { responseSent(session: object): void };
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
-  /** Logs a violated invariant that was handled. */
-  logError(what: string, error: unknown): void;
 }
 
 // --- Background work --------------------------------------------------------------------------------------------
 
-export interface ProposerEngine {
-  readonly options: EngineOptions;
-  readonly clock: Clock;
-  readonly observer: DurationObserver | undefined;
+export interface ProposerEngine extends EngineBase {
   readonly isLeading: boolean;
   readonly entryBuffers: EntryBuffers;
   readonly streams: ReadonlySet<OldReader>;
-  guard(work: () => void): void;
 }
 
-export interface HeapEngine {
-  readonly options: EngineOptions;
-  readonly sqlite: Sqlite;
+export interface HeapEngine extends EngineBase {
   readonly streams: ReadonlySet<OldReader>;
   readonly connections: ConnectionSource;
-  guard(work: () => void): void;
 }
 
 /** A database whose shared connections can be closed while they are unused. */
@@ -247,8 +242,6 @@ export interface ClosableDatabase {
 }
 
 export interface MaintenanceEngine extends HeapEngine {
-  readonly pool: PagePool;
-  readonly clock: Clock;
   readonly databases: ReadonlyMap<string, ClosableDatabase>;
   /** Makes a database dormant if that is possible. */
   makeDormant(database: ClosableDatabase): void;

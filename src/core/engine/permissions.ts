@@ -14,6 +14,7 @@ import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
 import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
 import { bytesKey, keyBytes } from './text/sql-text.ts';
+import type { EngineBase } from './interfaces.ts';
 
 /** The name of the database with the grants. Administrators can read it. Only `changePermissions` writes to it. */
 export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
@@ -62,11 +63,8 @@ export interface PermissionState {
 }
 
 /** The part of the engine that `Permissions` uses. */
-export interface PermissionEngine {
-  readonly sqlite: Sqlite;
+export interface PermissionEngine extends EngineBase {
   readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
-  guard(work: () => void): void;
-  logError(what: string, error: unknown): void;
 }
 
 const OFF: PermissionState = { isOn: false, grants: [] };

@@ -1,7 +1,6 @@
 /** Sends a change feed to a client (wire spec section 3.30), and answers RETAIN (section 3.31). */
 
 import type { Connection } from '../../base/host/types.ts';
-import { Writer } from '../../base/lib/bytes.ts';
 import {
   databaseWatchDefect,
   type DatabaseChanges,
@@ -9,8 +8,8 @@ import {
   type FeedOptions,
 } from '../../protocol/feed-position.ts';
 import { SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
-import { encodeResponse, writeEmpty, writeFailure, type WireRequest } from '../../protocol/wire/index.ts';
-import { bytesKey, SqlError, UnreadResponse } from '../engine/index.ts';
+import { type WireRequest } from '../../protocol/wire/index.ts';
+import { bytesKey, SqlError } from '../engine/index.ts';
 import {
   DatabaseWatch,
   type DatabaseWatchSink,
@@ -22,14 +21,13 @@ import {
 import { eventMessage, slicesOf } from './event-message.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
+import { Outbound } from './outbound.ts';
 
-/** The feed pauses while more than this many bytes are pending. */
-export const MAX_PENDING_BYTES: number = 64 * 1024;
+const jsonEvent = (value: object) => ({ kind: 'event', json: JSON.stringify(value), rows: new Uint8Array() }) as const;
 
 export class FeedSender implements ProtocolHandler, FeedSink {
-  #connection!: Connection;
+  #out!: Outbound;
   readonly #subscription: FeedSubscription;
-  readonly #unread: UnreadResponse;
   /** The rest of an event with large values, and the memory that it keeps in use. */
   #rest: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
 
@@ -41,7 +39,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   ): (connection: Connection) => FeedSender {
     const sender = new FeedSender(node, user, request);
     return connection => {
-      sender.#connection = connection;
+      sender.#out = new Outbound(connection, node.engine, () => sender.close());
       return sender;
     };
   }
@@ -61,50 +59,43 @@ export class FeedSender implements ProtocolHandler, FeedSink {
       { key: bytesKey(name), user, tables, after, initial, notBefore },
       this,
     );
-    this.#unread = new UnreadResponse(node.engine.unread, () => this.close());
   }
 
   get isFull(): boolean {
-    return this.#rest !== undefined || this.#connection.pendingBytes > MAX_PENDING_BYTES;
+    return this.#rest !== undefined || this.#out.isFull;
   }
 
   send(event: FeedEvent): void {
     const message = eventMessage(event);
-    if (message.large.length === 0) this.#connection.send(message.bytes);
+    if (message.large.length === 0) this.#out.connection.send(message.bytes);
     else this.#rest = { slices: slicesOf(message), bytes: message.largeBytes };
     this.#pump();
   }
 
   #pump(): void {
-    while (this.#rest !== undefined && this.#connection.pendingBytes <= MAX_PENDING_BYTES) {
+    while (this.#rest !== undefined && !this.#out.isFull) {
       const slice = this.#rest.slices.next();
       if (slice.done === true) this.#rest = undefined;
-      else this.#connection.send(slice.value);
+      else this.#out.connection.send(slice.value);
     }
-    if (this.isFull) this.#unread.set((this.#rest?.bytes ?? 0) + this.#connection.pendingBytes);
+    this.#out.countUnread(this.#rest?.bytes);
   }
 
   beat(position: string | undefined): void {
-    const writer = new Writer(128);
-    if (position === undefined) writeEmpty(writer);
-    else encodeResponse(writer, { kind: 'event', json: JSON.stringify({ position }), rows: new Uint8Array() });
-    this.#connection.send(writer.written());
+    this.#out.send(position === undefined ? undefined : jsonEvent({ position }));
   }
 
-  end({ code, message }: SqlError): void {
+  end(error: SqlError): void {
     // Nothing can follow half an event. The client reconnects, and gets the error then.
     if (this.#rest !== undefined) return this.close();
-    const writer = new Writer();
-    writeFailure(writer, code, message);
-    this.#connection.send(writer.written());
-    this.#connection.end();
+    this.#out.end(error);
   }
 
   /** The client sends nothing after WATCH. */
   received(): void {}
 
   drained(): void {
-    if (this.#unread.bytes > 0) this.#unread.set(0);
+    this.#out.unread.set(0);
     try {
       this.#pump();
     } catch {
@@ -116,9 +107,8 @@ export class FeedSender implements ProtocolHandler, FeedSink {
 
   close(): void {
     this.#rest = undefined;
-    this.#unread.set(0);
     this.#subscription.close();
-    this.#connection.destroy();
+    this.#out.close();
   }
 }
 
@@ -148,9 +138,8 @@ export function parseJson(json: string): object {
 
 /** Sends the names of changed databases to a client (wire spec section 3.30). */
 export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
-  readonly #connection: Connection;
+  readonly #out: Outbound;
   readonly #watch: DatabaseWatch;
-  readonly #unread: UnreadResponse;
 
   /** Returns a function that must be called immediately with the connection. Throws SqlError. */
   static prepare(
@@ -168,28 +157,21 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
   }
 
   private constructor(connection: Connection, feeds: Feeds, user: string, options: DatabaseWatchOptions) {
-    this.#connection = connection;
-    this.#unread = new UnreadResponse(feeds.node.engine.unread, () => this.close());
+    this.#out = new Outbound(connection, feeds.node.engine, () => this.close());
     this.#watch = new DatabaseWatch(feeds, user, options, this);
   }
 
   get isFull(): boolean {
-    return this.#unread.bytes > 0;
+    return this.#out.unread.bytes > 0;
   }
 
   send(event: DatabaseChanges | undefined): void {
-    const writer = new Writer(256);
-    if (event === undefined) writeEmpty(writer);
-    else encodeResponse(writer, { kind: 'event', json: JSON.stringify(event), rows: new Uint8Array() });
-    this.#connection.send(writer.written());
-    if (this.#connection.pendingBytes > MAX_PENDING_BYTES) this.#unread.set(this.#connection.pendingBytes);
+    this.#out.send(event && jsonEvent(event));
+    this.#out.countUnread();
   }
 
-  end({ code, message }: SqlError): void {
-    const writer = new Writer();
-    writeFailure(writer, code, message);
-    this.#connection.send(writer.written());
-    this.#connection.end();
+  end(error: SqlError): void {
+    this.#out.end(error);
   }
 
   /** The client sends nothing after WATCH. */
@@ -197,13 +179,12 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
 
   drained(): void {
     if (!this.isFull) return;
-    this.#unread.set(0);
+    this.#out.unread.set(0);
     this.#watch.wake();
   }
 
   close(): void {
-    this.#unread.set(0);
     this.#watch.close();
-    this.#connection.destroy();
+    this.#out.close();
   }
 }

@@ -1,18 +1,17 @@
 /** Serves all live queries of a client on one connection (wire spec section 3.33). */
 
-import { bytesKey, nameError, notLeader, SqlError, UnreadResponse } from '../engine/index.ts';
+import { bytesKey, nameError, notLeader, SqlError } from '../engine/index.ts';
 import type { LiveSubscriber, LiveSubscription, Session } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
-import { DecodeError, Writer } from '../../base/lib/bytes.ts';
+import { DecodeError } from '../../base/lib/bytes.ts';
 import { formatToken, isForeign, parseToken } from '../../protocol/read-token.ts';
 import { SQLITE_CANTOPEN, SQLITE_MISUSE, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
-import { decodeRequest, encodeResponse, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../protocol/wire/index.ts';
-import { MessageTooLargeError, writeEmpty, writeFailure, type WireRequest } from '../../protocol/wire/index.ts';
+import { decodeRequest, FrameParser, liveAction, MAX_LIVE_BYTES } from '../../protocol/wire/index.ts';
+import { MessageTooLargeError, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
+import { Outbound } from './outbound.ts';
 
-/** Results and requests wait while more than this many bytes are pending. */
-const MAX_PENDING_BYTES = 64 * 1024;
 /** The session runs no statements, so its dialect does not matter. */
 const DIALECT = { storedValues: true, strictNames: false, isLocal: true };
 const NO_ROWS = new Uint8Array();
@@ -28,7 +27,7 @@ interface Query extends LiveSubscriber {
 }
 
 export class LiveSender implements ProtocolHandler {
-  readonly #connection: Connection;
+  readonly #out: Outbound;
   readonly #node: GatewayNode;
   readonly #user: string;
   readonly #key: string;
@@ -39,7 +38,6 @@ export class LiveSender implements ProtocolHandler {
   readonly #queries = new Map<number, Query>();
   /** The queries whose next result is wanted, but which wait for log entries or for the client to read. */
   readonly #held = new Set<Query>();
-  readonly #unread: UnreadResponse;
   readonly #ends: (() => void)[];
   #isClosed = false;
 
@@ -61,20 +59,15 @@ export class LiveSender implements ProtocolHandler {
   }
 
   private constructor(connection: Connection, node: GatewayNode, user: string, session: Session, strictNames: boolean) {
-    this.#connection = connection;
+    this.#out = new Outbound(connection, node.engine, () => this.close());
     this.#node = node;
     this.#user = user;
     this.#key = session.client.database.key;
     this.#session = session;
     this.#strictNames = strictNames;
-    this.#unread = new UnreadResponse(node.engine.unread, () => this.close());
     const attended = node.feeds!.addHeartbeatStream({ beat: () => this.#beat(), end: error => this.#end(error) });
     this.#ends = [attended, node.addLocalReader(), node.whenApplied(() => this.#release())];
     this.#respond(0, 0, '', NO_ROWS);
-  }
-
-  get #isFull(): boolean {
-    return this.#connection.pendingBytes > MAX_PENDING_BYTES;
   }
 
   received(bytes: Uint8Array): void {
@@ -90,7 +83,7 @@ export class LiveSender implements ProtocolHandler {
       if (!(error instanceof DecodeError || error instanceof MessageTooLargeError)) throw error;
       this.#end(new SqlError(SQLITE_MISUSE, `invalid LIVE request: ${error.message}`));
     }
-    if (!this.#isClosed && this.#isFull) this.#connection.pause();
+    if (!this.#isClosed && this.#out.isFull) this.#out.connection.pause();
   }
 
   /** A request may name a query that has just failed, so unknown ids are ignored. */
@@ -130,13 +123,13 @@ export class LiveSender implements ProtocolHandler {
   }
 
   #next(query: Query): void {
-    if (this.#isFull || this.#node.appliedIndex() < query.after) this.#held.add(query);
+    if (this.#out.isFull || this.#node.appliedIndex() < query.after) this.#held.add(query);
     else query.subscription!.next();
   }
 
   #release(): void {
     for (const query of this.#held) {
-      if (this.#isFull) return;
+      if (this.#out.isFull) return;
       if (this.#node.appliedIndex() < query.after) continue;
       this.#held.delete(query);
       query.subscription!.next();
@@ -145,7 +138,7 @@ export class LiveSender implements ProtocolHandler {
 
   #changed(id: number, query: Query, rows: Uint8Array, digest: string): void {
     if (!this.#isPermitted()) return;
-    if (this.#isFull) return void this.#held.add(query);
+    if (this.#out.isFull) return void this.#held.add(query);
     try {
       this.#node.engine.unread.admit(rows.length);
     } catch (error) {
@@ -171,10 +164,8 @@ export class LiveSender implements ProtocolHandler {
 
   #respond(id: number, code: number, text: string, rows: Uint8Array): void {
     const position = formatToken(this.#node.clusterId(), this.#node.appliedIndex());
-    const writer = new Writer(rows.length + 256);
-    encodeResponse(writer, { kind: 'live', id, code, text, position, rows });
-    this.#connection.send(writer.written());
-    if (this.#isFull) this.#unread.set(this.#connection.pendingBytes);
+    this.#out.send({ kind: 'live', id, code, text, position, rows }, rows.length);
+    this.#out.countUnread();
   }
 
   /** Ends the connection if the client has lost its permission. */
@@ -185,10 +176,8 @@ export class LiveSender implements ProtocolHandler {
   }
 
   #beat(): void {
-    if (!this.#isPermitted() || this.#isFull) return;
-    const writer = new Writer(16);
-    writeEmpty(writer);
-    this.#connection.send(writer.written());
+    if (!this.#isPermitted() || this.#out.isFull) return;
+    this.#out.send(undefined);
     try {
       for (const query of this.#held) if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
     } catch (error) {
@@ -200,24 +189,20 @@ export class LiveSender implements ProtocolHandler {
 
   drained(): void {
     if (this.#isClosed) return;
-    this.#unread.set(0);
-    this.#connection.resume();
+    this.#out.unread.set(0);
+    this.#out.connection.resume();
     this.#release();
   }
 
   #end(error: SqlError): void {
     if (this.#isClosed) return;
     this.#stop(error);
-    const writer = new Writer();
-    writeFailure(writer, error.code, error.message);
-    this.#connection.send(writer.written());
-    this.#connection.end();
+    this.#out.end(error);
   }
 
   close(): void {
     this.#stop(notLeader());
-    this.#unread.set(0);
-    this.#connection.destroy();
+    this.#out.close();
   }
 
   #stop(error: SqlError): void {

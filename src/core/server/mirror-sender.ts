@@ -15,18 +15,13 @@ import {
   type Session,
 } from '../engine/index.ts';
 import type { Connection } from '../../base/host/types.ts';
-import { uint32At, Writer } from '../../base/lib/bytes.ts';
+import { uint32At } from '../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { packPages, PAGE_SIZE, type PageBatch } from '../pages/index.ts';
-import {
-  mirrorOption,
-  encodeResponse,
-  FETCH_FLAG,
-  FOLLOW_PARTIAL,
-  type WireRequest,
-} from '../../protocol/wire/index.ts';
+import { mirrorOption, FETCH_FLAG, FOLLOW_PARTIAL, type WireRequest } from '../../protocol/wire/index.ts';
 import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
+import { Outbound } from './outbound.ts';
 
 /** Pages in one message. */
 const CHUNK_PAGES = 64;
@@ -49,12 +44,11 @@ interface MirrorUpdate {
 }
 
 export class MirrorSender implements ProtocolHandler {
-  readonly #connection: Connection;
+  readonly #out: Outbound;
   readonly #node: GatewayNode;
   /** Keeps the database open, and is closed when the client loses read permission. */
   readonly #session: Session;
   readonly #database: ReplicatedDatabase;
-  readonly #writer = new Writer();
   /** The pages that have changed since they were sent. */
   readonly #changed = new Set<number>();
   /** The size above which the mirror becomes partial. Infinity if the client does not support that. */
@@ -101,7 +95,7 @@ export class MirrorSender implements ProtocolHandler {
 
   private constructor(connection: Connection, node: GatewayNode, key: string, session: Session, maxPages: number) {
     this.#maxPages = maxPages;
-    this.#connection = connection;
+    this.#out = new Outbound(connection, node.engine, () => this.close(), MAX_PENDING_BYTES);
     this.#node = node;
     this.#session = session;
     this.#database = databaseOf(node.engine, key);
@@ -158,12 +152,12 @@ export class MirrorSender implements ProtocolHandler {
   }
 
   #begin(): void {
-    if (this.#session.isClosed) return this.#connection.destroy();
+    if (this.#session.isClosed) return this.#out.close();
     const index = this.#node.appliedIndex();
     const isReached = this.#wanted > 0 && this.#wanted <= index;
     if (!this.#hasUpdates && !isReached) return;
     // `drained` resumes sending.
-    if (this.#isPartial && this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
+    if (this.#isPartial && this.#out.isFull) return;
     if (isReached) this.#wanted = 0;
     const image = new DatabaseImage(this.#database, this.#node.engine);
     if (this.#isPartial) return this.#sendPartial(image, index);
@@ -198,28 +192,26 @@ export class MirrorSender implements ProtocolHandler {
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       // A page is unreadable.
-      this.#connection.destroy();
+      this.#out.close();
     } finally {
       image.release();
     }
   }
 
   #write(index: number, size: number, options: number, pages: Uint8Array): void {
-    encodeResponse(this.#writer, { kind: 'copy', member: this.#node.id, index, size, options, pages });
-    this.#connection.send(this.#writer.copy());
-    this.#writer.clear();
+    this.#out.send({ kind: 'copy', member: this.#node.id, index, size, options, pages }, pages.length);
   }
 
   #send(): void {
     for (let chunks = 0; this.#sending !== undefined && chunks < CHUNKS_PER_TURN; chunks++) {
       // `drained` resumes sending.
-      if (this.#connection.pendingBytes > MAX_PENDING_BYTES) return;
+      if (this.#out.isFull) return;
       try {
         this.#sendChunk(this.#sending);
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;
         // The client lost read permission, or read so slowly that the old version used too much memory.
-        return this.#connection.destroy();
+        return this.#out.close();
       }
     }
     if (this.#sending !== undefined) this.#node.clock.defer(() => this.#send());
@@ -256,7 +248,7 @@ export class MirrorSender implements ProtocolHandler {
     this.#sending?.image.release();
     this.#sending = undefined;
     this.#session.forget(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
-    this.#connection.destroy();
+    this.#out.close();
   }
 }
 

@@ -8,6 +8,7 @@ import { Writer } from '../../base/lib/bytes.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { writeFailure } from '../../protocol/wire/index.ts';
 import type { ClientStream } from './stream.ts';
+import { MAX_PENDING_BYTES } from './outbound.ts';
 
 export interface HeldResponse {
   /** Complete messages. */
@@ -20,11 +21,6 @@ const MAX_HELD = 256;
 const MAX_HELD_BYTES = 64 * 1024;
 /** A response buffer that has grown beyond this size is released. */
 const MAX_KEPT_BUFFER = 1024 * 1024;
-/**
- * If the operating system has not accepted this many of the bytes sent to a client, nothing more is produced for it
- * until `drained`.
- */
-const MAX_PENDING_BYTES = 64 * 1024;
 
 export class ResponseQueue {
   readonly #stream: ClientStream;

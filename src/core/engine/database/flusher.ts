@@ -3,11 +3,11 @@
  * many pages pile up without one, for example between the parts of a large transaction, it flushes by itself.
  */
 
-import type { Clock } from '../../../base/host/types.ts';
-import { PAGE_SIZE, pagesBeyond, type Flush, type PagePool, type StoredVersion } from '../../pages/index.ts';
-import { bufferBytesOf, type EngineOptions } from '../options.ts';
+import { PAGE_SIZE, pagesBeyond, type Flush, type StoredVersion } from '../../pages/index.ts';
+import { bufferBytesOf } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
 import type { Catalog } from './catalog.ts';
+import type { EngineBase } from '../interfaces.ts';
 
 /** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
 const STEP_PAGES = 256;
@@ -20,13 +20,7 @@ const MIN_BYTES = 32 * 2 ** 20;
 /** The number of tables that `relocate` examines in one turn of the event loop. */
 const STEP_TABLES = 64;
 
-interface FlusherEngine {
-  readonly clock: Clock;
-  readonly options: EngineOptions;
-  readonly pool: PagePool;
-  readonly catalog: Catalog;
-  logError(what: string, error: unknown): void;
-}
+type FlusherEngine = EngineBase & { readonly catalog: Catalog };
 
 export class Flusher {
   readonly #engine: FlusherEngine;

@@ -3,15 +3,14 @@
  * in advance. It holds the target's write lock until it has applied the entry, as followers do.
  */
 
-import type { Clock } from '../../../base/host/types.ts';
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
 import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, statedSize } from '../../pages/index.ts';
-import type { PagePool, PageMapping } from '../../pages/index.ts';
+import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
 import { databasesFull, pageFileError, SqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
-import type { DoneCallback, ProposedCommand, ObstacleKind } from '../interfaces.ts';
+import type { EngineBase, DoneCallback, ProposedCommand, ObstacleKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
@@ -19,17 +18,12 @@ import type { Catalog } from './catalog.ts';
 import type { Proposer } from './proposer.ts';
 import type { LockOwner } from './write-lock.ts';
 
-interface ForkEngine {
-  readonly clock: Clock;
-  readonly pool: PagePool;
+interface ForkEngine extends EngineBase {
   readonly catalog: Catalog;
   readonly proposer: Proposer;
   readonly permissions: Permissions;
   readonly flusher: { readonly maxBytes: number };
-  writeRefusal(): SqlError | undefined;
-  whenSendable(callback: DoneCallback): void;
   whenCurrent(ready: () => void, key: string): void;
-  guard(work: () => void): void;
 }
 
 export interface ForkRequest {

@@ -10,7 +10,7 @@ import { SqlError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { StatementMeter } from '../statistics/meter.ts';
 import type { UnreadResponses } from '../unread.ts';
-import type { FromReadRunner, ReadJob, SpillOptions, ToReadRunner } from './read-messages.ts';
+import type { FromReadRunner, ReadJob, ToReadRunner } from './read-messages.ts';
 import { RemoteRead, type LongReads, type PinnedVersion, type ResultScheduler } from './remote-read.ts';
 import { RunnerPool } from './runner-pool.ts';
 import { main } from './read-program.ts';
@@ -24,20 +24,9 @@ const PROGRAM = {
   hasSmallHeap: true,
 };
 
-/** What a runner needs from `ReadRunners`. */
-interface ReadRunnerOwner {
-  readonly clock: Clock;
-  readonly options: EngineOptions;
-  readonly spill: SpillOptions | undefined;
-  /** Called when the runner has replied and can take more work. */
-  runnerFree(): void;
-  /** Called when the runner has exited. `error` is undefined if it was stopped. */
-  runnerEnded(runner: ReadRunner, error: Error | undefined): void;
-}
-
 /** The node's handle to a worker thread that runs long reads. */
 class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
-  readonly #owner: ReadRunnerOwner;
+  readonly #owner: ReadRunners;
   /** The results whose statements are open on this runner. */
   readonly results: Set<RemoteRead> = new Set();
   /** The result that the runner is working on. */
@@ -45,7 +34,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   /** The result that each unanswered message refers to, in order. */
   readonly #asked = new Queue<RemoteRead>();
 
-  constructor(threads: Threads, owner: ReadRunnerOwner) {
+  constructor(threads: Threads, owner: ReadRunners) {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
     const { sqlite, maxRowBytes } = owner.options;
@@ -119,7 +108,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
 /** Each runner may use half as much memory as SQL on the main thread, so the pool at most doubles memory use. */
 const MAX_RUNNERS = 2;
 
-export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler, ReadRunnerOwner {
+export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, ResultScheduler {
   readonly unread: UnreadResponses;
   readonly #threads: Threads;
   /** Results that are waiting for their next chunk, in request order. */
@@ -150,10 +139,12 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
     else runner.drop(result);
   }
 
+  /** Called when a runner has replied and can take more work. */
   runnerFree(): void {
     this.#dispatch();
   }
 
+  /** `error` is undefined if the runner was stopped. */
   runnerEnded(runner: ReadRunner, error: Error | undefined): void {
     if (this.isClosed) return;
     this.runners.delete(runner);

@@ -10,7 +10,6 @@ import type { SqliteLimits } from '../../sqlite/index.ts';
 import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
 import type { FromWriteRunner, Guest, LongWrites, RemoteWrite, ToWriteRunner } from './write-messages.ts';
-import type { SpillOptions } from './read-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
 import { isAtLeastDefault } from './time-limit.ts';
 import { main } from './write-program.ts';
@@ -24,29 +23,16 @@ const PROGRAM = {
 /** A write that has spilled and taken this long is *large*: starting a new thread costs little in comparison. */
 const LARGE_MS = 1000;
 
-interface WriteRunnerOwner {
-  readonly clock: Clock;
-  readonly options: EngineOptions;
-  readonly spill: SpillOptions | undefined;
-  /** The limits of the thread's SQLite instance. */
-  readonly limits: SqliteLimits;
-  /** The temporary files of each thread (`SharedBudget`). */
-  readonly tempUsed: Int32Array;
-  /** Called when the thread has replied and can take more work. */
-  threadFree(thread: WriteRunner, isLarge: boolean): void;
-  threadEnded(thread: WriteRunner, error: Error | undefined): void;
-}
-
 /** The node's handle to a worker thread that runs long writes, one at a time. */
 class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
-  readonly #owner: WriteRunnerOwner;
+  readonly #owner: WriteRunners;
   /** This thread's slot in `tempUsed`. */
   readonly #slot: number;
   running: RemoteWrite | undefined = undefined;
   /** The transactions that are open on this thread. */
   readonly guests: Set<Guest> = new Set();
 
-  constructor(threads: Threads, owner: WriteRunnerOwner, slot: number) {
+  constructor(threads: Threads, owner: WriteRunners, slot: number) {
     super(threads, PROGRAM, owner.clock);
     this.#owner = owner;
     this.#slot = slot;
@@ -94,8 +80,9 @@ const THREAD_SLOTS = 16;
 
 const isIdle = ({ running, guests }: WriteRunner): boolean => running === undefined && guests.size === 0;
 
-export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites, WriteRunnerOwner {
+export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites {
   readonly limits: SqliteLimits;
+  /** The size of each thread's temporary files (`SharedBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
   readonly #host: Threads;
   readonly #waiting = new Queue<RemoteWrite>();

@@ -339,7 +339,7 @@ export class MovedTransaction {
   }
 }
 
-function writerOf(bytes: Uint8Array): Writer {
+export function writerOf(bytes: Uint8Array): Writer {
   const writer = new Writer(bytes.length);
   writer.raw(bytes);
   return writer;

@@ -4,7 +4,6 @@
  */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
-import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
@@ -13,7 +12,7 @@ import { findEnd, isLongChange } from '../text/sql-text.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { ClientState } from './client-state.ts';
 import { LongWrite, mayCompileOnRunner, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
-import { MovedTransaction } from './moved-transaction.ts';
+import { MovedTransaction, writerOf } from './moved-transaction.ts';
 import { mayMoveTransaction } from './recorded-step.ts';
 import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
@@ -169,9 +168,7 @@ export class MovedWrite {
     } else if (rows === undefined || this.#request.mode !== 'query') {
       response.succeed(false);
     } else {
-      const spool = new Writer(rows.length);
-      spool.raw(rows);
-      response.deliverRows(spool, false);
+      response.deliverRows(writerOf(rows), false);
     }
   }
 }

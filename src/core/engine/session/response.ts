@@ -336,13 +336,7 @@ export class PendingResponse implements StreamResponse {
     const { database } = this.#client;
     this.#hasRetried = true;
     this.meter.wait('commit');
-    this.enter('waitingToRetry');
-    database.whenSendable(database.store.newest, false, error => {
-      if (this.#state === 'ended') return;
-      this.enter('running');
-      if (error === undefined) this.whenReady(start);
-      else this.fail(error);
-    });
+    database.whenSendable(database.store.newest, false, this.#waitToRetry(start));
   }
 
   /** Whether a read of the committed version could miss what a lock holder sees (`lock-barrier.ts`). */
@@ -355,22 +349,23 @@ export class PendingResponse implements StreamResponse {
   retryAfterBarrier(start: () => void): void {
     this.#hasPassedBarrier = true;
     this.meter.wait('commit');
-    this.enter('waitingToRetry');
-    this.#client.database.barrier.whenPassed(() => {
-      if (this.#state === 'ended') return;
-      this.enter('running');
-      this.whenReady(start);
-    });
+    this.#client.database.barrier.whenPassed(this.#waitToRetry(start));
   }
 
   /** Restarts the request from the current statement when the pause is over (`pause.ts`). */
   retryAfterPause(start: () => void): void {
+    this.#client.engine.pause.whenOver(this.#waitToRetry(start));
+  }
+
+  /** Suspends the request. Returns the callback that restarts it, or fails it with an error. */
+  #waitToRetry(start: () => void): (error?: SqlError) => void {
     this.enter('waitingToRetry');
-    this.#client.engine.pause.whenOver(() => {
+    return error => {
       if (this.#state === 'ended') return;
       this.enter('running');
-      this.whenReady(start);
-    });
+      if (error === undefined) this.whenReady(start);
+      else this.fail(error);
+    };
   }
 
   /** Continues when the engine can run requests, unless this request has ended by then. */
