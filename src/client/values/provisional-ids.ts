@@ -1,5 +1,5 @@
 /**
- * The `lastInsertId` values of an optimistic transaction (design rules, "Concurrent transactions").
+ * The `lastInsertId` values of an optimistic transaction (design rules, "Optimistic transactions").
  *
  * Rowids increase in commit order, so another transaction may take an INSERT's rowid before this one commits. That is a
  * conflict only if the application has read the rowid. Otherwise the server assigns a new one, which the result reports

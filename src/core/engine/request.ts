@@ -6,6 +6,7 @@ import type { SqlError } from '../sqlite/index.ts';
 import { statementTail } from './failure.ts';
 import type { Form } from './rows/form.ts';
 import type { DoneCallback } from './interfaces.ts';
+import type { ReadJob } from './runners/read-messages.ts';
 import { hasStatement, type SqlSource } from './text/sql-text.ts';
 
 /**
@@ -76,4 +77,18 @@ export function rejectTail(
   tail: number,
 ): void {
   if (mode !== 'script' && !mayHaveTail && hasStatement(sql, tail)) throw statementTail();
+}
+
+/** Returns a copy of what a runner needs of a request: its bytes are part of a larger message. */
+export function readJobOf(
+  { sql, key, strictNames, parameters, form }: ExecutionRequest,
+  storedValues: boolean,
+  wallMs: number,
+): ReadJob {
+  const tuple =
+    parameters === undefined
+      ? undefined
+      : { bytes: parameters.bytes.slice(parameters.start), schema: parameters.schema };
+  const json = form === undefined ? undefined : { parameters: form.parameters, style: form.style };
+  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, storedValues, wallMs };
 }

@@ -1,6 +1,6 @@
 /**
- * Handles the requests that let a driver preserve one logical SQLite connection across leader changes: SESSION, TAG and
- * OUTCOME (wire spec sections 3.27 to 3.29).
+ * Handles UPLOAD, and the requests that let a driver preserve one logical SQLite connection across leader changes:
+ * SESSION, TAG and OUTCOME (wire spec sections 3.27 to 3.29).
  */
 
 import { outcomeState, sessionOption, uploadOption, type WireRequest } from '../../protocol/wire/index.ts';

@@ -1,4 +1,4 @@
-/** Sends a change feed to a client (wire spec section 3.30), and answers RETAIN (section 3.31). */
+/** Sends change feeds and changed database names (wire spec section 3.30), and answers RETAIN (section 3.31). */
 
 import type { Connection } from '../../base/host/types.ts';
 import {

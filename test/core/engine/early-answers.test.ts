@@ -1,4 +1,4 @@
-/** Lock holders on top of uncommitted versions (design rules, "Early answers" and "Shared commits"). */
+/** Lock holders on top of uncommitted versions (design rules, "Early responses" and "Shared commits"). */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';

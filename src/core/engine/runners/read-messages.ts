@@ -4,7 +4,6 @@ import type { Dependencies, SqliteLimits, StatementWork } from '../../sqlite/ind
 import type { SharedVersion } from '../../pages/index.ts';
 import type { JsonForm } from '../rows/form.ts';
 import type { ScanEvidence } from '../statistics/index-advice.ts';
-import type { ExecutionRequest } from '../request.ts';
 
 /** About how many bytes of rows a runner sends at a time. */
 export const CHUNK_SIZE: number = 64 * 1024;
@@ -100,17 +99,3 @@ export type FromReadRunner =
     }
   | ({ readonly kind: 'failed'; readonly work?: StatementWork | undefined } & RunnerFailure)
   | { readonly kind: 'dropped' };
-
-/** Returns a copy of what a runner needs of a request: its bytes are part of a larger message. */
-export function readJobOf(
-  { sql, key, strictNames, parameters, form }: ExecutionRequest,
-  storedValues: boolean,
-  wallMs: number,
-): ReadJob {
-  const tuple =
-    parameters === undefined
-      ? undefined
-      : { bytes: parameters.bytes.slice(parameters.start), schema: parameters.schema };
-  const json = form === undefined ? undefined : { parameters: form.parameters, style: form.style };
-  return { sql: sql.slice(), key, strictNames, parameters: tuple, form: json, storedValues, wallMs };
-}

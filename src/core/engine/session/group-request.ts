@@ -1,4 +1,4 @@
-/** A client's request while it runs in a group with the writes of other clients (`write-group.ts`). */
+/** Clients' requests while they run in a group with the writes of other clients (`write-group.ts`). */
 
 import type { SqlError } from '../../sqlite/index.ts';
 import type { GroupOutcome, GroupStatements } from '../database/group-statements.ts';

@@ -1,6 +1,6 @@
 /**
- * Produces the rows of a read that stays on the main thread only if it is fast. A slow read restarts on a runner,
- * before the client has received any rows.
+ * The sources of a row stream: the main thread, a runner, or both. A read that may move stays on the main thread only
+ * if it is fast, and otherwise restarts on a runner before the client has received any rows.
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';

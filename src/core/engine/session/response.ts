@@ -5,7 +5,7 @@
  * the leader after the execution (design rules, "When a response may leave"). This also applies to errors: a UNIQUE
  * violation can be caused by a row that is never committed. Only the time limit error is sent at once, because it
  * reveals nothing about the data. A transaction that holds the write lock confirms leadership only once
- * (`client-state.ts`), and may be answered early (`early-responses.ts`).
+ * (`LockConfirmation`), and may respond early (`early-responses.ts`).
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';

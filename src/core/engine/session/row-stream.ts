@@ -1,6 +1,6 @@
 /**
- * Produces a statement's rows chunk by chunk as the client reads them, either on the main thread (`moving-rows.ts`)
- * or, for a slow read, on a runner (`moving-rows.ts`).
+ * Produces a statement's rows chunk by chunk as the client reads them, either on the main thread or, for a slow
+ * read, on a runner (`moving-rows.ts`).
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';

@@ -14,9 +14,8 @@ import { rowsFromExec } from '../failure.ts';
 import { FAST_READ_BYTES } from '../options.ts';
 import { tryFastRead, type ReadMove } from '../rows/fast-read.ts';
 import type { ReadStatement } from '../database/readers.ts';
-import type { ExecutionRequest } from '../request.ts';
+import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { PendingResponse } from './response.ts';
-import { readJobOf } from '../runners/read-messages.ts';
 import type { RemoteRead } from '../runners/remote-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 

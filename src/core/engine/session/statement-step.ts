@@ -17,7 +17,7 @@ import {
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { readForComparison } from '../database/shadow.ts';
-import type { ExecutionRequest } from '../request.ts';
+import { readJobOf, type ExecutionRequest } from '../request.ts';
 import { LEVEL } from '../permissions.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
@@ -26,7 +26,6 @@ import type { CompiledSql } from '../text/compile.ts';
 import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
 import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
 import { maxValueOf, type ReadMove } from '../rows/fast-read.ts';
-import { readJobOf } from '../runners/read-messages.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ClientState } from './client-state.ts';
 import type { EarlyResponses } from './early-responses.ts';

@@ -7,8 +7,8 @@ import type { StatementKind } from '../../../base/sql/statements.ts';
 import { STMT_MAY_WRITE, STMT_STICKY, type SqlError } from '../../sqlite/index.ts';
 import type { SessionEngine } from '../interfaces.ts';
 import { MAX_RECORD_BYTES, MAX_RECORDED_BYTES } from '../options.ts';
-import type { ExecutionRequest } from '../request.ts';
-import { readJobOf, type ReadJob } from '../runners/read-messages.ts';
+import { readJobOf, type ExecutionRequest } from '../request.ts';
+import type { ReadJob } from '../runners/read-messages.ts';
 import { isRepeatable } from '../runners/replay.ts';
 import type { ReadDigest, RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
 
