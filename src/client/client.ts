@@ -3,6 +3,11 @@
  * `transactions/transaction-runner.ts`.
  */
 
+import { DqliteError } from '../base/lib/errors.ts';
+import { Cluster } from './admin/cluster.ts';
+import { changeFeed } from './changes/feed.ts';
+import type { StreamContext } from './changes/node-stream.ts';
+import type { ChangeEvent, ChangesOptions } from './changes/types.ts';
 import {
   Locks,
   migrate,
@@ -18,40 +23,33 @@ import {
   type KeyFor,
   type OnceResult,
 } from './coordination/index.ts';
-import { DqliteError } from '../base/lib/errors.ts';
-import type { Collected } from './transport/call.ts';
-import { Cancellation } from './transport/cancellation.ts';
-import { Cluster } from './admin/cluster.ts';
-import { changeFeed } from './changes/feed.ts';
-import type { StreamContext } from './changes/node-stream.ts';
-import type { ChangeEvent, ChangesOptions } from './changes/types.ts';
 import type { NodeSockets } from './databases/node-sockets.ts';
-import { clientChannels, type Channels } from './tracing/events.ts';
-import { Executor } from './query/executor.ts';
-import type { Fragment } from './values/fragment.ts';
 import type { ClientHost } from './host.ts';
-import { LeaderFinder } from './transport/leader.ts';
-import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
 import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
+import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
+import { askToken } from './local/read-token.ts';
 import { checkCallOptions, settingsOf, type Settings } from './options.ts';
-import { Plan, Plans, type Bound } from './query/plan.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
-import { askToken } from './local/read-token.ts';
+import type { PooledSession } from './pool/pooled-session.ts';
 import { Reserved } from './pool/reserved.ts';
 import { Retries } from './pool/retries.ts';
-import type { OpenedStream } from './query/row-iterator.ts';
-import { StatementRunner } from './query/statement-runner.ts';
-import type { LeaderSession } from './transport/session.ts';
-import { leftOpen, rejection } from './pool/connection-state.ts';
 import { SoleCaller } from './pool/sole-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
-import { impliedStatus } from './transport/transaction-status.ts';
-import { resultOf, withJson } from './values/result.ts';
+import { leftOpen, rejection } from './query/connection-state.ts';
+import { Executor } from './query/executor.ts';
+import { Plan, Plans, type Bound } from './query/plan.ts';
+import type { OpenedStream } from './query/row-iterator.ts';
+import { StatementRunner } from './query/statement-runner.ts';
+import { clientChannels, type Channels } from './tracing/events.ts';
 import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
 import type { Transaction } from './transactions/transaction.ts';
+import type { Collected } from './transport/call.ts';
+import { Cancellation } from './transport/cancellation.ts';
+import { LeaderFinder } from './transport/leader.ts';
+import { impliedStatus } from './transport/transaction-status.ts';
 import type {
   BatchStatement,
   CallOptions,
@@ -62,6 +60,8 @@ import type {
   Row,
   TransactionOptions,
 } from './types.ts';
+import type { Fragment } from './values/fragment.ts';
+import { resultOf, withJson } from './values/result.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;
 /**
@@ -394,7 +394,7 @@ export class Client extends Executor implements AsyncDisposable {
     }
   }
 
-  async #takeBack(session: LeaderSession): Promise<void> {
+  async #takeBack(session: PooledSession): Promise<void> {
     this.#replica?.written(session, false);
     if (session.isAltered) return this.#pool.discard(session);
     // If the server has lost leadership, `rollback` fails and closes the connection.

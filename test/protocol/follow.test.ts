@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { CopyStream, type CopiedPages } from '../../src/client/internal.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { uint32At } from '../../src/base/lib/bytes.ts';
 import type { Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
+import { CopyStream, type CopiedPages } from '../../src/drivers/sync/thread/mirror-stream.ts';
 
 let node: TestNode;
 let client: Connection;

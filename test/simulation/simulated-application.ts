@@ -5,7 +5,6 @@
  */
 
 import { Client } from '../../src/client/client.ts';
-import { CopyStream, sleep } from '../../src/client/internal.ts';
 import type { MessagePort } from '../../src/base/host/mailbox.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
@@ -18,6 +17,8 @@ import { Databases } from '../../src/drivers/sync/thread/databases.ts';
 import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { SyncApplication } from './sync-worker.ts';
+import { CopyStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
+import { sleep } from '../../src/base/host/index.ts';
 
 const TIMEOUT_MS = 1000;
 /** A call may wait for several leaders, one after the other. */
@@ -128,7 +129,7 @@ class Process {
       near.reopen();
     }
     const begun = await this.#call('begin', true);
-    const pause = (): Promise<void> => this.#alive(sleep(this.#host.clock, pauseMs));
+    const pause = (): Promise<void> => this.#alive(sleep(this.#host.clock, pauseMs, true));
     const results: unknown[] = [];
     if (begun === undefined || !near.begin(begun, begun.counters)) {
       for (const statement of statements) results.push(await this.#atLeader(statement));

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { CopyStream } from '../../src/client/internal.ts';
 import type { Answer, Calls } from '../../src/drivers/sync/cluster/messages.ts';
 import { Databases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
+import { CopyStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
 
 const TIMEOUT_MS = 5000;
 

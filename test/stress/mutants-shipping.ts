@@ -32,7 +32,7 @@ const ACCEPTS_ANY_BASE = {
 
 /** Otherwise that path would expose a missing check too. */
 const NEVER_SHIPS_AGAIN = {
-  file: 'client/transactions/shipped-transactions',
+  file: 'drivers/sync/thread/shipped-transactions',
   find: 'if (!session.checksBase)',
   replace: 'if (true)',
 };
@@ -128,7 +128,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   },
   {
     what: 'the rest of a script does not run after a failover',
-    edits: [{ file: 'client/transport/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
+    edits: [{ file: 'drivers/sync/thread/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
     seed: 12,
     failure: VIOLATION,
   },

@@ -7,10 +7,17 @@ export function sleep(clock: Clock, delayMs: number, keepsProcess = false): Prom
   return new Promise(resolve => clock.setTimer(delayMs, resolve, keepsProcess));
 }
 
-/** Settles like `work`, or resolves with undefined after `limitMs`. Keeps the process alive meanwhile. */
-export function within<T>(clock: Clock, limitMs: number, work: Promise<T>): Promise<T | undefined> {
+/** Settles like `work`, or resolves with undefined after `limitMs`. The work itself continues. */
+export function within<T>(
+  clock: Clock,
+  limitMs: number,
+  work: Promise<T>,
+  keepsProcess = true,
+): Promise<T | undefined> {
   let timer: Timer;
-  const late = new Promise<undefined>(resolve => (timer = clock.setTimer(limitMs, () => resolve(undefined), true)));
+  const late = new Promise<undefined>(
+    resolve => (timer = clock.setTimer(limitMs, () => resolve(undefined), keepsProcess)),
+  );
   return Promise.race([work, late]).finally(() => timer.cancel());
 }
 

@@ -50,7 +50,6 @@ export class SqlSession {
   readonly #session: LeaderSession;
   readonly #clock: Clock;
   readonly #signal: () => AbortSignal;
-  #inTransaction = false;
   /** What the open transaction has done. */
   #hasRead = false;
   #hasChanged = false;
@@ -81,7 +80,7 @@ export class SqlSession {
 
   /** Whether a transaction is open, or was aborted and awaits ROLLBACK. */
   get inTransaction(): boolean {
-    return this.#inTransaction;
+    return this.#session.inTransaction;
   }
 
   /** Whether the open transaction, if any, has done anything other than read. */
@@ -118,11 +117,9 @@ export class SqlSession {
    * run them one by one.
    */
   async runTogether(statements: readonly string[]): Promise<boolean> {
-    const session = this.#session;
     const [begin, end] = this.inTransaction
       ? ['SAVEPOINT dqlite_shell', 'RELEASE dqlite_shell']
       : [BEGIN_WRITE, 'COMMIT'];
-    session.inTransaction = this.inTransaction;
     try {
       await this.#collect(new Plan([`${begin};`, ...statements, end].join('\n'), { isAtomic: true }));
       return true;
@@ -149,18 +146,10 @@ export class SqlSession {
 
   /** Runs a statement, and keeps track of the transaction. */
   async #collectFrom(plan: Plan): ReturnType<LeaderSession['execute']> {
-    const session = this.#session;
-    // If the connection breaks in a transaction, its statements had no effect. COMMIT is the exception: if its response
-    // is lost, the transaction may have committed.
-    session.inTransaction = this.inTransaction && plan.first.kind !== 'commit';
-    try {
-      const collected = await this.#collect(plan);
-      if (isTransactionControl(plan.first)) this.#setTransaction((await session.transactionStatus()) !== 'idle');
-      else this.#hasChanged = true;
-      return collected;
-    } finally {
-      session.inTransaction = this.inTransaction;
-    }
+    const collected = await this.#collect(plan);
+    if (isTransactionControl(plan.first)) this.#setTransaction((await this.#session.transactionStatus()) !== 'idle');
+    else this.#hasChanged = true;
+    return collected;
   }
 
   /**
@@ -211,8 +200,6 @@ export class SqlSession {
   }
 
   async commit(): Promise<void> {
-    // If the response to COMMIT is lost, the transaction may have committed.
-    this.#session.inTransaction = false;
     await this.exec('COMMIT');
     this.#setTransaction(false);
   }
@@ -224,8 +211,8 @@ export class SqlSession {
   }
 
   #setTransaction(isOpen: boolean): void {
-    if (!this.#inTransaction) this.#hasRead = this.#hasChanged = false;
-    this.#inTransaction = this.#session.inTransaction = isOpen;
+    if (!this.inTransaction) this.#hasRead = this.#hasChanged = false;
+    this.#session.trackTransaction(isOpen);
   }
 
   /** Compiles SQL without running it, and returns the server's error, if any. */

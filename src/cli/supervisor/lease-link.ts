@@ -1,8 +1,9 @@
 /** A supervisor's connection to the leader. */
 
-import { requireFencing, ServerConnection, within, type ClientHost } from '../../client/internal.ts';
+import { requireFencing, ServerConnection, type ClientHost } from '../../client/internal.ts';
 import type { LeaseAnswer, LeaseRequest } from '../../protocol/lease/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { within } from '../../base/host/index.ts';
 
 /** How often a pending request checks whether there is a new leader. */
 const CHECK_MS = 25;
@@ -39,8 +40,8 @@ export class LeaseLink {
     const asked = this.#send(address, request);
     try {
       for (;;) {
-        const answer = await within(clock, CHECK_MS, asked, true);
-        if (answer !== 'late') return answer;
+        const answer = await within(clock, CHECK_MS, asked);
+        if (answer !== undefined) return answer;
         if ((this.#leader() ?? address) === address && clock.monotonicMs() < endMs) continue;
         throw new DqliteError('TIMEOUT', `the leader ${address} is not responding`);
       }

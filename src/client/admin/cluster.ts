@@ -1,20 +1,21 @@
 /** Inspects and changes cluster membership (wire spec sections 3.1, 3.9 to 3.16). Each call opens a new connection. */
 
+import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { withTextIds } from '../../base/lib/json.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { filterError, type StatisticsFilter, type StatisticsReport } from '../../base/lib/statement-statistics.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
+import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
+import { allServersAt, type ClientHost } from '../host.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
-import { Dump } from './dump.ts';
-import { allServersAt, sleep, type ClientHost } from '../host.ts';
 import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
-import { answersReport, askReport } from './report.ts';
-import { readFrozen, readRights, type ClusterPermissions, type Grant } from './rights.ts';
-import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import type { CallOptions } from '../types.ts';
+import { Dump } from './dump.ts';
+import { answersReport, askReport } from './requests.ts';
+import { readFrozen, readRights, type ClusterPermissions, type Grant } from './rights.ts';
 
 export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;
@@ -113,7 +114,7 @@ export class Cluster {
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
         else if (clock.monotonicMs() >= endMs) throw error;
         options?.onWait?.(error);
-        await sleep(clock, BOOTSTRAP_PAUSE_MS + (random.uint32() % BOOTSTRAP_PAUSE_MS));
+        await sleep(clock, BOOTSTRAP_PAUSE_MS + (random.uint32() % BOOTSTRAP_PAUSE_MS), true);
       }
     }
   }
@@ -152,7 +153,7 @@ export class Cluster {
       throw new DqliteError(code, `${address} was added as a spare, but is not a ${role} yet: ${message}`, {
         hint,
         cause: error,
-        ...(sqliteCode === undefined ? {} : { sqliteCode }),
+        sqliteCode,
       });
     }
   }
@@ -243,7 +244,7 @@ export class Cluster {
     const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
     for (let polls = 0; polls < MAX_POLLS && latest > 0; polls++) {
       if ((await this.#appliedIndex(proving, options)) >= latest) break;
-      await sleep(this.#host.clock, POLL_MS);
+      await sleep(this.#host.clock, POLL_MS, true);
     }
     const proof = await this.#prove(proving, options);
     // The request may have joined a verification that was already running.

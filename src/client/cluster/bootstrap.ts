@@ -6,10 +6,12 @@
  * while idle, so at most one node gets everyone's consent.
  */
 
-import { allServersAt, type ClientHost, type ServerConnection } from '../internal.ts';
 import type { Logger } from '../../base/host/types.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { allServersAt, type ClientHost } from '../host.ts';
+import type { ServerConnection } from '../transport/connection.ts';
 import { dial } from './dial.ts';
 
 /** The parts of the node's archive that a bootstrap needs. */
@@ -47,8 +49,7 @@ const QUESTION_WITH_ARCHIVE = 2;
 /** The timeout for reaching the archive. It is shorter than the requesting node's timeout. */
 const QUESTION_REACH_MS = 3000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
-const MIN_PAUSE_MS = 1000;
-const MAX_PAUSE_MS = 60_000;
+const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
 const notNow = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
   new DqliteError('SQLITE', reason, { sqliteCode });
@@ -63,7 +64,7 @@ export class Bootstrap {
   readonly #stopping = new AbortController();
   #state: 'idle' | 'asking' | 'restoring' = 'idle';
   #restored: Promise<void> = Promise.resolve();
-  #pauseMs = MIN_PAUSE_MS;
+  #archiveReads = 0;
   #nextMs = 0;
 
   constructor(options: BootstrapOptions) {
@@ -130,7 +131,7 @@ export class Bootstrap {
     try {
       const servers = await allServersAt(host, this.#options.servers);
       const isListed = await this.#askAll(servers);
-      this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs);
+      this.#archiveReads++;
       backup = await archive?.check(servers).catch(async (error: unknown) => {
         // Otherwise the other nodes would keep advising a bootstrap. With `autoRestore`, each one checks by itself.
         if (isForbidden(error) && !archive.autoRestore) await Promise.all(servers.map(one => this.#ask(one, QUESTION)));
@@ -161,8 +162,9 @@ export class Bootstrap {
     const isWait = error instanceof DqliteError && error.code === 'SQLITE';
     const previous = this.obstacle;
     this.#state = 'idle';
+    const delayMs = delayOf(BACKOFF, this.#archiveReads);
     // Add jitter, so that two nodes do not collide again.
-    this.#nextMs = host.clock.monotonicMs() + this.#pauseMs / 2 + (host.random.uint32() % this.#pauseMs);
+    this.#nextMs = host.clock.monotonicMs() + delayMs / 2 + (host.random.uint32() % delayMs);
     this.obstacle = undefined;
     if (error === undefined || this.#stopping.signal.aborted || (isWait && archive?.autoRestore !== true)) return;
     this.obstacle = error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error), { cause: error });

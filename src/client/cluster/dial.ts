@@ -1,16 +1,11 @@
 /** Requests to a specific server, which need not be the leader. */
 
-import type { Server } from '../index.ts';
-import {
-  allServersAt,
-  answersReport,
-  hasFeeds,
-  leaderNamedBy,
-  membersOf,
-  ServerConnection,
-  type ClientHost,
-} from '../internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { answersReport } from '../admin/requests.ts';
+import { allServersAt, type ClientHost } from '../host.ts';
+import type { Server } from '../index.ts';
+import { hasFeeds, ServerConnection } from '../transport/connection.ts';
+import { leaderNamedBy, membersOf } from '../transport/leader.ts';
 import type { RoleMember } from './roles.ts';
 
 const CONNECT_MS = 5000;
@@ -96,7 +91,7 @@ export async function describe(host: ClientHost, member: Server): Promise<RoleMe
 }
 
 /** Resolves with undefined if the server is unreachable, rejects the request, or times out. */
-async function tryDial<Result>(
+export async function tryDial<Result>(
   host: ClientHost,
   address: string,
   work: (connection: ServerConnection) => Promise<Result>,

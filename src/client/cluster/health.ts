@@ -1,11 +1,11 @@
 /** Decides whether a cluster is healthy, for `status`, the metrics, the alerts and the console (design rules, "Health"). */
 
-import type { ApplicationStatus } from '../../protocol/lease/index.ts';
 import type { Finding } from '../../base/lib/finding.ts';
-import type { ArchiveReport, NodeReport } from '../../protocol/report.ts';
+import type { ApplicationStatus } from '../../protocol/lease/index.ts';
+import type { ArchiveReport } from '../../protocol/report.ts';
 import { nextRoleChange } from './roles.ts';
 import type { ClusterStatus, MemberStatus } from './status-report.ts';
-import type { Answer } from './survey.ts';
+import { reportOf, type Answer } from './survey.ts';
 
 interface Evidence extends Pick<
   ClusterStatus,
@@ -67,7 +67,7 @@ export function healthOf(evidence: Evidence): Health {
 
 /** Returns what a member has found wrong with itself. A member that does not check cannot be vouched for. */
 function selfReported({ id, address, state, hasAnswered }: MemberStatus, answers: readonly Answer[]): Verdict[] {
-  const report = answers.find(answer => answer.report?.id === id)?.report;
+  const report = reportOf(answers, { id });
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
   // The leader's report may predate a restart in which the member lost its log.
@@ -141,9 +141,7 @@ function archiveProblems(archive: ArchiveReport | undefined): string[] {
 
 /** Only the node that writes the archive checks it, so without one there is no evidence. */
 function unarchived({ members, answers, leading }: Evidence): string[] {
-  const reportOf = ({ id }: MemberStatus): NodeReport | undefined =>
-    answers.find(({ report }) => report?.id === id)?.report;
-  const archiving = members.filter(member => reportOf(member)?.archive !== undefined);
+  const archiving = members.filter(member => reportOf(answers, member)?.archive !== undefined);
   const [first] = archiving;
   if (first === undefined || members.some(({ hasAnswered }) => !hasAnswered)) return [];
   // A spare does not receive the log.
@@ -152,7 +150,7 @@ function unarchived({ members, answers, leading }: Evidence): string[] {
       `nothing is being archived, because only spares have an archive configured: make ${first.address} a standby or a voter`,
     ];
   }
-  const reports = archiving.map(member => reportOf(member)!);
+  const reports = archiving.map(member => reportOf(answers, member)!);
   const hasWriter = leading?.report?.archive !== undefined || reports.some(({ archive }) => archive!.isDeputy === true);
   if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
   return [

@@ -8,22 +8,18 @@
  * server ignores. The address belongs to this process only if this node receives the number.
  */
 
-import {
-  allServersAt,
-  askReport,
-  clusterOf,
-  LeaderAccess,
-  sleep,
-  type ClientHost,
-  type ServerConnection,
-} from '../internal.ts';
-import type { Cluster, Server } from '../index.ts';
 import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { readReport } from '../../protocol/report.ts';
+import { askReport } from '../admin/requests.ts';
+import { allServersAt, sleep, type ClientHost } from '../host.ts';
+import type { Cluster, Server } from '../index.ts';
+import type { ServerConnection } from '../transport/connection.ts';
+import { LeaderAccess } from '../transport/leader-access.ts';
+import { clusterOf } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describe, dial } from './dial.ts';
-import { readReport } from '../../protocol/report.ts';
 import { roleChangeFor, type RoleChange } from './roles.ts';
 
 /** The parts of the node that the joiner needs. */
@@ -137,7 +133,7 @@ export class Joiner {
         this.#isLeaderless = error.code === 'NO_LEADER' && node.isNew;
         if (this.#isLeaderless) void this.#bootstrap.restoreIfDue();
         this.#report(this.#bootstrapObstacle ?? error);
-        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS)));
+        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS)), true);
       }
     }
   }

@@ -1,9 +1,11 @@
 /** Removes a member with damaged data from its cluster. The node calls this before it moves the data aside. */
 
-import { LeaderAccess, type ClientHost } from '../internal.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { dial } from './dial.ts';
+import type { ClientHost } from '../host.ts';
+import { LeaderAccess } from '../transport/leader-access.ts';
+import { leaderNamedBy } from '../transport/leader.ts';
+import { tryDial } from './dial.ts';
 
 /** The timeout for each request. */
 const TIMEOUT_MS = 20_000;
@@ -38,17 +40,8 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
     const self = id === undefined ? address : `${id} at ${address}`;
     throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
   }
-  if (await answers(host, address))
+  if ((await tryDial(host, address, leaderNamedBy)) !== undefined)
     throw new DqliteError('CONFIGURATION', `a different server is responding at ${address}`);
   await node.asking(member.id);
   await cluster.remove(member.id, options);
-}
-
-async function answers(host: ClientHost, address: string): Promise<boolean> {
-  try {
-    await dial(host, address, connection => connection.call({ kind: 'leader' }));
-    return true;
-  } catch {
-    return false;
-  }
 }

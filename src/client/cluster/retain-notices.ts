@@ -1,7 +1,8 @@
 /** Asks the other members to retain the versions of databases that have listeners here (wire spec section 3.31). */
 
-import { hasFeeds, ServerConnection, within, type ClientHost } from '../internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
+import { within, type ClientHost } from '../host.ts';
+import { hasFeeds, ServerConnection } from '../transport/connection.ts';
 
 const ANSWER_MS = 3000;
 /** A new listener waits no longer than this for the other members. */
@@ -25,7 +26,7 @@ export class RetainNotices {
   async send(addresses: readonly string[], keys: readonly string[]): Promise<void> {
     for (const [address, link] of this.#links) if (!addresses.includes(address)) this.#drop(address, link);
     const json = JSON.stringify(keys);
-    await within(this.#host.clock, WAIT_MS, Promise.all(addresses.map(address => this.#sendTo(address, json))));
+    await within(this.#host.clock, WAIT_MS, Promise.all(addresses.map(address => this.#sendTo(address, json))), false);
   }
 
   async #sendTo(address: string, json: string): Promise<void> {

@@ -3,12 +3,13 @@
  * but only the leader acts. go-dqlite's application layer works the same way.
  */
 
-import type { Server, ServerRole } from '../index.ts';
-import { LeaderAccess, type ClientHost } from '../internal.ts';
 import type { Logger, Timer } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { describe, undescribed } from './dial.ts';
 import type { RoleOptions } from '../../protocol/report.ts';
+import type { ClientHost } from '../host.ts';
+import type { Server, ServerRole } from '../index.ts';
+import { LeaderAccess } from '../transport/leader-access.ts';
+import { describe, undescribed } from './dial.ts';
 import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 
 /** What the role keeper needs from the node. */

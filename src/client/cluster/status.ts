@@ -1,10 +1,10 @@
 /** Derives a cluster's status from the responses of its servers. */
 
-import type { ClientHost } from '../internal.ts';
-import { healthOf } from './health.ts';
 import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/report.ts';
+import type { ClientHost } from '../host.ts';
+import { healthOf } from './health.ts';
 import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus } from './status-report.ts';
-import { survey, type Answer } from './survey.ts';
+import { survey, reportOf, type Answer } from './survey.ts';
 import { witnessStatusOf } from './witness-status.ts';
 
 const PROTECTED_WRITES = { canWrite: true, mayFail: 1, words: 'one more node may fail' };
@@ -96,7 +96,7 @@ function archiveOf(answers: readonly Answer[], leading: Answer | undefined): Arc
 }
 
 function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]): PermissionsStatus {
-  const reports = members.map(({ id }) => answers.find(({ report }) => report?.id === id)?.report);
+  const reports = members.map(member => reportOf(answers, member));
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];
     if (reports[position]?.rights === undefined) {

@@ -3,11 +3,14 @@
  * leader and the members.
  */
 
-import { askReport, leaderNamedBy, leads, membersOf, type ClientHost, type ServerConnection } from '../internal.ts';
-import type { Server } from '../index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { dial } from './dial.ts';
 import { readReport, type NodeReport } from '../../protocol/report.ts';
+import { askReport } from '../admin/requests.ts';
+import type { ClientHost } from '../host.ts';
+import type { Server } from '../index.ts';
+import type { ServerConnection } from '../transport/connection.ts';
+import { leaderNamedBy, leads, membersOf } from '../transport/leader.ts';
+import { dial } from './dial.ts';
 
 export interface Answer {
   /** The address that this process has connected to. */
@@ -56,6 +59,9 @@ export async function survey(
   await Promise.all(first.map(address => ask(address, own !== undefined)));
   return [...answers.values()].filter(answer => answer !== undefined);
 }
+
+export const reportOf = (answers: readonly Answer[], { id }: Pick<Server, 'id'>): NodeReport | undefined =>
+  answers.find(({ report }) => report?.id === id)?.report;
 
 function reported(address: string, report: NodeReport): Answer {
   const { leader, state, members } = report;

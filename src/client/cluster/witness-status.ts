@@ -1,7 +1,7 @@
 /** Derives from the members' reports whether a cluster with a witness would survive the loss of a machine. */
 
 import type { MemberStatus, WitnessStatus } from './status-report.ts';
-import type { Answer } from './survey.ts';
+import { reportOf, type Answer } from './survey.ts';
 
 /** Returns undefined if the cluster has no witness. */
 export function witnessStatusOf(
@@ -9,8 +9,7 @@ export function witnessStatusOf(
   answers: readonly Answer[],
   leading: Answer | undefined,
 ): WitnessStatus | undefined {
-  const reportOf = ({ id }: MemberStatus): Answer['report'] => answers.find(({ report }) => report?.id === id)?.report;
-  const known = members.flatMap(member => reportOf(member)?.witness ?? []);
+  const known = members.flatMap(member => reportOf(answers, member)?.witness ?? []);
   // Only a leader changes the setting, so the others can be out of date.
   const witness = leading?.report === undefined ? known[0] : leading.report.witness;
   if (witness === undefined) return undefined;
@@ -24,7 +23,7 @@ export function witnessStatusOf(
   // Each voter must be able to take over, and only that voter knows whether it can.
   const reasons = voters.flatMap(voter => {
     const { address, hasAnswered, state } = voter;
-    const own = reportOf(voter)?.witness;
+    const own = reportOf(answers, voter)?.witness;
     if (!hasAnswered || state === 'gone') return `${address} is not responding`;
     if (own?.location !== location) return `${address} does not use this witness`;
     return own.protection === 'protected' ? [] : `${address}: ${own.problem ?? 'it is not ready to take over yet'}`;

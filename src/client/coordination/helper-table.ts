@@ -41,7 +41,7 @@ async function create(db: Pick<Statements, 'exec'>, table: string, definition: s
       if (attempt < MAX_ATTEMPTS && isTransient(error)) continue;
       const effect = { committed: false, cause: error } as const;
       if (sqliteCode !== SQLITE_PERM) {
-        throw new DqliteError(code, error.message, { ...effect, ...(sqliteCode === undefined ? {} : { sqliteCode }) });
+        throw new DqliteError(code, error.message, { ...effect, sqliteCode });
       }
       const { message, hint } = missingRight(table, definition);
       throw new DqliteError('SQLITE', message, { hint, ...effect });

@@ -3,7 +3,6 @@ export { Locks, type LockOptions } from './lock.ts';
 export { followLease } from './lock-lease.ts';
 export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from '../migrations/migrate.ts';
 export type { MigrationState, MigrationStatus } from '../migrations/plan.ts';
-export { sleep, within } from './database.ts';
 export { isTransient, missingRight } from './helper-table.ts';
 export { checkChannel, notify } from './message-table.ts';
 export { once, type OnceOptions } from './once.ts';

@@ -1,7 +1,7 @@
 /** The owner's side of a lock: renews the lease, and aborts a signal before expiry (design rules, "Locks"). */
 
+import type { Clock, Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Timer, World } from './database.ts';
 import { claimMs, TIMING, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
@@ -15,7 +15,7 @@ export function followLease(signal: AbortSignal, listener: (leftMs: number) => v
 
 export class Lease {
   readonly #row: LockRow;
-  readonly #clock: World['clock'];
+  readonly #clock: Clock;
   readonly #owner: string;
   readonly #leaseMs: number;
   readonly #controller = new AbortController();
@@ -27,7 +27,7 @@ export class Lease {
   #listener: ((leftMs: number) => void) | undefined = undefined;
 
   /** `sentMs` is the send time of the write that acquired or renewed the lock. */
-  constructor(row: LockRow, clock: World['clock'], owner: string, leaseMs: number, sentMs: number) {
+  constructor(row: LockRow, clock: Clock, owner: string, leaseMs: number, sentMs: number) {
     this.#row = row;
     this.#clock = clock;
     this.#owner = owner;

@@ -7,7 +7,8 @@
  */
 
 import { LOCK_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
-import type { CallOptions, Statements } from './database.ts';
+import type { CallOptions } from '../types.ts';
+import type { Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
 
 const DEFINITION = `CREATE TABLE IF NOT EXISTS ${TABLE} (name TEXT PRIMARY KEY, owner TEXT NOT NULL, renewals INTEGER NOT NULL) WITHOUT ROWID`;

@@ -4,8 +4,9 @@
  * and processes. Only durations are stored, never timestamps.
  */
 
+import type { Clock, Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { CallOptions, Timer, World } from './database.ts';
+import type { CallOptions } from '../types.ts';
 import { isTransient } from './helper-table.ts';
 import { claimMs, leaseOf, TIMING, type LockRow, type LockState } from './lock-table.ts';
 
@@ -21,12 +22,12 @@ interface Seen extends LockState {
 
 export class LockWatch {
   readonly row: LockRow;
-  readonly #clock: World['clock'];
+  readonly #clock: Clock;
   #seen: Seen | undefined = undefined;
   #isRecording = false;
   #timer: Timer | undefined = undefined;
 
-  constructor(row: LockRow, clock: World['clock']) {
+  constructor(row: LockRow, clock: Clock) {
     this.row = row;
     this.#clock = clock;
   }

@@ -1,9 +1,10 @@
 /** Distributed locks, each held by one application instance at a time (design rules, "Locks"). */
 
+import { within } from '../../base/host/index.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
-import { within, type World } from './database.ts';
+import type { ClientHost } from '../host.ts';
 import { isTransient } from './helper-table.ts';
 import { Lease } from './lock-lease.ts';
 import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from './lock-table.ts';
@@ -28,15 +29,15 @@ const MAX_WATCHES = 1000;
 
 /** Tracks a client's calls that hold or are waiting for a lock. */
 export class Locks {
-  readonly #world: World;
+  readonly #host: ClientHost;
   readonly #connections: LockConnections;
   /** Ordered from least to most recently used. */
   readonly #watches = new Map<string, LockWatch>();
   /** For each call, a promise that resolves when it has ended. */
   readonly #calls = new Map<AbortController, Promise<unknown>>();
 
-  constructor(world: World, connections: LockConnections) {
-    this.#world = world;
+  constructor(host: ClientHost, connections: LockConnections) {
+    this.#host = host;
     this.#connections = connections;
   }
 
@@ -74,7 +75,7 @@ export class Locks {
     signal: AbortSignal,
   ): Promise<T> {
     signal.throwIfAborted();
-    const lease = await new Acquisition(this.#world, this.#watch(name), leaseMs, signal).run();
+    const lease = await new Acquisition(this.#host, this.#watch(name), leaseMs, signal).run();
     signal.addEventListener('abort', () => lease.abort(signal.reason), { once: true });
     try {
       signal.throwIfAborted();
@@ -86,7 +87,7 @@ export class Locks {
 
   #watch(name: string): LockWatch {
     const watches = this.#watches;
-    const watch = watches.get(name) ?? new LockWatch(new LockRow(this.#connections, name), this.#world.clock);
+    const watch = watches.get(name) ?? new LockWatch(new LockRow(this.#connections, name), this.#host.clock);
     watches.delete(name);
     watches.set(name, watch);
     if (watches.size > MAX_WATCHES) watches.delete(watches.keys().next().value!);
@@ -96,22 +97,22 @@ export class Locks {
   /** Aborts all calls, and waits up to `timeoutMs` for them to release their locks. */
   async close(timeoutMs: number): Promise<void> {
     for (const call of this.#calls.keys()) call.abort(new DqliteError('CLOSED', 'the client was closed'));
-    await within(this.#world.clock, timeoutMs, Promise.all(this.#calls.values()), true);
+    await within(this.#host.clock, timeoutMs, Promise.all(this.#calls.values()));
     for (const watch of this.#watches.values()) watch.stop();
   }
 }
 
 /** One call's attempt to acquire a lock. */
 class Acquisition {
-  readonly #world: World;
+  readonly #host: ClientHost;
   readonly #watch: LockWatch;
   readonly #leaseMs: number;
   readonly #signal: AbortSignal;
   /** The owner id of this call's last attempt, if that attempt may have succeeded. */
   #owner: string | undefined = undefined;
 
-  constructor(world: World, watch: LockWatch, leaseMs: number, signal: AbortSignal) {
-    this.#world = world;
+  constructor(host: ClientHost, watch: LockWatch, leaseMs: number, signal: AbortSignal) {
+    this.#host = host;
     this.#watch = watch;
     this.#leaseMs = leaseMs;
     this.#signal = signal;
@@ -124,17 +125,17 @@ class Acquisition {
       for (let attempt = 0; ; attempt++) {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
-        await pause(this.#world, delayOf(BACKOFF, attempt), signal);
+        await pause(this.#host, delayOf(BACKOFF, attempt), signal);
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
-      await within(this.#world.clock, LEAVE_MS, Promise.all([released, watch.leave()]), true);
+      await within(this.#host.clock, LEAVE_MS, Promise.all([released, watch.leave()]));
       throw signal.aborted ? signal.reason : error;
     }
   }
 
   async #tryOnce(): Promise<Lease | undefined> {
-    const { clock } = this.#world;
+    const { clock } = this.#host;
     const watch = this.#watch;
     // Read first, because a write could be stuck behind one of the owner's long writes.
     const state = await watch.poll(this.#leaseMs, { signal: this.#signal });
@@ -152,7 +153,7 @@ class Acquisition {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
     // Use a new id for each attempt. If the row returned to an earlier state, waiters would mistake that for silence.
-    const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#world), this.#leaseMs);
+    const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#host), this.#leaseMs);
     this.#owner = owner;
     try {
       if (await (isOwner ? row.renew(owner, options) : row.take(owner, state, options))) return true;
@@ -164,19 +165,19 @@ class Acquisition {
   }
 }
 
-function uniqueId({ random }: World): string {
+function uniqueId({ random }: ClientHost): string {
   const bytes = new Uint8Array(16);
   random.fill(bytes);
   return encodeHex(bytes);
 }
 
 /** Waits for `delayMs`. Throws `signal.reason` as soon as the signal is aborted. */
-async function pause(world: World, delayMs: number, signal: AbortSignal): Promise<void> {
+async function pause(host: ClientHost, delayMs: number, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted();
   let wake!: () => void;
   const aborted = new Promise<void>(resolve => (wake = resolve));
   signal.addEventListener('abort', wake);
-  await within(world.clock, delayMs, aborted, true);
+  await within(host.clock, delayMs, aborted);
   signal.removeEventListener('abort', wake);
   signal.throwIfAborted();
 }

@@ -8,7 +8,8 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
-import type { CallOptions, Statements } from './database.ts';
+import type { CallOptions } from '../types.ts';
+import type { Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
 
 const KEEP_MS = 300_000;

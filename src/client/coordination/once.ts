@@ -4,8 +4,11 @@
  * an attempt has committed.
  */
 
+import { sleep, type Clock } from '../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../base/lib/errors.ts';
-import { sleep, type CallOptions, type Database, type Statements, type World } from './database.ts';
+import type { ClientHost } from '../host.ts';
+import type { CallOptions } from '../types.ts';
+import type { Database, Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
 import { KEEP_SECONDS, ONCE } from './once-table.ts';
 
@@ -28,7 +31,7 @@ type Answer = string | null;
 /** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
 export async function once<Transaction extends Statements>(
   db: Database<Transaction>,
-  world: World,
+  host: ClientHost,
   key: string,
   work: (transaction: Transaction) => Promise<unknown>,
   options: OnceOptions = {},
@@ -36,13 +39,13 @@ export async function once<Transaction extends Statements>(
   if (typeof key !== 'string' || key === '') {
     throw new DqliteError('USAGE', 'once() requires a key: a string that stays the same when the operation is retried');
   }
-  const answer = await new OnceCall(db, world, key, options).run(work);
+  const answer = await new OnceCall(db, host, key, options).run(work);
   return answer === null ? undefined : JSON.parse(answer);
 }
 
 class OnceCall<Transaction extends Statements> {
   readonly #db: Database<Transaction>;
-  readonly #clock: World['clock'];
+  readonly #clock: Clock;
   readonly #key: string;
   readonly #keepSeconds: number;
   readonly #options: CallOptions;
@@ -55,7 +58,7 @@ class OnceCall<Transaction extends Statements> {
    */
   #doubt: DqliteError | undefined = undefined;
 
-  constructor(db: Database<Transaction>, { clock }: World, key: string, options: OnceOptions) {
+  constructor(db: Database<Transaction>, { clock }: ClientHost, key: string, options: OnceOptions) {
     const { keepMs = 1000 * KEEP_SECONDS, signal, timeoutMs } = options;
     this.#db = db;
     this.#clock = clock;
@@ -78,7 +81,7 @@ class OnceCall<Transaction extends Statements> {
         if (this.#doubt === undefined) throw error;
         if (error instanceof DqliteError && FINAL.includes(error.code)) throw unknownOutcome(error, error.cause);
         if (!isUnknown) return this.#settle(this.#doubt, error);
-        await sleep(this.#clock, PAUSE_MS);
+        await sleep(this.#clock, PAUSE_MS, true);
       }
     }
   }
@@ -128,7 +131,7 @@ function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unkno
     hint: 'the operation may have taken effect: call once() again with the same key to get the stored result or retry the operation',
     committed: 'unknown',
     cause,
-    ...(sqliteCode === undefined ? {} : { sqliteCode }),
+    sqliteCode,
   });
 }
 

@@ -3,7 +3,8 @@
  * it keeps a socket whose node was merely slow, because hundreds of channels would otherwise each open their own.
  */
 
-import { within, type ClientHost } from '../host.ts';
+import { within } from '../../base/host/index.ts';
+import type { ClientHost } from '../host.ts';
 import type { Connector } from '../pool/shared-socket.ts';
 import { ServerConnection } from '../transport/connection.ts';
 import { clusterOf, HEAD_START_MS, leaderNamedBy, type LeaderFinder } from '../transport/leader.ts';
@@ -126,15 +127,15 @@ export class NodeSockets implements Connector {
     const { socket } = channel;
     const checked = leaderNamedBy(channel).then(
       leader => ({ channel, leader }),
-      () => undefined,
+      () => 'failed' as const,
     );
     // The request may be queued behind those of other channels, whose responses show that the socket works.
     for (let [waitedMs, heardBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += HEAD_START_MS) {
       if (socket.receivedBytes === heardBytes) break;
       heardBytes = socket.receivedBytes;
-      const outcome = await within(this.#host.clock, HEAD_START_MS, checked);
-      if (outcome === undefined) break;
-      if (outcome !== 'late') return outcome;
+      const outcome = await within(this.#host.clock, HEAD_START_MS, checked, false);
+      if (outcome === 'failed') break;
+      if (outcome !== undefined) return outcome;
     }
     channel.close();
     return undefined;

@@ -7,21 +7,22 @@
  * the request was sent (design rules, "Local reads").
  */
 
+import { within } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../protocol/read-token.ts';
 import { SQLITE_CANTOPEN, SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
+import { isForeign, parseToken, type ReadToken, type ReplicaPosition } from '../../protocol/read-token.ts';
 import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
+import type { ClientHost } from '../host.ts';
+import type { Settings } from '../options.ts';
+import { Pool } from '../pool/pool.ts';
+import type { Plan } from '../query/plan.ts';
+import type { Channels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { ServerConnection } from '../transport/connection.ts';
-import type { Channels } from '../tracing/events.ts';
-import { within, type ClientHost } from '../host.ts';
 import type { Finder, LeaderFinder } from '../transport/leader.ts';
-import type { Settings } from '../options.ts';
-import type { Plan } from '../query/plan.ts';
-import { LocalCalls, type LocalReader } from './local-calls.ts';
-import { Pool } from '../pool/pool.ts';
 import type { LeaderSession } from '../transport/session.ts';
+import { LocalCalls, type LocalReader } from './local-calls.ts';
 
 /** The node that runs in the application's process. */
 export interface EmbeddedNode {
@@ -142,8 +143,8 @@ export class LocalReplica {
   async #reach(index: number, timeoutMs: number): Promise<boolean> {
     const reached = this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
     // The node enforces `timeoutMs` in its own thread, which may be blocked.
-    const position = await within(this.#host.clock, timeoutMs + ANSWER_MS, reached);
-    if (position === undefined || position === 'late') return false;
+    const position = await within(this.#host.clock, timeoutMs + ANSWER_MS, reached, false);
+    if (position === undefined) return false;
     this.#position = position;
     return true;
   }

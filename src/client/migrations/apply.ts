@@ -1,13 +1,16 @@
 /** Runs and records a migration in a single transaction (design rules, "Migrations"). */
 
-import { quoteText } from '../../base/sql/quote.ts';
+import { sleep } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CONSTRAINT_FOREIGNKEY } from '../../base/lib/sqlite-codes.ts';
+import { quoteText } from '../../base/sql/quote.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { wordsOf } from '../../base/sql/words.ts';
-import { sleep, type CallOptions, type Statements, type World } from '../coordination/database.ts';
+import type { Statements } from '../coordination/database.ts';
+import type { ClientHost } from '../host.ts';
+import type { CallOptions } from '../types.ts';
 import { RECORDS } from './history.ts';
-import { type Format, type Migration } from './migration.ts';
+import type { Format, Migration } from './migration.ts';
 import { ORPHANS, type Recorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { scriptOf, type Script } from './script.ts';
@@ -21,7 +24,7 @@ export interface MigratedDatabase extends Statements {
 
 export interface Context {
   readonly db: MigratedDatabase;
-  readonly world: World;
+  readonly host: ClientHost;
   readonly call: CallOptions;
   /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
   readonly lenient: () => MigratedDatabase & AsyncDisposable;
@@ -210,7 +213,7 @@ async function runWithQuotes(
  * Runs a transaction that starts by claiming the migration, and returns false if the claim fails. The claim makes it
  * safe to retry after a leader change or a lock timeout.
  */
-export async function commit({ db, world, call }: Context, keys: ForeignKeys, sql: string): Promise<boolean> {
+export async function commit({ db, host, call }: Context, keys: ForeignKeys, sql: string): Promise<boolean> {
   for (;;) {
     await using connection = await db.reserve(call);
     try {
@@ -223,7 +226,7 @@ export async function commit({ db, world, call }: Context, keys: ForeignKeys, sq
       const isTransient = TRANSIENT.has(error.code) || error.sqliteCode === SQLITE_BUSY;
       if (!isTransient || call.signal?.aborted === true) throw error;
     }
-    await sleep(world.clock, PAUSE_MS);
+    await sleep(host.clock, PAUSE_MS, true);
   }
 }
 
@@ -244,6 +247,6 @@ function explained(error: DqliteError, { name }: Migration): DqliteError {
     hint,
     committed: error.code === 'SQLITE' ? false : error.committed,
     cause: error,
-    ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+    sqliteCode: error.sqliteCode,
   });
 }

@@ -1,8 +1,9 @@
 /** Reads the applied migrations from dqlite-node's records and from the history tables of other tools. */
 
-import { fold, quoteText } from '../../base/sql/quote.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { CallOptions, Statements } from '../coordination/database.ts';
+import { fold, quoteText } from '../../base/sql/quote.ts';
+import type { Statements } from '../coordination/database.ts';
+import type { CallOptions } from '../types.ts';
 import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type Table, type Tool } from './tools.ts';
 
 export const RECORDS = 'dqlite_migration';

@@ -1,8 +1,10 @@
 /** Applies each migration in a directory exactly once, even if many instances start at the same time. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { CallOptions, Statements, World } from '../coordination/database.ts';
+import type { Statements } from '../coordination/database.ts';
 import { withTable } from '../coordination/helper-table.ts';
+import type { ClientHost } from '../host.ts';
+import type { CallOptions } from '../types.ts';
 import { apply, commit, type Context } from './apply.ts';
 import { readDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS } from './history.ts';
@@ -44,7 +46,7 @@ export async function migrationStatus(
 /** Returns the names of the migrations that this call has applied. Rejects with DqliteError. */
 export async function migrate(
   clients: Pick<Context, 'db' | 'lenient'>,
-  world: World,
+  host: ClientHost,
   directory: MigrationDirectory,
   options: MigrateOptions = {},
 ): Promise<string[]> {
@@ -52,7 +54,7 @@ export async function migrate(
   const { warning: warn = message => process.emitWarning(message, 'DqliteMigrationWarning') } = options;
   const { db } = clients;
   const call = { signal, timeoutMs };
-  const context = { ...clients, world, call, warn };
+  const context = { ...clients, host, call, warn };
   const applied: string[] = [];
   /** Migrations that must not be tried again, even if the local replica does not have their records yet. */
   const done = new Set<Migration>();

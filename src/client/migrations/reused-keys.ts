@@ -7,7 +7,8 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { wordsOf } from '../../base/sql/words.ts';
-import type { CallOptions, Statements } from '../coordination/database.ts';
+import type { Statements } from '../coordination/database.ts';
+import type { CallOptions } from '../types.ts';
 import { effectsOf, type Effect } from './effects.ts';
 import type { Statement } from './script.ts';
 

@@ -3,28 +3,28 @@
  * closes those whose server is no longer the leader.
  */
 
+import { sleep, within } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
-import { delayOf } from '../../base/lib/backoff.ts';
 import { assert } from '../../base/lib/assert.ts';
+import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import type { Cancellation } from '../transport/cancellation.ts';
-import type { ServerConnection } from '../transport/connection.ts';
-import type { Channels } from '../tracing/events.ts';
-import { withEffect } from '../transport/failure.ts';
-import type { Finder } from '../transport/leader.ts';
-import { sleep, within } from '../host.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
-import { LeaderSession, type SessionOptions } from '../transport/session.ts';
-import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
-import { SharedSocket, type Connector } from './shared-socket.ts';
-import { Sharing } from './sharing.ts';
+import type { Channels } from '../tracing/events.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Traces } from '../tracing/traces.ts';
+import type { Cancellation } from '../transport/cancellation.ts';
+import type { ServerConnection } from '../transport/connection.ts';
+import { withEffect } from '../transport/failure.ts';
+import type { Finder } from '../transport/leader.ts';
+import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
+import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
+import { SharedSocket, type Connector } from './shared-socket.ts';
+import { Sharing } from './sharing.ts';
 
 type PoolSettings = Settings &
-  SessionOptions & {
+  PooledSessionOptions & {
     /** These two are set if the pools of many databases share their sockets and a limit. */
     readonly connector?: Connector | undefined;
     readonly limit?: ConnectionLimit | undefined;
@@ -46,7 +46,7 @@ export interface PoolState {
 interface Waiter {
   /** Whether the call may be pipelined with other calls on one connection. */
   readonly shares: boolean;
-  readonly give: (session: LeaderSession) => void;
+  readonly give: (session: PooledSession) => void;
   readonly fail: (error: unknown) => void;
 }
 
@@ -65,10 +65,10 @@ export class Pool implements LimitedPool {
   readonly #channels: Channels;
   /** Traces all calls on these connections. */
   readonly traces: Traces;
-  readonly #all = new Set<LeaderSession>();
+  readonly #all = new Set<PooledSession>();
   /** A stack: the most recently used connection is reused first. */
-  #idle: LeaderSession[] = [];
-  #leftover: LeaderSession | undefined = undefined;
+  #idle: PooledSession[] = [];
+  #leftover: PooledSession | undefined = undefined;
   readonly #sharing: Sharing;
   readonly #waiters = new Queue<Waiter>();
   #opening = 0;
@@ -116,7 +116,7 @@ export class Pool implements LimitedPool {
     }
   }
 
-  takeIdle(): LeaderSession | undefined {
+  takeIdle(): PooledSession | undefined {
     return this.#idle.pop();
   }
 
@@ -124,7 +124,7 @@ export class Pool implements LimitedPool {
    * Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already
    * waiting for a connection.
    */
-  takeShared(): LeaderSession | undefined {
+  takeShared(): PooledSession | undefined {
     if (this.#waiters.length > 0) return undefined;
     const shared = this.#sharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
     if (shared !== undefined || this.#idle.at(-1)?.mayBeShared !== true) return shared;
@@ -142,7 +142,7 @@ export class Pool implements LimitedPool {
     cancellation?: Cancellation,
     limitMs: number = this.#settings.acquireTimeoutMs,
     shares = false,
-  ): Promise<LeaderSession> {
+  ): Promise<PooledSession> {
     return new Promise((resolve, reject) => {
       if (this.#phase === 'closed') throw closedError();
       if (cancellation?.error !== undefined) throw withEffect(cancellation.error, { committed: false });
@@ -205,7 +205,7 @@ export class Pool implements LimitedPool {
    * may be in a transaction is rolled back first (design rules, "Transaction status"). `error` is the error from the
    * connection's last call, which may show that the server has lost leadership.
    */
-  release(session: LeaderSession, error?: unknown): void {
+  release(session: PooledSession, error?: unknown): void {
     assert(this.#all.has(session), 'a session belongs to its pool');
     if (isLeaderLoss(error)) this.#leaderLost(session.connection);
     if (this.#sharing.leave(session)) return;
@@ -226,7 +226,7 @@ export class Pool implements LimitedPool {
    * Takes a connection with temporary tables out of the pool, but keeps it open in case a later call needs the tables.
    * Only the latest such connection is kept.
    */
-  #setAside(session: LeaderSession): void {
+  #setAside(session: PooledSession): void {
     if (this.#phase !== 'open') return this.discard(session);
     this.#leftover?.close();
     this.#leftover = session;
@@ -248,12 +248,12 @@ export class Pool implements LimitedPool {
   }
 
   /** Closes a borrowed connection instead of returning it to the pool. */
-  discard(session: LeaderSession): void {
+  discard(session: PooledSession): void {
     this.#remove(session);
     this.grow();
   }
 
-  #offer(session: LeaderSession): void {
+  #offer(session: PooledSession): void {
     const { limit } = this.#settings;
     const waiter = this.#waiters.shift();
     if (waiter !== undefined) {
@@ -282,7 +282,7 @@ export class Pool implements LimitedPool {
    * Returns whether the connection has temporary tables that later calls use. The pool never closes such a connection
    * for being idle, and lends it out first.
    */
-  #isHome(session: LeaderSession | undefined): boolean {
+  #isHome(session: PooledSession | undefined): boolean {
     return session !== undefined && this.#settings.soleCaller?.isHome(session) === true;
   }
 
@@ -299,7 +299,7 @@ export class Pool implements LimitedPool {
   #leaderLost(server: ServerConnection): void {
     this.#finder.forget(server);
     const idle = this.#idle;
-    const isLost = ({ connection }: LeaderSession): boolean => connection.memberAddress === server.memberAddress;
+    const isLost = ({ connection }: PooledSession): boolean => connection.memberAddress === server.memberAddress;
     // Update the list first: closing a connection calls `#broken`, which would modify it.
     this.#idle = idle.filter(session => !isLost(session));
     for (const session of idle) if (isLost(session)) this.#remove(session);
@@ -310,7 +310,7 @@ export class Pool implements LimitedPool {
     for (const session of this.#all) session.finalize(plan);
   }
 
-  #remove(session: LeaderSession): void {
+  #remove(session: PooledSession): void {
     const wasMember = this.#all.delete(session);
     if (!session.isBroken) session.close();
     if (wasMember) this.#settings.limit?.release(this);
@@ -355,7 +355,7 @@ export class Pool implements LimitedPool {
       }
       if (this.#waiters.length < this.#opening) break;
       // Add jitter, so that clients do not all retry at once.
-      await sleep(host.clock, delayOf(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33));
+      await sleep(host.clock, delayOf(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33), true);
       if (this.#waiters.length < this.#opening) break;
     }
     this.#opening--;
@@ -363,14 +363,14 @@ export class Pool implements LimitedPool {
     this.#startChecking();
   }
 
-  async #openOnce(trace: CallTrace | undefined): Promise<LeaderSession> {
+  async #openOnce(trace: CallTrace | undefined): Promise<PooledSession> {
     const { database, host } = this.#settings;
     const startMs = host.clock.monotonicMs();
     let connection: ServerConnection | undefined;
     try {
       connection = await this.#connector.connect();
       trace?.sentTo(connection.address);
-      const session = await LeaderSession.open(connection, database, this.#settings);
+      const session = await PooledSession.open(connection, database, this.#settings);
       this.#publish(connection.address, startMs, undefined);
       this.#finder.learn(connection, FRESH_MS);
       return session;
@@ -391,7 +391,7 @@ export class Pool implements LimitedPool {
 
   // --- Idle connections -----------------------------------------------------------------------------------------
 
-  #broken(session: LeaderSession): void {
+  #broken(session: PooledSession): void {
     const position = this.#idle.indexOf(session);
     // If the connection is in use, its call receives the error and releases it.
     if (position === -1) return;
@@ -478,7 +478,7 @@ export class Pool implements LimitedPool {
    * Whether the server was unreachable while this connection was silent. TCP retransmits with exponential backoff, so
    * the response could be delayed by as long as the outage lasted.
    */
-  #wasCutOff({ connection, heardBytes, silentMs }: LeaderSession): boolean {
+  #wasCutOff({ connection, heardBytes, silentMs }: PooledSession): boolean {
     return connection.receivedBytes === heardBytes && this.#finder.unreachableMs(connection.address) >= silentMs;
   }
 
@@ -486,7 +486,7 @@ export class Pool implements LimitedPool {
    * Checks that the server of an idle connection is still the leader. If a call takes the connection in the meantime,
    * its request is pipelined behind this check.
    */
-  async #examine(session: LeaderSession): Promise<void> {
+  async #examine(session: PooledSession): Promise<void> {
     const { connection } = session;
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
     const { address } = connection;
@@ -522,7 +522,7 @@ export class Pool implements LimitedPool {
     for (const session of this.#idle.splice(0)) this.#remove(session);
     const drained = new Promise<void>(resolve => (this.#drained = resolve));
     this.#settleClose();
-    await within(this.#settings.host.clock, timeoutMs, drained, true);
+    await within(this.#settings.host.clock, timeoutMs, drained);
     this.#phase = 'closed';
     for (const waiter of this.#waiters.drain()) waiter.fail(closedError());
     for (const session of this.#all) session.close();

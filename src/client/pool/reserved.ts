@@ -1,14 +1,14 @@
 /** A dedicated connection from `reserve`. The caller begins and ends transactions manually. */
 
-import type { LeaderSession } from '../transport/session.ts';
 import { Transaction, type ClientParts } from '../transactions/transaction.ts';
+import type { PooledSession } from './pooled-session.ts';
 
 export class Reserved extends Transaction implements AsyncDisposable {
   readonly #release: () => Promise<void>;
   #isOpen = true;
 
   /** @internal */
-  constructor(client: ClientParts, session: LeaderSession, release: () => Promise<void>) {
+  constructor(client: ClientParts, session: PooledSession, release: () => Promise<void>) {
     super(client, session, undefined);
     this.#release = release;
   }

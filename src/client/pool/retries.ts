@@ -2,18 +2,19 @@
  * Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked.
  */
 
+import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Cancellation } from '../transport/cancellation.ts';
-import type { Channels } from '../tracing/events.ts';
-import { isBusy, mayRunElsewhere, notRun, RetryElsewhere } from '../transport/failure.ts';
-import { sleep, type ClientHost } from '../host.ts';
+import type { ClientHost } from '../host.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
+import type { Channels } from '../tracing/events.ts';
+import type { Cancellation } from '../transport/cancellation.ts';
+import { isBusy, mayRunElsewhere, notRun, RetryElsewhere } from '../transport/failure.ts';
 import type { Pool } from './pool.ts';
-import type { LeaderSession } from '../transport/session.ts';
+import type { PooledSession } from './pooled-session.ts';
 
 /** The backoff between retries. `pause` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
@@ -55,7 +56,7 @@ export class Patience {
   }
 }
 
-type Work<T> = (session: LeaderSession, pool: Pool) => Promise<T>;
+type Work<T> = (session: PooledSession, pool: Pool) => Promise<T>;
 
 export class Retries {
   readonly #settings: Settings;
@@ -89,13 +90,13 @@ export class Retries {
     work: Work<T>,
     patience: Patience = this.patience(),
     after?: string,
-    held?: LeaderSession,
+    held?: PooledSession,
   ): Promise<T> {
     const { clock } = this.#host;
     const mayBeLocal = plan.isRead && !plan.needsLeader && this.#replica?.isFresh === true;
     const replica = mayBeLocal && !this.#pool.hasConnectionState ? this.#replica : undefined;
     if (replica !== undefined && (after === undefined || (await replica.hasWrite(after, cancellation)))) {
-      let session: LeaderSession | undefined;
+      let session: PooledSession | undefined;
       try {
         session = replica.pool.takeIdle() ?? (await replica.pool.acquire(cancellation));
         return await work(session, replica.pool);
@@ -144,7 +145,7 @@ export class Retries {
   }
 
   /** Returns a connection if one is available now. */
-  #take(shares: boolean): LeaderSession | undefined {
+  #take(shares: boolean): PooledSession | undefined {
     return (shares ? this.#pool.takeShared() : undefined) ?? this.#pool.takeIdle();
   }
 
@@ -155,7 +156,7 @@ export class Retries {
     patience: Patience,
     shares: boolean,
     after: string | undefined,
-  ): Promise<LeaderSession | undefined> {
+  ): Promise<PooledSession | undefined> {
     patience.lost();
     try {
       return await this.#pool.acquire(cancellation, patience.leftMs, shares);
@@ -172,6 +173,6 @@ export class Retries {
     const delayMs = delayOf(BACKOFF, attempt) * (0.5 + this.#host.random.uint32() / 2 ** 33);
     const { retry } = this.#channels;
     if (retry.hasSubscribers) retry.publish({ database: this.#settings.database, attempt, delayMs, error });
-    await sleep(this.#host.clock, delayMs);
+    await sleep(this.#host.clock, delayMs, true);
   }
 }

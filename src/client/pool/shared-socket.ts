@@ -1,6 +1,7 @@
 /** Opens a pool's connections as channels of one socket, if the leader supports that (design rules, "Multiplexing"). */
 
-import { within, type ClientHost } from '../host.ts';
+import { within } from '../../base/host/index.ts';
+import type { ClientHost } from '../host.ts';
 import type { ServerConnection } from '../transport/connection.ts';
 import { HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
 
@@ -53,7 +54,7 @@ export class SharedSocket {
   async #reachesLeader(channel: ServerConnection): Promise<boolean> {
     const leads = leaderNamedBy(channel).then(leader => this.#finder.leadsStill(channel, leader));
     // After an error, a new socket either works or reports the cause.
-    const outcome = await within(this.#host.clock, HEAD_START_MS, leads).catch(() => 'failed' as const);
+    const outcome = await within(this.#host.clock, HEAD_START_MS, leads, false).catch(() => 'failed' as const);
     if (outcome === true) return true;
     channel.close();
     if (outcome !== 'failed' && this.#socket === channel.socket) {

@@ -4,7 +4,7 @@
  */
 
 import type { Clock } from '../../base/host/types.ts';
-import type { LeaderSession } from '../transport/session.ts';
+import type { PooledSession } from './pooled-session.ts';
 
 /** The maximum number of calls on a shared connection. */
 const MAX_SHARERS = 128;
@@ -14,7 +14,7 @@ const OVERTAKE_MS = 50;
 export class Sharing {
   readonly #clock: Clock;
   /** The connection that new calls may join. */
-  #current: LeaderSession | undefined = undefined;
+  #current: PooledSession | undefined = undefined;
   #isWatching = false;
 
   constructor(clock: Clock) {
@@ -22,7 +22,7 @@ export class Sharing {
   }
 
   /** Joins the shared connection. Returns undefined if there is none or it is full. */
-  join(isUsable: (session: LeaderSession) => boolean): LeaderSession | undefined {
+  join(isUsable: (session: PooledSession) => boolean): PooledSession | undefined {
     const session = this.#current;
     if (session === undefined || session.sharers === MAX_SHARERS || !isUsable(session)) return undefined;
     session.sharers++;
@@ -31,20 +31,20 @@ export class Sharing {
   }
 
   /** Makes this session the shared connection. */
-  begin(session: LeaderSession): void {
+  begin(session: PooledSession): void {
     session.sharers = 1;
     this.#current = session;
   }
 
   /** Must be called when a call ends. Returns whether other calls are still using its connection. */
-  leave(session: LeaderSession): boolean {
+  leave(session: PooledSession): boolean {
     if (session.sharers > 0) session.sharers--;
     if (session.sharers > 0) return true;
     if (this.#current === session) this.#current = undefined;
     return false;
   }
 
-  #watch(session: LeaderSession): void {
+  #watch(session: PooledSession): void {
     if (this.#isWatching) return;
     this.#isWatching = true;
     const { oldest } = session;

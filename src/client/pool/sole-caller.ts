@@ -6,7 +6,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { fold } from '../../base/sql/quote.ts';
-import { rejection } from './connection-state.ts';
+import { rejection } from '../query/connection-state.ts';
 import type { Connection, TemporaryObjects } from './temporary-objects.ts';
 import type { Plan } from '../query/plan.ts';
 

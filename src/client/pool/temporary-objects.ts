@@ -8,8 +8,8 @@
 import { quoteName } from '../../base/sql/quote.ts';
 import type { StatementText } from '../../base/sql/statements.ts';
 import { Plan } from '../query/plan.ts';
-import { rejection, TEMPORARY_HINT } from './connection-state.ts';
-import { objectUses, type ObjectUse, type SchemaObject } from './object-use.ts';
+import { rejection, TEMPORARY_HINT } from '../query/connection-state.ts';
+import { objectUses, type ObjectUse, type SchemaObject } from '../query/object-use.ts';
 
 /** The parts of a session that this class uses. */
 export interface Connection {

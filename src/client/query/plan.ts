@@ -3,7 +3,7 @@
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
-import { connectionUse, type ConnectionUse } from '../pool/connection-state.ts';
+import { connectionUse, type ConnectionUse } from './connection-state.ts';
 import type { RowShape } from '../values/row-decoder.ts';
 import { isTransactionControl, scanSql, type StatementKind, type StatementText } from '../../base/sql/statements.ts';
 import { orderedByName } from '../values/parameters.ts';

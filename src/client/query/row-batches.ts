@@ -5,7 +5,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { Bound } from './plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import type { RowStream } from './row-stream.ts';
+import type { RowStream } from '../transport/row-stream.ts';
 import type { LeaderSession } from '../transport/session.ts';
 
 export interface RowBatches {

@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Column } from '../types.ts';
-import type { RowStream } from './row-stream.ts';
+import type { RowStream } from '../transport/row-stream.ts';
 
 export interface OpenedStream {
   readonly stream: RowStream;

@@ -4,8 +4,8 @@ import type { Clock } from '../../base/host/types.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
-import { leftOpen } from '../pool/connection-state.ts';
 import type { Pool } from '../pool/pool.ts';
+import type { PooledSession } from '../pool/pooled-session.ts';
 import type { Retries } from '../pool/retries.ts';
 import type { SoleCaller } from '../pool/sole-caller.ts';
 import type { Channels } from '../tracing/events.ts';
@@ -13,9 +13,10 @@ import type { Observer } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { RetryElsewhere, withEffect } from '../transport/failure.ts';
-import { BEGIN, type LeaderSession } from '../transport/session.ts';
+import { BEGIN } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
+import { leftOpen } from './connection-state.ts';
 import type { Bound } from './plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
@@ -47,7 +48,7 @@ export class StatementRunner {
 
   async collect(bound: Bound, options: QueryOptions): Promise<Collected> {
     const cancellation = this.#cancellationOf(options);
-    const run = (session: LeaderSession, pool: Pool): Promise<Collected> =>
+    const run = (session: PooledSession, pool: Pool): Promise<Collected> =>
       this.#execute(session, pool, bound, options, cancellation);
     try {
       return await this.#parts.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
@@ -57,7 +58,7 @@ export class StatementRunner {
   }
 
   async #execute(
-    session: LeaderSession,
+    session: PooledSession,
     pool: Pool,
     bound: Bound,
     options: QueryOptions,
@@ -104,7 +105,7 @@ export class StatementRunner {
   async openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
     const cancellation = this.#cancellationOf(options);
     try {
-      const open = (session: LeaderSession, pool: Pool): Promise<OpenedStream> =>
+      const open = (session: PooledSession, pool: Pool): Promise<OpenedStream> =>
         this.#openOn(session, pool, bound, options, cancellation);
       return await this.#parts.retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
     } catch (error) {
@@ -114,7 +115,7 @@ export class StatementRunner {
   }
 
   async #openOn(
-    session: LeaderSession,
+    session: PooledSession,
     pool: Pool,
     bound: Bound,
     options: QueryOptions,
@@ -151,7 +152,7 @@ export class StatementRunner {
   }
 
   /** Sends the leader a request without side effects. */
-  async askLeader<T>(question: (session: LeaderSession) => Promise<T>, options: CallOptions): Promise<T> {
+  async askLeader<T>(question: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
     const cancellation = this.#cancellationOf(options);
     try {
       return await this.#parts.retries.run(BEGIN.plan, cancellation, async session => {

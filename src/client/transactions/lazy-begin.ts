@@ -4,27 +4,28 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
+import type { PooledSession } from '../pool/pooled-session.ts';
 import type { Patience, Retries } from '../pool/retries.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { mayRunElsewhere } from '../transport/failure.ts';
-import { BEGIN, type LeaderSession } from '../transport/session.ts';
+import { BEGIN } from '../transport/session.ts';
 
 export class LazyBegin {
   /** The session of the latest attempt. If `state` is `failed`, it is back in the pool and must not be used. */
-  session: LeaderSession;
+  session: PooledSession;
   state: 'pending' | 'begun' | 'failed' = 'pending';
   readonly #retries: Retries;
   readonly #patience: Patience;
 
-  constructor(session: LeaderSession, retries: Retries, patience: Patience) {
+  constructor(session: PooledSession, retries: Retries, patience: Patience) {
     this.session = session;
     this.#retries = retries;
     this.#patience = patience;
   }
 
   /** `send` must begin the transaction on its argument. If it fails and no transaction is open, so has the transaction. */
-  async run<T>(send: (session: LeaderSession) => Promise<T>, cancellation: Cancellation | undefined): Promise<T> {
-    const attempt = async (session: LeaderSession): Promise<{ result: T } | { error: unknown }> => {
+  async run<T>(send: (session: PooledSession) => Promise<T>, cancellation: Cancellation | undefined): Promise<T> {
+    const attempt = async (session: PooledSession): Promise<{ result: T } | { error: unknown }> => {
       this.session = session;
       try {
         return { result: await send(session) };
@@ -32,7 +33,7 @@ export class LazyBegin {
         const error = withoutEffect(thrown);
         const isElsewhere = error instanceof DqliteError && mayRunElsewhere(error);
         if (!isElsewhere && (await session.transactionStatus(cancellation)) === 'open') return { error };
-        session.inTransaction = false;
+        session.trackTransaction(false);
         throw error;
       }
     };

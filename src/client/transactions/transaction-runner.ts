@@ -2,14 +2,15 @@
 
 import { DqliteError, isError } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
+import type { PooledSession } from '../pool/pooled-session.ts';
+import type { Retries } from '../pool/retries.ts';
+import type { CallTrace } from '../tracing/trace.ts';
 import { Cancellation, orCancelled } from '../transport/cancellation.ts';
 import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
-import type { Retries } from '../pool/retries.ts';
-import { BEGIN, type LeaderSession } from '../transport/session.ts';
-import type { CallTrace } from '../tracing/trace.ts';
+import { BEGIN } from '../transport/session.ts';
+import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
 import { Transaction, type ClientParts } from './transaction.ts';
-import type { TransactionOptions } from '../types.ts';
 
 const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 
@@ -17,7 +18,7 @@ const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'conc
 export interface TransactionOwner extends ClientParts {
   readonly retries: Retries;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
-  ended(session: LeaderSession | undefined, startMs: number, failure: unknown): void;
+  ended(session: PooledSession | undefined, startMs: number, failure: unknown): void;
 }
 
 type Attempt<T> =
@@ -36,7 +37,7 @@ export async function runTransaction<T>(
   const { clock } = owner.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
   const patience = owner.retries.patience();
-  const begin = async (session: LeaderSession): Promise<LeaderSession> => {
+  const begin = async (session: PooledSession): Promise<PooledSession> => {
     if (mode !== 'lazy') await session.begin(mode, cancellation);
     return session;
   };

@@ -4,29 +4,29 @@
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { Collected } from '../transport/call.ts';
-import { Cancellation } from '../transport/cancellation.ts';
-import { Executor, type Defaults } from '../query/executor.ts';
-import { withEffect } from '../transport/failure.ts';
-import type { Fragment } from '../values/fragment.ts';
+import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
+import { isTransactionControl } from '../../base/sql/statements.ts';
+import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
+import type { PooledSession } from '../pool/pooled-session.ts';
+import { Executor, type Defaults } from '../query/executor.ts';
 import type { Bound, Plan, Plans } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
-import type { RowStream } from '../query/row-stream.ts';
-import type { LeaderSession } from '../transport/session.ts';
-import { isTransactionControl } from '../../base/sql/statements.ts';
-import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { resultOf } from '../values/result.ts';
-import type { TransactionStatus } from '../../protocol/wire/index.ts';
-import { LazyBegin } from './lazy-begin.ts';
 import type { Traces } from '../tracing/traces.ts';
+import type { Collected } from '../transport/call.ts';
+import { Cancellation } from '../transport/cancellation.ts';
+import { withEffect } from '../transport/failure.ts';
+import type { RowStream } from '../transport/row-stream.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
+import type { Fragment } from '../values/fragment.ts';
+import { resultOf } from '../values/result.ts';
+import { LazyBegin } from './lazy-begin.ts';
 
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
 const DRAIN_MS = 30_000;
 
 /** Called after each statement. */
-export type Observer = (session: LeaderSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
+export type Observer = (session: PooledSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
 
 /** The parts of a client that all its transactions share. */
 export interface ClientParts {
@@ -100,13 +100,13 @@ function rolledBack(error: DqliteError): DqliteError {
   return new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
     cause: error,
     committed: false,
-    ...(error.sqliteCode === undefined ? {} : { sqliteCode: error.sqliteCode }),
+    sqliteCode: error.sqliteCode,
   });
 }
 
 export class Transaction extends Executor {
   readonly #client: ClientParts;
-  readonly #start: LeaderSession | LazyBegin;
+  readonly #start: PooledSession | LazyBegin;
   /** Set if the first statement begins the transaction. */
   readonly #lazy: LazyBegin | undefined;
   readonly #line: Line;
@@ -123,7 +123,7 @@ export class Transaction extends Executor {
   /** For a savepoint, `outer` is the enclosing transaction. @internal */
   constructor(
     client: ClientParts,
-    start: LeaderSession | LazyBegin,
+    start: PooledSession | LazyBegin,
     cancellation: Cancellation | undefined,
     outer?: Transaction,
   ) {
@@ -137,7 +137,7 @@ export class Transaction extends Executor {
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
 
-  get #session(): LeaderSession {
+  get #session(): PooledSession {
     return this.#start instanceof LazyBegin ? this.#start.session : this.#start;
   }
 
@@ -147,7 +147,7 @@ export class Transaction extends Executor {
   }
 
   /** @internal */
-  get session(): LeaderSession {
+  get session(): PooledSession {
     return this.#session;
   }
 

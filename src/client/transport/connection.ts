@@ -287,9 +287,15 @@ export class ServerConnection implements ConnectionHandlers {
 }
 
 /**
- * Resolves with whether the server grants a feature, and records its cluster id. Ask before sending the feature's
- * requests, because C dqlite 1.11.1 never responds to an unknown request (wire spec section 1.5).
+ * Resolves with whether the server grants a feature. Ask before sending the feature's requests, because C dqlite 1.11.1
+ * never responds to an unknown request (wire spec section 1.5).
  */
+export async function hasFeature(connection: ServerConnection, wanted: number): Promise<boolean> {
+  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: wanted });
+  return welcome.kind === 'welcome' && ((welcome.features ?? 0) & wanted) !== 0;
+}
+
+/** Like `hasFeature`, but also requests optional features and records the server's cluster id. */
 export async function grants(connection: ServerConnection, wanted: number, wishes = 0): Promise<boolean> {
   const features = wanted | wishes | feature.clusterId;
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features });

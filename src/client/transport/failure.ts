@@ -205,7 +205,7 @@ export function withEffect(
     committed,
     sql,
     cause,
-    ...(sqliteCode === undefined ? {} : { sqliteCode }),
+    sqliteCode,
   });
 }
 

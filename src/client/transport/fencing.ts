@@ -4,9 +4,9 @@ import { terminate } from '../../base/host/index.ts';
 import { optional, type Environment } from '../../base/lib/environment.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
-import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
+import { feature } from '../../protocol/wire/index.ts';
 import type { ConnectOptions } from '../types.ts';
-import type { ServerConnection } from './connection.ts';
+import { hasFeature, type ServerConnection } from './connection.ts';
 
 export type Fencing = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
 
@@ -19,8 +19,7 @@ export function fencingOptions(env: Environment): Fencing {
 
 /** Rejects with DqliteError UNSUPPORTED unless the server answers EPOCH and LEASE. */
 export async function requireFencing(connection: ServerConnection): Promise<void> {
-  const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: feature.fencing });
-  if (welcome.kind === 'welcome' && ((welcome.features ?? 0) & feature.fencing) !== 0) return;
+  if (await hasFeature(connection, feature.fencing)) return;
   throw new DqliteError(
     'UNSUPPORTED',
     `the leader ${connection.address} cannot fence applications, because it runs C dqlite or an older version`,

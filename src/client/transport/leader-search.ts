@@ -1,10 +1,11 @@
 /** Searches for the leader among servers that may be down, hung, or in the middle of an election. */
 
+import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
+import type { ClientHost } from '../host.ts';
 import type { ServerConnection } from './connection.ts';
-import { sleep, type ClientHost } from '../host.ts';
 
 /** A server's response. `leader` is empty if it knows of no leader. `connection` is set if it is the leader. */
 export interface LeaderAnswer {
@@ -72,7 +73,7 @@ export function searchLeader(
           isOver = true;
           reject(noLeader(answers));
         }
-        if (!isOver) await sleep(clock, delayOf(BACKOFF, attempt));
+        if (!isOver) await sleep(clock, delayOf(BACKOFF, attempt), true);
       }
     };
 

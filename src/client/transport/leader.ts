@@ -4,16 +4,17 @@
  * port or a tunnel, clients dial a different address from the one in the cluster configuration.
  */
 
+import { sleep, within } from '../../base/host/index.ts';
+import { isSameAddress } from '../../base/lib/address-text.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
-import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
-import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
-import { sleep, within, type ClientHost } from '../host.ts';
-import { ServerConnection } from './connection.ts';
-import type { Channels } from '../tracing/events.ts';
 import type { Server, ServerRole } from '../../protocol/report.ts';
+import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
+import type { ClientHost } from '../host.ts';
+import type { Channels } from '../tracing/events.ts';
+import { ServerConnection } from './connection.ts';
 import { searchLeader, type LeaderAnswer } from './leader-search.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */
@@ -57,7 +58,7 @@ interface Leader {
   readonly memberAddress: string;
 }
 
-export class LeaderFinder {
+export class LeaderFinder implements Finder {
   /** The configured addresses. */
   readonly servers: readonly string[];
   readonly #host: ClientHost;
@@ -107,7 +108,6 @@ export class LeaderFinder {
     return leader === memberAddress;
   }
 
-  /** Must be called when a server has lost leadership or is down. */
   forget(server: Leader): void {
     if (this.isLeader(server)) this.#leader = undefined;
   }
@@ -141,8 +141,8 @@ export class LeaderFinder {
     if (leader !== undefined) {
       const asked = this.#ask(leader.address);
       // After an error, the search that follows asks this server again and reports its response.
-      const answer = await within(this.#host.clock, HEAD_START_MS, asked).catch(() => undefined);
-      if (answer === 'late') late = asked;
+      const answer = await within(this.#host.clock, HEAD_START_MS, asked, false).catch(() => null);
+      if (answer === undefined) late = asked;
       else if (answer?.connection !== undefined) {
         // A C dqlite cluster has no id until all its servers are upgraded.
         this.#clusterId ??= answer.connection.clusterId;
@@ -189,7 +189,7 @@ export class LeaderFinder {
         const isWorthRetrying =
           error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (this.#isAnswered || !endsInSilence));
         if (!isWorthRetrying || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
-        await sleep(clock, delayOf(BACKOFF, retries));
+        await sleep(clock, delayOf(BACKOFF, retries), true);
       }
     }
   }
@@ -211,7 +211,6 @@ export class LeaderFinder {
     }
   }
 
-  /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
   unreachableMs(address: string): number {
     return this.#unreachableMs.get(address) ?? -Infinity;
   }

@@ -4,9 +4,9 @@
  */
 
 import type { Timer } from '../../base/host/types.ts';
+import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import {
   beginMessage,
@@ -19,27 +19,22 @@ import {
   valueType,
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
+import type { ClientHost } from '../host.ts';
+import { Plan, type Bound } from '../query/plan.ts';
+import type { DateParameters, TransactionOptions } from '../types.ts';
+import { MAX_SCHEMA_0_PARAMETERS, refuseNul, writeParameters } from '../values/parameters.ts';
+import { ProvisionalIds } from '../values/provisional-ids.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { ofKind, type ServerConnection } from './connection.ts';
 import { committedAfter, failureError, notRun, RetryElsewhere, withEffect, type Sent } from './failure.ts';
 import { noteFenced, stateEpoch, type Fencing } from './fencing.ts';
+import { RowStream } from './row-stream.ts';
 import { impliedStatus } from './transaction-status.ts';
-import type { ClientHost } from '../host.ts';
-import type { LocalCalls } from '../local/local-calls.ts';
-import type { ConnectionUse } from '../pool/connection-state.ts';
-import { MAX_SCHEMA_0_PARAMETERS, refuseNul, writeParameters } from '../values/parameters.ts';
-import { Plan, type Bound } from '../query/plan.ts';
-import { ProvisionalIds } from '../values/provisional-ids.ts';
-import type { RowFormat } from '../values/row-decoder.ts';
-import { RowStream } from '../query/row-stream.ts';
-import type { SoleCaller } from '../pool/sole-caller.ts';
-import type { TemporaryObjects } from '../pool/temporary-objects.ts';
-import type { DateParameters, TransactionOptions } from '../types.ts';
 
 /** The maximum number of prepared statements per connection. The oldest is evicted first. */
 const MAX_PREPARED = 100;
-const MAX_TEMPORARY = 100;
 
 /** The format for values as they are stored, without any conversion. */
 export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: false, blobs: 'bytes', booleans: false };
@@ -60,11 +55,6 @@ export interface SessionOptions extends Fencing {
   readonly lockTimeoutMs?: number | undefined;
   /** See `ConnectOptions`. */
   readonly create?: boolean | undefined;
-  /** Set if the session's pool can have several connections. */
-  readonly soleCaller?: SoleCaller | undefined;
-  readonly temporaryObjects?: TemporaryObjects;
-  /** Runs short reads in this thread. */
-  readonly localCalls?: LocalCalls | undefined;
   /** If true, the server serves reads from its replica, even as a follower, and rejects everything else. */
   readonly readsLocally?: boolean | undefined;
 }
@@ -86,43 +76,28 @@ export class LeaderSession {
   /** The transaction status after the last statement that has ended, or undefined if it takes a probe to find out. */
   #status: TransactionStatus | undefined = 'idle';
   /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
-  inTransaction = false;
+  #inTransaction = false;
   /** The response to the last BEGIN CONCURRENT. */
   #begun: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
-  provisionalIds: ProvisionalIds | undefined = undefined;
-  /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
-  isAltered = false;
-  isReserved = false;
-  /** The latest temporary objects that statements on it may have created. */
-  temporary: ConnectionUse['created'] = [];
-  /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
-  isResumed = false;
-  /** Whether it may have temporary tables or settings that change what a read returns. */
-  hasState = false;
-  /** The number of fast reads sharing this session, or 0 if it is not shared. They must not be interrupted. */
-  sharers = 0;
-  /** The last reported values of `last_insert_rowid()` and `changes()`. */
-  counters: Call['counters'] = undefined;
-  /** Called after each statement is sent, so that another request can be pipelined behind it. */
-  onSent: ((plan: Plan) => void) | undefined = undefined;
-  /** When this session was last returned to the pool. */
-  usedMs = 0;
-  /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
-  heardBytes = -1;
-  /** The bytes received as of that check on the whole socket, which may have other channels. */
-  heardSocketBytes = 0;
-  /** When the pool first noticed that the server was silent, or Infinity if it is not. */
-  silentMs: number = Infinity;
+  #provisionalIds: ProvisionalIds | undefined = undefined;
+  #counters: Call['counters'] = undefined;
+  #onSent: ((plan: Plan) => void) | undefined = undefined;
 
-  private constructor(connection: ServerConnection, options: SessionOptions, features: number) {
+  /** Use `open` instead. */
+  constructor(connection: ServerConnection, options: SessionOptions, features: number) {
     this.connection = connection;
     this.#features = features;
     this.#options = options;
   }
 
   /** Opens the database; closes the connection if that fails. */
-  static async open(connection: ServerConnection, database: string, options: SessionOptions): Promise<LeaderSession> {
+  static async open<Session, Options extends SessionOptions>(
+    this: new (connection: ServerConnection, options: Options, features: number) => Session,
+    connection: ServerConnection,
+    database: string,
+    options: Options,
+  ): Promise<Session> {
     let granted = 0;
     const { lockTimeoutMs } = options;
     const flags = BigInt(lockTimeoutMs ?? 0);
@@ -161,12 +136,30 @@ export class LeaderSession {
     } finally {
       timer.cancel();
     }
-    return new LeaderSession(connection, options, granted);
+    return new this(connection, options, granted);
   }
 
   /** The address that was dialed. */
   get address(): string {
     return this.connection.address;
+  }
+
+  get inTransaction(): boolean {
+    return this.#inTransaction;
+  }
+
+  get provisionalIds(): ProvisionalIds | undefined {
+    return this.#provisionalIds;
+  }
+
+  /** The last reported values of `last_insert_rowid()` and `changes()`. */
+  get counters(): Call['counters'] {
+    return this.#counters;
+  }
+
+  /** Whether the running statements are shared reads, which are never interrupted. */
+  protected get isShared(): boolean {
+    return false;
   }
 
   /** Whether several reads may be in flight at once. */
@@ -211,45 +204,8 @@ export class LeaderSession {
    * Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
    * represent in the requested format.
    */
-  execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
-    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true)
-      return this.#execute(bound, format, cancellation);
-    return this.#tracked(
-      bound,
-      sent => this.#execute(sent, format, cancellation),
-      (_, end) => end(true),
-    );
-  }
-
-  /** Runs `send`, and tells `TemporaryObjects` the outcome. `watch` must call `end` once the statement has finished. */
-  async #tracked<T>(
-    bound: Bound,
-    send: (bound: Bound) => Promise<T>,
-    watch: (result: T, end: (isDone: boolean) => void) => void,
-  ): Promise<T> {
-    const { plan, end } = this.#options.temporaryObjects!.begin(this, bound.plan);
-    try {
-      const result = await send({ ...bound, plan });
-      watch(result, end);
-      return result;
-    } catch (error) {
-      end(false);
-      throw error;
-    }
-  }
-
-  async #execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
-    this.#note(plan);
-    const { localCalls } = this.#options;
-    const pause = localCalls?.pause();
-    if (pause !== undefined) await pause;
-    const read = cancellation?.error === undefined ? localCalls?.collect(bound, format) : undefined;
-    if (read !== undefined) {
-      const end = await read.ended;
-      if (end.kind === 'done') return read;
-      throw this.errorOf(plan, end, cancellation);
-    }
     if (this.#needsCare(bound)) {
       const collected = await this.#withCare(bound, format, cancellation);
       if (collected !== undefined) return collected;
@@ -265,18 +221,7 @@ export class LeaderSession {
   }
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
-  stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true)
-      return this.#stream(bound, format, cancellation);
-    return this.#tracked(
-      bound,
-      sent => this.#stream(sent, format, cancellation),
-      (stream, end) => void stream.ended.then(({ kind }) => end(kind === 'done')),
-    );
-  }
-
-  async #stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    this.#note(bound.plan);
+  async stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     if (this.#needsCare(bound)) await this.#withCare(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.first.verb !== 'PRAGMA') return stream;
@@ -287,13 +232,14 @@ export class LeaderSession {
     return stream.end !== undefined && isIgnored(stream.end) ? this.#startStream(bound, format, false) : stream;
   }
 
-  #note(plan: Plan): void {
-    this.#options.soleCaller?.running(this, plan);
-    if (!plan.altersConnection) return;
-    this.isAltered = true;
-    const { created, defect } = plan.connectionUse;
-    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY);
-    this.hasState ||= created.length > 0 || defect?.state === 'setting';
+  /** Runs `work`. Calls `onSent` when `work` has sent the statement `sql`, so that a request can be pipelined behind it. */
+  async pipelineAfter<T>(sql: string, onSent: () => void, work: () => Promise<T>): Promise<T> {
+    this.#onSent = plan => plan.sql === sql && onSent();
+    try {
+      return await work();
+    } finally {
+      this.#onSent = undefined;
+    }
   }
 
   #startStream(bound: Bound, format: RowFormat, wantsRows: boolean): RowStream {
@@ -324,7 +270,8 @@ export class LeaderSession {
       sql: plan.sql,
       isRead: plan.isRead,
       isSingle: plan.isSingle,
-      inTransaction: this.inTransaction,
+      // A COMMIT whose response was lost may have taken effect.
+      inTransaction: this.#inTransaction && plan.first.kind !== 'commit',
       statesKeptRows: (this.#features & feature.keptRows) !== 0,
     };
     const cause = cancellation?.error;
@@ -421,7 +368,7 @@ export class LeaderSession {
     this.#running.push(call);
     call.onOver = this.#over;
     connection.submit(call);
-    this.onSent?.(plan);
+    this.#onSent?.(plan);
   }
 
   readonly #over = (call: Call, end: CallEnd): void => {
@@ -429,8 +376,8 @@ export class LeaderSession {
     const isReported = (this.#features & feature.transactionStatus) !== 0;
     const reported = isReported ? this.connection.transactionStatus : undefined;
     this.#status = reported ?? impliedStatus(plan, this.#status, end.kind === 'done');
-    if (counters !== undefined) this.counters = counters;
-    const ids = this.provisionalIds;
+    if (counters !== undefined) this.#counters = counters;
+    const ids = this.#provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
       if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
       else ids.isExposed ||= plan.insertsRows && plan.first.returning;
@@ -445,7 +392,7 @@ export class LeaderSession {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
-      (plan.first.returning && !this.inTransaction)
+      (plan.first.returning && !this.#inTransaction)
     );
   }
 
@@ -464,7 +411,7 @@ export class LeaderSession {
         await (bound.begins === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
       const isLong = parameters.length > MAX_SCHEMA_0_PARAMETERS;
-      const isReturning = plan.first.returning && !this.inTransaction;
+      const isReturning = plan.first.returning && !this.#inTransaction;
       if ((!isLong && !isReturning) || (await this.isModern())) return undefined;
       if (isLong) {
         throw new DqliteError(
@@ -495,7 +442,7 @@ export class LeaderSession {
    */
   async #returning(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     await this.execute(BEGIN_IMMEDIATE, STORED, cancellation);
-    this.inTransaction = true;
+    this.#inTransaction = true;
     let collected: Collected;
     try {
       collected = await this.execute(bound, format, cancellation);
@@ -535,7 +482,7 @@ export class LeaderSession {
 
   /** Sends FINALIZE unless an interruptible statement is running, because both responses would be an EMPTY. */
   #finalizeAll(): void {
-    if (this.#running.length > 0 && this.sharers === 0) return;
+    if (this.#running.length > 0 && !this.isShared) return;
     for (let plan = this.#toFinalize.shift(); plan !== undefined; plan = this.#toFinalize.shift()) {
       const statement = this.#prepared.get(plan);
       if (statement === undefined || this.isBroken) continue;
@@ -555,17 +502,17 @@ export class LeaderSession {
     if (mode === 'concurrent' && (this.#features & feature.provisionalIds) !== 0) {
       this.#begun = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
       this.#begun.catch(() => {});
-      this.provisionalIds = new ProvisionalIds();
+      this.#provisionalIds = new ProvisionalIds();
     } else {
       await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
     }
-    this.inTransaction = true;
+    this.#inTransaction = true;
   }
 
   /** Takes the write lock and runs a statement, in one request if the server supports that. */
   async beginWith(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
     const begins = (this.#features & feature.lazyBegin) !== 0;
-    if (begins) this.inTransaction = true;
+    if (begins) this.#inTransaction = true;
     else await this.begin('immediate', cancellation);
     return this.execute({ ...bound, begins }, format, cancellation);
   }
@@ -583,9 +530,9 @@ export class LeaderSession {
    * Commits the transaction. Rejects with a DqliteError that reports the outcome. Never leaves the transaction open.
    */
   async commit(cancellation?: Cancellation): Promise<void> {
-    this.inTransaction = false;
-    const ids = this.provisionalIds;
-    this.provisionalIds = undefined;
+    this.#inTransaction = false;
+    const ids = this.#provisionalIds;
+    this.#provisionalIds = undefined;
     const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.commit() };
     try {
       const { newRowids } = await this.execute(commit, STORED, cancellation);
@@ -601,8 +548,8 @@ export class LeaderSession {
 
   /** Rolls the transaction back. If that fails, closes the connection, which also rolls it back. Never rejects. */
   rollback(): Promise<void> {
-    this.inTransaction = false;
-    this.provisionalIds = undefined;
+    this.#inTransaction = false;
+    this.#provisionalIds = undefined;
     return this.#sendRollback();
   }
 
@@ -620,6 +567,11 @@ export class LeaderSession {
     if (this.#status !== 'idle') this.close();
   }
 
+  /** Records that a transaction has begun or ended other than through `begin`, `commit` and `rollback`. */
+  trackTransaction(isOpen: boolean): void {
+    this.#inTransaction = isOpen;
+  }
+
   /** Whether the connection is known to be outside a transaction. */
   get isIdle(): boolean {
     return this.#status === 'idle';
@@ -633,9 +585,7 @@ export class LeaderSession {
     // BEGIN CONCURRENT is the one statement that callers do not await.
     await this.#begun.catch(() => {});
     if (this.isBroken && !this.isIdle) return 'aborted';
-    const status = this.#status ?? (await this.#probeTransaction(cancellation));
-    if (status === 'idle') this.#options.temporaryObjects?.transactionEnded(this);
-    return status;
+    return this.#status ?? (await this.#probeTransaction(cancellation));
   }
 
   /** Asks a server that has not reported the status, by sending BEGIN: SQLite rejects it inside a transaction. */

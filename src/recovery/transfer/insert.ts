@@ -3,9 +3,9 @@
  * that contains a NUL or is not UTF-8 is sent as a blob and cast back to text.
  */
 
-import { real, type Parameter } from '../../client/internal.ts';
 import type { RowCopy } from './import-plan.ts';
 import { SourceText, type SourceValue } from './source-database.ts';
+import { real, type Parameter } from '../../client/index.ts';
 
 /** The maximum number of parameters per request that every server accepts. */
 const MAX_PARAMETERS = 255;

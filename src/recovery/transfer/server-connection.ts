@@ -1,15 +1,7 @@
 /** A session with the leader, for imports and undo. */
 
-import {
-  acceptsFiles,
-  LeaderAccess,
-  Plan,
-  Plans,
-  STORED,
-  type Parameter,
-  type LeaderSession,
-} from '../../client/internal.ts';
-import type { Value } from '../../client/index.ts';
+import { acceptsFiles, LeaderAccess, Plan, Plans, STORED, type LeaderSession } from '../../client/internal.ts';
+import type { Value, Parameter } from '../../client/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { encodeUtf8, Reader } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';

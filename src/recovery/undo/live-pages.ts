@@ -8,7 +8,7 @@ import {
   type ArchivedVersionPages,
   type VersionPair,
 } from '../archive/index.ts';
-import { Dump, LeaderAccess, sleep } from '../../client/internal.ts';
+import { Dump, LeaderAccess } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
@@ -16,6 +16,7 @@ import type { FramesCommand } from '../../core/disk-format/index.ts';
 import { dumpedPages } from '../transfer/dumped-pages.ts';
 import type { DatabaseAddress, LogPosition, ServerConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
+import { sleep } from '../../base/host/index.ts';
 
 /** The log from a restore point up to `end`, which the leader's log continues. */
 interface LaterLog {
@@ -156,7 +157,7 @@ export class LivePages {
       goal = Math.min(goal, piece.committed);
       if (piece.end.index === this.#position!.index && piece.end.index < goal) {
         if (++pauses > MAX_STORE_PAUSES) return false;
-        await sleep(this.#target.host.clock, STORE_PAUSE_MS);
+        await sleep(this.#target.host.clock, STORE_PAUSE_MS, true);
       }
       this.#position = piece.end;
     }

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Joiner } from '../../../src/client/cluster/index.ts';
 import { silentLogger, type Logger } from '../../../src/base/host/types.ts';
-import { sleep } from '../../../src/client/internal.ts';
 import type { WireResponse } from '../../../src/protocol/wire/index.ts';
 import { SimulatedServers } from '../../support/client/simulated-servers.ts';
+import { sleep } from '../../../src/base/host/index.ts';
 
 type ServerEntry = Extract<WireResponse, { kind: 'servers' }>['servers'][number];
 
@@ -104,7 +104,7 @@ test('a running member that was removed from its cluster logs that once', async 
   const host = servers.clientHost;
   const joiner = new Joiner({ host, logger, servers: servers.addresses, node: { ...self, isNew: false } });
   const aborting = new AbortController();
-  const pass = (ms: number): Promise<void> => servers.run(sleep(host.clock, ms), 2 * ms);
+  const pass = (ms: number): Promise<void> => servers.run(sleep(host.clock, ms, true), 2 * ms);
   await servers.run(joiner.run(aborting.signal), 60_000);
   await pass(30_000);
   assert.deepEqual(warnings, []);

@@ -1,14 +1,12 @@
 /** Cursors over buffered rows, and over results that the leader streams. */
 
+import { narrowed } from '../change-watcher.ts';
 import type { Cursor, PartialRows, SqlValue } from '../connection.ts';
 import type { Handle } from './handle.ts';
 
 /** Converts bigints in the safe integer range to numbers, in place. */
 export const withNumbers = (row: SqlValue[]): SqlValue[] => {
-  for (let i = 0; i < row.length; i++) {
-    const value = row[i]!;
-    if (typeof value === 'bigint' && Number.isSafeInteger(Number(value))) row[i] = Number(value);
-  }
+  for (let i = 0; i < row.length; i++) if (typeof row[i] === 'bigint') row[i] = narrowed(row[i]!);
   return row;
 };
 

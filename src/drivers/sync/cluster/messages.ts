@@ -2,10 +2,10 @@
 
 import type { MessagePort } from 'node:worker_threads';
 import type { ChangeEvent } from '../../../client/index.ts';
-import type { ShippedPages, OwnTransaction } from '../../../client/internal.ts';
 import type { HeldVersion } from '../../../core/in-process/index.ts';
 import type { Changes, Rows, SqlValue } from '../connection.ts';
 import type { Expiry } from '../lock-signal.ts';
+import type { OwnTransaction, ShippedPages } from '../thread/shipped-transactions.ts';
 import type { WatchOptions } from '../watch-types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 

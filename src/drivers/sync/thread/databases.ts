@@ -3,9 +3,9 @@
  * thread nor a node, so the simulator can run it too.
  */
 
+import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client, ConnectOptions } from '../../../client/index.ts';
-import { sleep } from '../../../client/internal.ts';
 import type { Node } from '../../../node/index.ts';
 import type { Answer, Begun, Failed, Opening, Calls } from '../cluster/messages.ts';
 import type { WatchOptions } from '../watch-types.ts';
@@ -186,7 +186,7 @@ export class Databases {
       (await this.#copies.need(database, endMs)) || this.#copies.of(database) !== undefined;
     // The process that ran the node may have exited. If so, this process or another one takes over.
     while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
-      await sleep(this.#clock, PAUSE_MS);
+      await sleep(this.#clock, PAUSE_MS, true);
     }
     const waitMs = Math.max(session.timeoutMs, CATCH_UP_MS);
     await this.#copyOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);

@@ -3,24 +3,11 @@
  * write is lost, the next leader reports whether the write was committed (design rules, "Receipts").
  */
 
-import type { Client } from '../../../client/index.ts';
-import {
-  abandon,
-  afterSending,
-  askOutcome,
-  hasReceipts,
-  setTag,
-  sleep,
-  withEffect,
-  type Progress,
-  type Receipt,
-  type Reserved,
-  type Tag,
-} from '../../../client/internal.ts';
-import type { ThreadHost } from '../../../base/host/index.ts';
+import { sleep, type ThreadHost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { isLocked } from './repeats.ts';
-import { unlessSilent } from './silence.ts';
+import type { Client, Reserved } from '../../../client/index.ts';
+import { withEffect, ofKind, isBusy } from '../../../client/internal.ts';
+import { askOutcome, type Progress, type Receipt, type Tag } from './receipts.ts';
 
 /** The next leader needs every receipt since the tag's index, and an old index might predate its latest snapshot. */
 const MAX_TAG_AGE_MS = 1000;
@@ -85,7 +72,7 @@ export class LeaderLink {
       const connection = (this.#connection = await this.client.reserve());
       await this.call(async () => {
         await this.#owner.prepare(connection);
-        if (hasReceipts(connection)) await this.#retag(connection);
+        if (connection.session.hasReceipts) await this.#retag(connection);
       });
       return connection;
     } catch (error) {
@@ -105,8 +92,9 @@ export class LeaderLink {
   async #sendTag(connection: Reserved): Promise<Tagged> {
     const { clock, random } = this.#host;
     const { writer = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32()), sequence = 0 } = this.#tag ?? {};
-    const progress = await setTag(connection, { writer, sequence: sequence + 1 });
-    return { tag: { writer, sequence: sequence + 1, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
+    const tag = { writer, sequence: sequence + 1 };
+    const progress = ofKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
+    return { tag: { ...tag, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
   }
 
   async #retag(connection: Reserved, sent = this.#sendTag(connection)): Promise<Progress> {
@@ -136,11 +124,17 @@ export class LeaderLink {
       next.catch(() => {});
     };
     try {
-      result = await this.call(connection => afterSending(connection, sql, work, sendNext));
+      result = await this.call(connection =>
+        connection.session.pipelineAfter(
+          sql,
+          () => sendNext(connection),
+          () => work(connection),
+        ),
+      );
     } catch (error) {
       if (error instanceof DqliteError && error.committed === 'unknown') {
         if (isLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
-        if (isLocked(error)) return recover(await this.#receiptOfScript(tag, sql, error, next));
+        if (isBusy(error)) return recover(await this.#receiptOfScript(tag, sql, error, next));
       }
       await (isLoss(error) ? this.disconnect() : this.#advance(next));
       throw error;
@@ -161,7 +155,9 @@ export class LeaderLink {
     locked: DqliteError,
     next: Promise<Tagged> | undefined,
   ): Promise<Receipt> {
-    const outcome = await this.call(connection => askOutcome(connection, tag, sql)).catch(() => 'forgotten' as const);
+    const outcome = await this.call(connection => askOutcome(connection.session, tag, sql)).catch(
+      () => 'forgotten' as const,
+    );
     await this.#advance(next);
     if (typeof outcome !== 'string') return outcome;
     throw outcome === 'absent' ? withEffect(locked, { committed: false }) : locked;
@@ -190,13 +186,13 @@ export class LeaderLink {
     // Replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.patienceMs();
     const ask = async (connection: Reserved): ReturnType<typeof askOutcome> =>
-      hasReceipts(connection) ? askOutcome(connection, tag, sql) : 'forgotten';
+      connection.session.hasReceipts ? askOutcome(connection.session, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
     this.recoveries++;
     do {
       if (this.#connection !== undefined) abandon(this.#connection, 'the response to a write was lost');
       await this.disconnect();
-      outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS).then(() => undefined));
+      outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS, true).then(() => undefined));
     } while (outcome === undefined && clock.monotonicMs() < endMs);
     if (outcome === undefined) throw unknown(lost, 'no leader has responded since then');
     if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of whether the write committed');
@@ -214,3 +210,45 @@ const unsent = (error: unknown): unknown =>
 
 const unknown = (lost: DqliteError, reason: string): DqliteError =>
   new DqliteError(lost.code, `${lost.message}, and ${reason}`, { cause: lost, hint: lost.hint, committed: 'unknown' });
+
+const CHECK_INTERVAL_MS = 1000;
+/** The timeout for the leader check. A healthy leader responds immediately, even if its other threads are busy. */
+const CHECK_TIMEOUT_MS = 3000;
+
+/** Closes a connection, which makes its running call fail. */
+function abandon({ session: { connection } }: Reserved, reason: string): void {
+  connection.close(new DqliteError('CONNECTION', `${connection.address}: ${reason}`));
+}
+
+/**
+ * Calls `work`. After `patienceMs`, closes the connection as soon as its server stops responding as the leader, for
+ * example because the network drops all packets. A slow call alone is no reason, because it can be legitimate.
+ */
+async function unlessSilent<T>(
+  client: Client,
+  clock: ThreadHost['clock'],
+  connection: Reserved,
+  patienceMs: number,
+  work: () => Promise<T>,
+): Promise<T> {
+  let isOver = false;
+  const look = async (): Promise<void> => {
+    const leader = await client.cluster.leader({ timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined);
+    if (isOver) return;
+    if (leader === undefined) abandon(connection, 'the leader stopped responding');
+    else if (leader.address !== connection.session.connection.memberAddress)
+      abandon(connection, `the server did not respond, and ${leader.address} is now the leader`);
+    else {
+      // A server that has rebooted responds with a TCP reset. Without a request, the call would wait forever.
+      connection.session.connection.call({ kind: 'leader' }).catch(() => {});
+      timer = clock.setTimer(CHECK_INTERVAL_MS, look);
+    }
+  };
+  let timer = clock.setTimer(patienceMs, look);
+  try {
+    return await work();
+  } finally {
+    isOver = true;
+    timer.cancel();
+  }
+}

@@ -3,12 +3,21 @@
  * node sends a partial update. From then on it is a cache (design rules, "Partial mirrors").
  */
 
-import type { CopiedPages } from '../../../client/internal.ts';
-import { ChangeHub } from '../../../core/engine/local.ts';
 import type { ThreadHost, Timer } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
-import { packedPages, PagePool, PageStore, SharedTable, SparseTable, unpackPages } from '../../../core/pages/index.ts';
-import type { HeldVersion, TableNotice, WriteSet } from '../../../core/pages/index.ts';
+import { ChangeHub } from '../../../core/engine/local.ts';
+import {
+  packedPages,
+  PagePool,
+  PageStore,
+  SharedTable,
+  SparseTable,
+  unpackPages,
+  type HeldVersion,
+  type TableNotice,
+  type WriteSet,
+} from '../../../core/pages/index.ts';
+import type { CopiedPages } from './mirror-stream.ts';
 
 /** A node that takes this long to send a page may be frozen. */
 const FETCH_MS = 5000;

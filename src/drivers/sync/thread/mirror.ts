@@ -3,14 +3,14 @@
  * the node streams the database and every change to it, so reads and transactions work the same in both processes.
  */
 
-import type { Client } from '../../../client/index.ts';
-import type { CopiedPages, CopyReceiver, CopyStream, WantedCopy } from '../../../client/internal.ts';
 import type { ThreadHost } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import { AppliedIndex } from '../../../base/lib/applied-index.ts';
+import type { Client } from '../../../client/index.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { OwnCopy } from './local-replica.ts';
 import { MirrorPages } from './mirror-pages.ts';
+import type { CopiedPages, CopyReceiver, CopyStream, WantedCopy } from './mirror-stream.ts';
 
 /** A node that is silent for this long may be frozen. */
 const SILENCE_MS = 1000;

@@ -3,14 +3,13 @@
  * counts as up to date only after it has applied an index that the current leader returned.
  */
 
-import type { Client } from '../../../client/index.ts';
-import { sleep } from '../../../client/internal.ts';
-import type { ThreadHost } from '../../../base/host/index.ts';
+import { sleep, type ThreadHost } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { parseToken } from '../../../protocol/read-token.ts';
+import type { Client } from '../../../client/index.ts';
 import type { Node } from '../../../node/index.ts';
 import { runningNodeOf } from '../../../node/node.ts';
+import { parseToken } from '../../../protocol/read-token.ts';
 import type { OwnCopy } from './local-replica.ts';
 
 /** The delay between retries while there is no leader. */
@@ -71,7 +70,7 @@ export class NodeCopy implements OwnCopy {
       } catch (error) {
         // C dqlite and version 0.1.0 have no READINDEX.
         if (error instanceof DqliteError && error.code === 'UNSUPPORTED') return undefined;
-        await sleep(this.#clock, PAUSE_MS);
+        await sleep(this.#clock, PAUSE_MS, true);
       }
     }
   }

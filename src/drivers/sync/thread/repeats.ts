@@ -2,7 +2,7 @@
 
 import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { StatementText } from '../../../base/sql/statements.ts';
-import { SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT } from '../../../base/lib/sqlite-codes.ts';
+import { isBusy } from '../../../client/internal.ts';
 
 const REPEATED: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
 
@@ -19,13 +19,8 @@ export function mayRepeat(error: unknown, statements: readonly StatementText[]):
   if (!(error instanceof DqliteError)) return false;
   if (error.committed === 'unknown' && !isBeginning(statements)) return false;
   if (error.code !== 'SQLITE') return REPEATED.has(error.code);
-  return isLocked(error);
+  return isBusy(error);
 }
 
 export const hasRun = (error: unknown): boolean =>
-  error instanceof DqliteError && error.code === 'SQLITE' && (!isLocked(error) || error.committed === 'unknown');
-
-export const isLocked = (error: unknown): boolean =>
-  error instanceof DqliteError &&
-  ((error.sqliteCode ?? 0) & 0xff) === SQLITE_BUSY &&
-  error.sqliteCode !== SQLITE_BUSY_SNAPSHOT;
+  error instanceof DqliteError && error.code === 'SQLITE' && (!isBusy(error) || error.committed === 'unknown');

@@ -5,42 +5,34 @@
  * connection, the application must end that transaction first.
  */
 
-import { real, type Client, type Parameter, type Value } from '../../../client/index.ts';
+import { sleep } from '../../../base/host/index.ts';
+import { delayOf } from '../../../base/lib/backoff.ts';
+import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
+import { pragmaOf } from '../../../base/sql/pragma.ts';
+import type { StatementText } from '../../../base/sql/statements.ts';
+import { beginMode } from '../../../base/sql/words.ts';
+import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
+import { holdLock, STORED_ROWS, withEffect, isBusy, type RowIterator } from '../../../client/internal.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
+import { sessionOption } from '../../../protocol/wire/index.ts';
+import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
+import { createsTemporary } from '../cluster/placement.ts';
+import { pieceOf, type Piece } from '../cluster/script.ts';
+import { changesConnection, withLatest } from '../cluster/settings.ts';
+import type { Changes, Rows, SqlValue } from '../connection.ts';
+import { setExpiry, type Expiry } from '../lock-signal.ts';
+import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
+import type { Counters, Receipt } from './receipts.ts';
+import { hasRun, mayRepeat, withoutEffect } from './repeats.ts';
 import {
   beginOwn,
   commitOwn,
-  countersOf,
-  hasReceipts,
-  holdLock,
-  leaveOwn,
   recommitOwn,
-  resumeSession,
-  sleep,
-  STORED_ROWS,
-  takesPages,
-  withEffect,
-  type ShippedPages,
-  type Counters,
+  leaveOwn,
   type OwnTransaction,
-  type Receipt,
-  type Reserved,
-  type RowIterator,
-} from '../../../client/internal.ts';
-import { delayOf } from '../../../base/lib/backoff.ts';
-import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import type { StatementText } from '../../../base/sql/statements.ts';
-import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
-import { pragmaOf } from '../../../base/sql/pragma.ts';
-import { beginMode } from '../../../base/sql/words.ts';
-import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
-import type { Changes, Rows, SqlValue } from '../connection.ts';
-import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
-import { setExpiry, type Expiry } from '../lock-signal.ts';
-import { changesConnection, withLatest } from '../cluster/settings.ts';
-import { createsTemporary } from '../cluster/placement.ts';
-import { pieceOf, type Piece } from '../cluster/script.ts';
-import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
-import { hasRun, isLocked, mayRepeat, withoutEffect } from './repeats.ts';
+  type ShippedPages,
+} from './shipped-transactions.ts';
 import { TransactionState } from './transaction-state.ts';
 
 interface Result {
@@ -160,7 +152,7 @@ export class DriverSession {
 
   async #exec(connection: Reserved, sql: string, values: readonly SqlValue[] = []): Promise<Result> {
     const { rowsAffected } = await connection.exec(sql, values.map(parameterOf));
-    const counters = countersOf(connection);
+    const { counters } = connection.session;
     if (counters !== undefined && !(this.#isNew && counters.lastInsertId === 0n)) this.#counted(counters);
     return { columns: [], rows: [], rowsAffected };
   }
@@ -218,8 +210,7 @@ export class DriverSession {
   }
 
   async more(cursor: number): Promise<Batch> {
-    this.outcome = undefined;
-    this.hasWritten = false;
+    this.#resetOutcome();
     this.#checkNotLost('', []);
     try {
       return await this.#batch(cursor);
@@ -276,13 +267,12 @@ export class DriverSession {
    * statements. `member` is the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<OwnTransaction | undefined> {
-    return this.#attempt(BEGIN, () => this.#link.call(connection => beginOwn(connection, member)));
+    return this.#attempt(BEGIN, () => this.#link.call(({ session }) => beginOwn(session, member)));
   }
 
   /** Commits the pages of a local transaction that started from log index `base`. */
   async commit(shipped: ShippedPages, base: number): Promise<void> {
-    this.outcome = undefined;
-    this.hasWritten = false;
+    this.#resetOutcome();
     this.#counted(shipped);
     try {
       await this.#ship(shipped, base);
@@ -307,7 +297,7 @@ export class DriverSession {
     const send = (commit: typeof commitOwn): Promise<void> =>
       link.write(
         'COMMIT',
-        connection => commit(connection, shipped, base),
+        ({ session }) => commit(session, shipped, base),
         () => {},
       );
     let lost: DqliteError | undefined;
@@ -335,12 +325,16 @@ export class DriverSession {
 
   /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
   async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
-    this.outcome = undefined;
-    this.hasWritten = false;
+    this.#resetOutcome();
     this.#counted(counters);
     if (isFailedCommit) this.#transaction.failed();
     else this.#transaction.ended();
-    await this.#tidy(connection => leaveOwn(connection, counters));
+    await this.#tidy(({ session }) => leaveOwn(session, counters));
+  }
+
+  #resetOutcome(): void {
+    this.outcome = undefined;
+    this.hasWritten = false;
   }
 
   #counted({ lastInsertId, changes }: Counters): void {
@@ -456,8 +450,7 @@ export class DriverSession {
     let startMs = this.#clock.monotonicMs();
     let isReported = false;
     this.index = undefined;
-    this.outcome = undefined;
-    this.hasWritten = false;
+    this.#resetOutcome();
     this.#checkNotLost(sql, statements);
     const isWrite = !statements.every(({ isRead }) => isRead);
     for (let attempt = 0; ; attempt++) {
@@ -486,14 +479,14 @@ export class DriverSession {
         // Detecting a hung leader takes longer than the timeout.
         if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
         if (!mayRepeat(error, statements)) throw error;
-        const limitMs = isLocked(error) ? lockMs : Math.max(lockMs, this.leaderMs);
+        const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.leaderMs);
         if (nowMs - startMs >= limitMs) throw withoutEffect(error as DqliteError, statements);
         if (!isReported && nowMs - startMs >= REPORT_MS) {
           this.#report(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
         }
       }
-      await sleep(this.#clock, delayOf(BACKOFF, attempt));
+      await sleep(this.#clock, delayOf(BACKOFF, attempt), true);
     }
   }
 
@@ -507,11 +500,17 @@ export class DriverSession {
   }
 
   async #prepare(connection: Reserved): Promise<void> {
+    const { session } = connection;
     this.#isNew = true;
-    this.isLeaderOld = !takesPages(connection);
+    this.isLeaderOld = !session.takesPages;
     for (const pragma of this.#settings) await connection.exec(pragma);
-    await resumeSession(connection, { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges });
-    this.#isNew = !hasReceipts(connection);
+    session.isResumed = true;
+    if (session.hasReceipts) {
+      // Restore the counters. With this option, an idle transaction keeps the write lock until another writer needs it.
+      const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
+      await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
+    }
+    this.#isNew = !session.hasReceipts;
   }
 
   /** Switches to a client with a different lock timeout, if that is possible now. */

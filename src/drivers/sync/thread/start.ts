@@ -3,10 +3,9 @@
  * may start at different times. The application therefore waits, and prints which nodes it is waiting for.
  */
 
-import type { Client } from '../../../client/index.ts';
-import { sleep } from '../../../client/internal.ts';
-import { stderrLogger, type Logger, type LogLevel, type ThreadHost } from '../../../base/host/index.ts';
+import { stderrLogger, sleep, type Logger, type LogLevel, type ThreadHost } from '../../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
+import type { Client } from '../../../client/index.ts';
 
 /** How long startup waits for the other nodes. */
 export const START_MS = 60_000;
@@ -84,6 +83,6 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
       silence.cancel();
       await client?.close();
     }
-    await sleep(clock, PAUSE_MS);
+    await sleep(clock, PAUSE_MS, true);
   }
 }

@@ -7,11 +7,12 @@ import { hostOfClient, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '.
 import { optional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
-import { CopyStream, fencingOptions } from '../../../client/internal.ts';
+import { fencingOptions } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
 import { PULSE, WORK, WORKER, type ThreadMethods, type ThreadCallbacks } from '../cluster/messages.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
 import { Databases, type NodeAccess } from './databases.ts';
+import { CopyStream } from './mirror-stream.ts';
 import { leaderFound, nodeLogger } from './start.ts';
 import { succeedTo } from './succession.ts';
 

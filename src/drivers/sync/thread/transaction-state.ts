@@ -1,4 +1,7 @@
-/** The transaction state of the leader connection. */
+/**
+ * The transaction state of the leader connection. It sees only the savepoints of transactions that the leader runs.
+ * Those of a local transaction never leave the application's thread.
+ */
 
 import type { StatementText } from '../../../base/sql/statements.ts';
 import { SavepointStack } from '../../../base/sql/savepoints.ts';

@@ -3,12 +3,19 @@
  * other writers are waiting for the lock.
  */
 
-import { DqliteError } from '../../base/lib/errors.ts';
-import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { ofKind } from '../transport/connection.ts';
-import { withEffect } from '../transport/failure.ts';
-import type { Reserved } from '../pool/reserved.ts';
-import { bare, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from '../transport/session.ts';
+import { DqliteError } from '../../../base/lib/errors.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import {
+  bare,
+  BEGIN_IMMEDIATE,
+  COMMIT,
+  ROLLBACK,
+  STORED,
+  ofKind,
+  withEffect,
+  type LeaderSession,
+} from '../../../client/internal.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
 
 /** The state that the replica must start from. */
 export interface OwnTransaction {
@@ -29,7 +36,6 @@ export interface ShippedPages {
   readonly totalChanges: number;
 }
 
-const PAGE_SIZE = 4096;
 /** About 1 MiB, so that the server can serve other clients between requests. */
 const PAGES_AT_ONCE = 256;
 
@@ -46,6 +52,9 @@ async function askIndex({ connection }: LeaderSession, member: bigint): Promise<
   }
 }
 
+const sendPages = (session: LeaderSession, shipped: ShippedPages, base: number | undefined): Promise<unknown> =>
+  session.connection.call({ kind: 'changes', database: 0, ...shipped, base });
+
 /** Waits for all calls to settle, then returns their results or throws the first error. */
 async function together<T extends readonly unknown[]>(calls: { readonly [I in keyof T]: Promise<T[I]> }): Promise<T> {
   const settled = await Promise.allSettled(calls);
@@ -54,36 +63,15 @@ async function together<T extends readonly unknown[]>(calls: { readonly [I in ke
   return settled.map(result => (result as PromiseFulfilledResult<unknown>).value) as unknown as T;
 }
 
-/** Closes a connection, which makes its running call fail. */
-export function abandon(connection: Reserved, reason: string): void {
-  const server = connection.session.connection;
-  server.close(new DqliteError('CONNECTION', `${server.address}: ${reason}`));
-}
-
-/**
- * Pipelines a harmless request after the running one, so that a server that has rebooted responds with a TCP reset.
- * Without this probe, the client would wait on the dead connection forever.
- */
-export function probe(connection: Reserved): void {
-  connection.session.connection.call({ kind: 'leader' }).catch(() => {});
-}
-
-/** Returns the connection's counters as the server last reported them. */
-export const countersOf = (connection: Reserved): LeaderSession['counters'] => connection.session?.counters;
-
-/** Returns the server's address in the cluster configuration. */
-export const memberOf = (connection: Reserved): string | undefined => connection.session?.connection.memberAddress;
-
-/** Whether the server accepts shipped pages. */
-export const takesPages = (connection: Reserved): boolean => connection.session?.takesPages === true;
-
 /**
  * Acquires the write lock. `member` is the node whose replica the application reads, if any. Resolves with undefined if
  * the transaction must run on the leader instead: the leader is C dqlite or an older version, or does not replicate to
  * `member`.
  */
-export async function beginOwn(connection: Reserved, member: bigint | undefined): Promise<OwnTransaction | undefined> {
-  const { session } = connection;
+export async function beginOwn(
+  session: LeaderSession,
+  member: bigint | undefined,
+): Promise<OwnTransaction | undefined> {
   if (!session.takesPages || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED);
     return undefined;
@@ -96,47 +84,27 @@ export async function beginOwn(connection: Reserved, member: bigint | undefined)
     return { counters: { lastInsertId, changes: Number(changes), totalChanges: Number(totalChanges) }, index };
   } catch (error) {
     // Release the lock if BEGIN succeeded and a later request failed.
-    await locked.then(() => connection.exec('ROLLBACK')).catch(() => {});
+    await locked.then(() => session.execute(ROLLBACK, STORED)).catch(() => {});
     throw error;
   }
 }
 
 /** Ends the transaction without changes, and sends the local connection's counters to the server. */
-export async function leaveOwn(connection: Reserved, counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
-  const { session } = connection;
-  const counted = {
-    kind: 'changes',
-    database: 0,
-    size: 0,
-    ...counters,
-    base: undefined,
-    pages: new Uint8Array(),
-  } as const;
-  await together([session.connection.call(counted), session.execute(ROLLBACK, STORED)]);
+export async function leaveOwn(session: LeaderSession, counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
+  const sent = sendPages(session, { ...counters, size: 0, pages: new Uint8Array() }, undefined);
+  await together([sent, session.execute(ROLLBACK, STORED)]);
 }
 
 /**
  * Commits pages that are based on the state at log index `baseIndex`. Rejects with an error that reports whether the
  * transaction was committed.
  */
-export async function commitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
-  const { session } = connection;
-  const { size, pages, lastInsertId, changes, totalChanges } = brought;
+export async function commitOwn(session: LeaderSession, brought: ShippedPages, baseIndex: number): Promise<void> {
+  const { pages, totalChanges } = brought;
   const base = session.checksBase ? baseIndex : undefined;
   const step = PAGES_AT_ONCE * (8 + PAGE_SIZE);
-  const send = (from: number, counted: number): Promise<unknown> => {
-    const piece = pages.subarray(from, from + step);
-    return session.connection.call({
-      kind: 'changes',
-      database: 0,
-      size,
-      lastInsertId,
-      changes,
-      totalChanges: counted,
-      base,
-      pages: piece,
-    });
-  };
+  const send = (from: number, counted: number): Promise<unknown> =>
+    sendPages(session, { ...brought, totalChanges: counted, pages: pages.subarray(from, from + step) }, base);
   let from = 0;
   try {
     for (; from + step < pages.length; from += step) await send(from, 0);
@@ -158,13 +126,12 @@ export async function commitOwn(connection: Reserved, brought: ShippedPages, bas
  * Like `commitOwn`, for a transaction that lost its lock in a failover. It succeeds if the database has not changed
  * since. The caller must send ROLLBACK after an error.
  */
-export async function recommitOwn(connection: Reserved, brought: ShippedPages, baseIndex: number): Promise<void> {
-  const { session } = connection;
+export async function recommitOwn(session: LeaderSession, brought: ShippedPages, baseIndex: number): Promise<void> {
   try {
     if (!session.checksBase) throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
     await together([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
   } catch (error) {
     throw withEffect(error as DqliteError, { committed: false });
   }
-  await commitOwn(connection, brought, baseIndex);
+  await commitOwn(session, brought, baseIndex);
 }

@@ -1,7 +1,8 @@
 /** Streams a database and every change to it from a node on this machine (wire spec section 3.26). */
 
-import type { Net } from '../../base/host/types.ts';
-import { encodeUtf8, uint32At } from '../../base/lib/bytes.ts';
+import type { Net } from '../../../base/host/types.ts';
+import { encodeUtf8, uint32At } from '../../../base/lib/bytes.ts';
+import { ServerConnection } from '../../../client/internal.ts';
 import {
   mirrorOption,
   decodeResponse,
@@ -9,8 +10,7 @@ import {
   FETCH_FLAG,
   FOLLOW_PARTIAL,
   type WireResponse,
-} from '../../protocol/wire/index.ts';
-import { ServerConnection } from '../transport/connection.ts';
+} from '../../../protocol/wire/index.ts';
 
 const CONNECT_MS = 2000;
 

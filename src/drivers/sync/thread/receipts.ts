@@ -3,13 +3,9 @@
  * 3.29; design rules, "Receipts").
  */
 
-import { decodeUtf8 } from '../../base/lib/bytes.ts';
-import { FrameParser, outcomeState, sessionOption } from '../../protocol/wire/index.ts';
-import { Collected } from './call.ts';
-import { ofKind } from './connection.ts';
-import { Plan } from '../query/plan.ts';
-import type { Reserved } from '../pool/reserved.ts';
-import { STORED } from './session.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { STORED, ofKind, Collected, Plan, type LeaderSession } from '../../../client/internal.ts';
+import { FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 export interface Tag {
   /** A random id for the connection. */
@@ -37,53 +33,15 @@ export interface Receipt extends Progress {
   readonly rest: string;
 }
 
-export const hasReceipts = (connection: Reserved): boolean => connection.session?.hasReceipts === true;
-
-/**
- * Marks a connection as the replacement for a lost one. Statements that need the old connection's temporary objects are
- * rejected. If the server supports receipts, it restores the counters, and idle transactions keep the write lock until
- * another writer needs it.
- */
-export async function resumeSession(connection: Reserved, { lastInsertId, changes }: Counters): Promise<void> {
-  const { session } = connection;
-  if (session !== undefined) session.isResumed = true;
-  if (!hasReceipts(connection)) return;
-  await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId, changes });
-}
-
-/** Tags subsequent requests on a connection. */
-export async function setTag(connection: Reserved, tag: Tag): Promise<Progress> {
-  return ofKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
-}
-
-/** Runs `work`. Calls `sent` as soon as `work` has sent the statement `sql`, before its response arrives. */
-export async function afterSending<T>(
-  connection: Reserved,
-  sql: string,
-  work: (connection: Reserved) => Promise<T>,
-  sent: (connection: Reserved) => void,
-): Promise<T> {
-  const { session } = connection;
-  session.onSent = plan => {
-    if (plan.sql === sql) sent(connection);
-  };
-  try {
-    return await work(connection);
-  } finally {
-    session.onSent = undefined;
-  }
-}
-
 /**
  * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
  * committed and never will be. `forgotten` means that this leader does not know.
  */
 export async function askOutcome(
-  connection: Reserved,
+  session: LeaderSession,
   tag: Tag & { readonly since: number },
   sql: string,
 ): Promise<Receipt | 'absent' | 'forgotten'> {
-  const { session } = connection;
   const { state, index, tail, response } = ofKind(
     'outcome',
     await session.connection.call({ kind: 'outcome', ...tag }),

@@ -1,0 +1,124 @@
+/** A session with the pool's bookkeeping: who is using it, and which connection state its statements have left. */
+
+import type { TransactionStatus } from '../../protocol/wire/index.ts';
+import type { LocalCalls } from '../local/local-calls.ts';
+import type { ConnectionUse } from '../query/connection-state.ts';
+import type { Bound, Plan } from '../query/plan.ts';
+import type { Collected } from '../transport/call.ts';
+import type { Cancellation } from '../transport/cancellation.ts';
+import type { ServerConnection } from '../transport/connection.ts';
+import type { RowStream } from '../transport/row-stream.ts';
+import { LeaderSession, type SessionOptions } from '../transport/session.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import type { SoleCaller } from './sole-caller.ts';
+import type { TemporaryObjects } from './temporary-objects.ts';
+
+export interface PooledSessionOptions extends SessionOptions {
+  /** Set if the pool can have several connections. */
+  readonly soleCaller?: SoleCaller | undefined;
+  readonly temporaryObjects?: TemporaryObjects;
+  /** Runs short reads in this thread. */
+  readonly localCalls?: LocalCalls | undefined;
+}
+
+const MAX_TEMPORARY = 100;
+
+export class PooledSession extends LeaderSession {
+  readonly #options: PooledSessionOptions;
+  /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
+  isAltered = false;
+  isReserved = false;
+  /** The latest temporary objects that its statements may have created. */
+  temporary: ConnectionUse['created'] = [];
+  /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
+  isResumed = false;
+  /** Whether it may have temporary tables or settings that change what a read returns. */
+  hasState = false;
+  /** The number of fast reads sharing this session, or 0 if it is not shared. */
+  sharers = 0;
+  /** When this session was last returned to the pool. */
+  usedMs = 0;
+  /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
+  heardBytes = -1;
+  /** The bytes received as of that check on the whole socket, which may have other channels. */
+  heardSocketBytes = 0;
+  /** When the pool first noticed that the server was silent, or Infinity if it is not. */
+  silentMs: number = Infinity;
+
+  constructor(connection: ServerConnection, options: PooledSessionOptions, features: number) {
+    super(connection, options, features);
+    this.#options = options;
+  }
+
+  protected override get isShared(): boolean {
+    return this.sharers > 0;
+  }
+
+  override execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true)
+      return this.#execute(bound, format, cancellation);
+    return this.#tracked(
+      bound,
+      sent => this.#execute(sent, format, cancellation),
+      (_, end) => end(true),
+    );
+  }
+
+  override stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+    const send = (sent: Bound): Promise<RowStream> => {
+      this.#recordEffects(sent.plan);
+      return super.stream(sent, format, cancellation);
+    };
+    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true) return send(bound);
+    return this.#tracked(bound, send, (stream, end) => void stream.ended.then(({ kind }) => end(kind === 'done')));
+  }
+
+  override async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
+    const status = await super.transactionStatus(cancellation);
+    if (status === 'idle') this.#options.temporaryObjects?.transactionEnded(this);
+    return status;
+  }
+
+  /** Runs `send`, and reports the outcome to `TemporaryObjects`. `watch` must call `end` when the statement ends. */
+  async #tracked<T>(
+    bound: Bound,
+    send: (bound: Bound) => Promise<T>,
+    watch: (result: T, end: (isDone: boolean) => void) => void,
+  ): Promise<T> {
+    const { plan, end } = this.#options.temporaryObjects!.begin(this, bound.plan);
+    try {
+      const result = await send({ ...bound, plan });
+      watch(result, end);
+      return result;
+    } catch (error) {
+      end(false);
+      throw error;
+    }
+  }
+
+  #execute(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+    this.#recordEffects(bound.plan);
+    if (this.#options.localCalls === undefined) return super.execute(bound, format, cancellation);
+    return this.#readInThread(bound, format, cancellation);
+  }
+
+  async #readInThread(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+    const localCalls = this.#options.localCalls!;
+    const pause = localCalls.pause();
+    if (pause !== undefined) await pause;
+    const read = cancellation?.error === undefined ? localCalls.collect(bound, format) : undefined;
+    if (read === undefined) return super.execute(bound, format, cancellation);
+    const end = await read.ended;
+    if (end.kind === 'done') return read;
+    throw this.errorOf(bound.plan, end, cancellation);
+  }
+
+  #recordEffects(plan: Plan): void {
+    this.#options.soleCaller?.running(this, plan);
+    if (!plan.altersConnection) return;
+    this.isAltered = true;
+    const { created, defect } = plan.connectionUse;
+    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY);
+    this.hasState ||= created.length > 0 || defect?.state === 'setting';
+  }
+}
