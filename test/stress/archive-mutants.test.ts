@@ -118,7 +118,7 @@ const MUTANTS: readonly Mutant[] = [
   [
     'a range reader ignores that a database shrank',
     'read/indexed-database',
-    'this.#cuts[middle].size < page',
+    'this.#truncations[middle].size < page',
     'false',
     'every page at every kind',
   ],

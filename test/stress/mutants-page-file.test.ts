@@ -11,13 +11,13 @@ import { PAGE_FILE_MUTANTS, SLOW_MUTANTS } from './mutants-page-file.ts';
 
 /** The test files, each with the parts of names that it builds at run time. */
 const TESTS: Readonly<Record<string, readonly string[]>> = {
-  'page-file/model': [],
-  'page-file/slots': [],
-  'page-file/scans': [],
-  'page-file/damage': [],
-  'page-file/disk': ['after a VACUUM on a runner', 'after a VACUUM on the main', 'of 400 pages on the main'],
-  'page-file/dormant': ['installed as a root file'],
-  'engine/maintenance-statements': [],
+  'core/page-file/model': [],
+  'core/page-file/slots': [],
+  'core/page-file/scans': [],
+  'core/page-file/damage': [],
+  'core/page-file/disk': ['after a VACUUM on a runner', 'after a VACUUM on the main', 'of 400 pages on the main'],
+  'core/page-file/dormant': ['installed as a root file'],
+  'core/engine/maintenance-statements': [],
 };
 /** The model stops at the first seed that fails. Any change of the code gives a seed another schedule. */
 const MAX_RUNS = 300;
