@@ -7,7 +7,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
 import { changeFeed } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
-import type { ChangeEvent, ChangesOptions } from './changes/types.ts';
+import type { ChangeEvent, ChangesOptions } from './types.ts';
 import {
   Locks,
   migrate,
@@ -29,12 +29,12 @@ import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
-import { askToken } from './local/read-token.ts';
+import { askToken } from './query/statement-runner.ts';
 import { checkCallOptions, settingsOf, type Settings } from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import type { PooledSession } from './pool/pooled-session.ts';
-import { Reserved } from './pool/reserved.ts';
+import { Reserved } from './transactions/transaction.ts';
 import { Retries } from './pool/retries.ts';
 import { SoleCaller } from './pool/sole-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
@@ -49,7 +49,7 @@ import type { Transaction } from './transactions/transaction.ts';
 import type { Collected } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
 import { LeaderFinder } from './transport/leader.ts';
-import { impliedStatus } from './transport/transaction-status.ts';
+import { impliedStatus } from './query/plan.ts';
 import type {
   BatchStatement,
   CallOptions,

@@ -7,13 +7,12 @@
  */
 
 import { hostOfClient, nodeHost, type Dial, type Protection } from '../base/host/index.ts';
-import { Client } from './client.ts';
 import { Cluster } from './admin/cluster.ts';
+import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
-import { replacePrevious } from './pool/hot-reload.ts';
+import { checkServers, refuse } from './options.ts';
 import { clientChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
-import { checkServers, refuse } from './options.ts';
 import type { ConnectOptions } from './types.ts';
 
 export type { ByteStream, CertificateFiles, Dial, KeyPair, Protection } from '../base/host/index.ts';
@@ -38,7 +37,6 @@ export type {
   StatisticsOrder,
   StatisticsReport,
 } from '../base/lib/statement-statistics.ts';
-export type { RowChange, ChangeEvent, ChangesOptions } from './changes/types.ts';
 export { Client } from './client.ts';
 export {
   Cluster,
@@ -50,8 +48,12 @@ export {
   type StatisticsOptions,
 } from './admin/cluster.ts';
 export type { DatabaseChanges } from '../protocol/feed-position.ts';
-export type { DatabaseChangesOptions } from './databases/changes.ts';
-export { Databases, type ConnectManyOptions, type MigrateManyOptions } from './databases/databases.ts';
+export {
+  Databases,
+  type ConnectManyOptions,
+  type DatabaseChangesOptions,
+  type MigrateManyOptions,
+} from './databases/databases.ts';
 export { DatabasesError, type DatabaseFailure, type DatabaseProgress, type EachOptions } from './databases/each.ts';
 export type { ConnectEvent, FailoverEvent, QueryEvent, RetryEvent, TransactionEvent } from './tracing/events.ts';
 export type { ArchiveProof, ClusterRights, FoundOptions, Right } from './deprecated.ts';
@@ -61,15 +63,16 @@ export { Subscription, type ListenOptions, type Notification } from './live/subs
 export type { PoolState } from './pool/pool.ts';
 export { Query } from './query/query.ts';
 export { real, type Real } from './values/real.ts';
-export { Reserved } from './pool/reserved.ts';
 export type { ClusterPermissions, Grant, Permission } from './admin/rights.ts';
 export { Statement } from './query/statement.ts';
 export type { Trace } from './tracing/trace.ts';
-export { Transaction } from './transactions/transaction.ts';
+export { Reserved, Transaction } from './transactions/transaction.ts';
 export type {
   BatchStatement,
   Blobs,
   CallOptions,
+  ChangeEvent,
+  ChangesOptions,
   Column,
   ConnectOptions,
   DateParameters,
@@ -81,6 +84,7 @@ export type {
   QueryResult,
   Row,
   Integers,
+  RowChange,
   RowOptions,
   TransactionOptions,
   Value,
@@ -136,3 +140,24 @@ export function administer({
   return new Cluster(host, finder, { connectTimeoutMs, acquireTimeoutMs });
 }
 export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';
+
+interface Replaceable {
+  releaseIdle(): void;
+}
+
+/** Global, because a bundler reloads this package too. */
+const LATEST = Symbol.for('dqlite-node.latestClients');
+
+/**
+ * A development server evaluates a module again after each edit, and never closes the client that the old version
+ * opened. So in development, a new client for a database makes the previous one release its idle connections. That
+ * client still works, because two modules may also have connected on purpose.
+ */
+function replacePrevious({ servers, database }: ConnectOptions, client: Replaceable): void {
+  if (process.env['NODE_ENV'] !== 'development') return;
+  // A weak reference does not keep the closed clients of many databases.
+  const latest = ((globalThis as { [LATEST]?: Map<string, WeakRef<Replaceable>> })[LATEST] ??= new Map());
+  const key = JSON.stringify([servers, database]);
+  latest.get(key)?.deref()?.releaseIdle();
+  latest.set(key, new WeakRef(client));
+}

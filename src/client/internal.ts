@@ -2,7 +2,8 @@
 
 export { Dump } from './admin/dump.ts';
 export { acceptsFiles, askReport, requestFork, sendPiece } from './admin/requests.ts';
-export { absentDatabase } from './query/absent-database.ts';
+export { absentDatabase } from './admin/cluster.ts';
+export { endable } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';
 export type { ClientHost } from './host.ts';
 export { Plan, Plans } from './query/plan.ts';

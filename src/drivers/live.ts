@@ -1,6 +1,7 @@
 /** What the live queries of the ORM drivers share. */
 
 import type { CallOptions } from '../client/index.ts';
+import { endable } from '../client/internal.ts';
 
 export type LiveOptions = Pick<CallOptions, 'signal'>;
 
@@ -13,20 +14,10 @@ export type LiveRows = AsyncGenerator<unknown[], void>;
 export function mapLive<T>(
   open: () => Promise<{ readonly rows: LiveRows; readonly map: (rows: unknown[]) => T | Promise<T> }>,
 ): AsyncGenerator<T, void> {
-  let source: LiveRows | undefined;
-  let isEnded = false;
-  const results = (async function* (): AsyncGenerator<T, void> {
+  return endable(async function* ({ signal }) {
     const { rows, map } = await open();
-    if (isEnded) return;
-    source = rows;
+    if (signal.aborted) return;
+    signal.addEventListener('abort', () => void rows.return());
     for await (const result of rows) yield await map(result);
-  })();
-  // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
-  const finish = results.return.bind(results);
-  results.return = value => {
-    isEnded = true;
-    void source?.return();
-    return finish(value);
-  };
-  return results;
+  });
 }

@@ -453,3 +453,28 @@ async function dumpedFiles(connection: ServerConnection, database: string): Prom
   }
   return files;
 }
+
+const LIST_TIMEOUT_MS = 2000;
+const MAX_LISTED_NAMES = 10;
+
+/**
+ * Detects a misspelled name, which a server would open and create on the first write. Returns an error that lists the
+ * cluster's databases, or undefined if this one exists or the list is unavailable.
+ */
+export async function absentDatabase(cluster: Cluster, database: string): Promise<DqliteError | undefined> {
+  let names: readonly string[];
+  try {
+    names = (await cluster.databases({ timeoutMs: LIST_TIMEOUT_MS })).map(({ name }) => name);
+  } catch {
+    // C dqlite does not list them.
+    return undefined;
+  }
+  if (names.includes(database)) return undefined;
+  const more = names.length > MAX_LISTED_NAMES ? `, and ${names.length - MAX_LISTED_NAMES} more` : '';
+  return new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
+    hint:
+      names.length === 0
+        ? 'no database has been created yet'
+        : `its databases are ${names.slice(0, MAX_LISTED_NAMES).join(', ')}${more}`,
+  });
+}

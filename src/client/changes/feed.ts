@@ -1,15 +1,20 @@
 /** The iterator of `db.changes`. It remembers the position, so that the feed continues there after a reconnect. */
 
-import { encodeUtf8 } from '../../base/lib/bytes.ts';
+import { encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { feedOptionsDefect } from '../../protocol/feed-position.ts';
 import { parseToken } from '../../protocol/read-token.ts';
-import { feature, type WireRequest } from '../../protocol/wire/index.ts';
-import { ofKind } from '../transport/connection.ts';
-import type { RowFormat } from '../values/row-decoder.ts';
-import { decodeEvent } from './decode.ts';
+import {
+  feature,
+  responseType,
+  STORED_ROWS_SCHEMA,
+  type WireRequest,
+  type EventHeader,
+} from '../../protocol/wire/index.ts';
+import { ofKind, type AnswerOf } from '../transport/connection.ts';
+import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';
+import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { NodeStream, type StreamContext } from './node-stream.ts';
-import type { ChangeEvent, ChangesOptions } from './types.ts';
 
 /** An event without changes is delivered at most this often, so that a saved position does not become too old. */
 const QUIET_MS = 10_000;
@@ -116,4 +121,42 @@ async function commitIndex({ token }: FeedSource, closed: AbortSignal): Promise<
     if (closed.aborted || (error instanceof DqliteError && error.code === 'UNSUPPORTED')) return 0;
     throw error;
   }
+}
+
+const KINDS: Readonly<Record<string, RowChange['kind']>> = { i: 'insert', u: 'update', d: 'delete' };
+
+/** Decodes an EVENT (wire spec section 3.30). Throws DqliteError PROTOCOL, or RangeError for an unrepresentable value. */
+function decodeEvent({ json, rows }: AnswerOf<'event'>, format: RowFormat): ChangeEvent {
+  try {
+    const header = JSON.parse(json) as EventHeader;
+    const { position, reset = false, partial = false, merged = false, schema = [], tables = [] } = header;
+    return { position, changes: changesOf(tables, rows, format), reset, partial, merged, schema: [...schema] };
+  } catch (cause) {
+    if (cause instanceof RangeError) throw cause;
+    throw new DqliteError('PROTOCOL', 'the server sent an invalid change event', { cause });
+  }
+}
+
+function changesOf(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array, format: RowFormat): RowChange[] {
+  const changes: RowChange[] = [];
+  let offset = 0;
+  const rowSet = (asArrays: boolean): RowDecoder | undefined => {
+    const start = offset + WORD_SIZE;
+    offset = start + uint32At(bytes, offset);
+    if (offset === start) return undefined;
+    const decoder = new RowDecoder({ ...format, asArrays }, undefined);
+    decoder.begin({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body: bytes.subarray(start, offset) });
+    return decoder;
+  };
+  for (const { name: table, kinds } of tables) {
+    const [deletedKeys, keys, oldRows, newRows] = [rowSet(true), rowSet(true), rowSet(false), rowSet(false)];
+    for (const letter of kinds) {
+      const kind = KINDS[letter]!;
+      const key = (kind === 'delete' ? deletedKeys : keys)!.row();
+      const before = kind === 'insert' ? undefined : oldRows!.row();
+      const after = kind === 'delete' ? undefined : newRows!.row();
+      changes.push({ table, kind, key, before, after } as RowChange);
+    }
+  }
+  return changes;
 }

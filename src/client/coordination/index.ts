@@ -5,7 +5,6 @@ export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOpti
 export type { MigrationState, MigrationStatus } from '../migrations/plan.ts';
 export { isTransient, missingRight } from './helper-table.ts';
 export { checkChannel, notify } from './message-table.ts';
-export { once, type OnceOptions } from './once.ts';
-export type { KeyFor, OnceResult } from './once-result.ts';
+export { once, type KeyFor, type OnceOptions, type OnceResult } from './once.ts';
 export { KEEP_SECONDS, ONCE } from './once-table.ts';
 export { readDirectory as readMigrations, type MigrationDirectory } from '../migrations/directory.ts';

@@ -1,19 +1,21 @@
 /** The public API of a client for many databases. */
 
-import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { DatabaseChanges } from '../../protocol/feed-position.ts';
+import { databaseWatchDefect, type DatabaseChanges } from '../../protocol/feed-position.ts';
+import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
-import type { StreamContext } from '../changes/node-stream.ts';
+import { endable } from '../changes/feed.ts';
+import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedParts } from '../client.ts';
+import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
 import { isDatabaseName, refuse, settingsOf, type Settings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { Plans } from '../query/plan.ts';
 import { clientChannels } from '../tracing/events.ts';
+import { ofKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import type { CallOptions, ConnectOptions } from '../types.ts';
-import { databaseChanges, type DatabaseChangesOptions } from './changes.ts';
 import { eachDatabase, listMatching, type EachOptions } from './each.ts';
 import { NodeSockets } from './node-sockets.ts';
 
@@ -171,4 +173,46 @@ export class Databases implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
+
+export interface DatabaseChangesOptions {
+  /** A pattern of database names, in which `*` matches any number of characters and `?` matches one. */
+  readonly match: string;
+  /** The position of an earlier event, or a read token. Without it, the first event lists all matching databases. */
+  readonly after?: string | undefined;
+  /** Ends the loop with DqliteError ABORTED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+const CHANGES_STREAM = { feature: feature.manyDatabases, what: 'subscriptions to many databases', since: '0.8.0' };
+
+/** Resumes at its position after a reconnect. `checkOpen` is called at the first `next()`. Throws DqliteError USAGE. */
+function databaseChanges(
+  context: StreamContext,
+  { signal, ...options }: DatabaseChangesOptions,
+  checkOpen: () => void,
+): AsyncGenerator<DatabaseChanges, void> {
+  const defect = databaseWatchDefect(options);
+  if (defect !== undefined) throw new DqliteError('USAGE', `changes(): ${defect}`);
+  const wanted = { ...options };
+  const request = (): WireRequest => ({
+    kind: 'watch',
+    name: new Uint8Array(),
+    notBefore: 0,
+    json: JSON.stringify(wanted),
+  });
+  return endable(async function* (left) {
+    checkOpen();
+    const stream = new NodeStream(context, { ...CHANGES_STREAM, request, signal });
+    left.signal.addEventListener('abort', stream.close);
+    try {
+      for (let answer = await stream.next(); answer !== undefined; answer = await stream.next()) {
+        const event = JSON.parse(ofKind('event', answer).json) as DatabaseChanges;
+        wanted.after = event.position;
+        if (event.reset || event.changed.length + event.deleted.length > 0) yield event;
+      }
+    } finally {
+      stream.close();
+    }
+  });
 }

@@ -2,13 +2,14 @@
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
-import { connectionUse, type ConnectionUse } from './connection-state.ts';
-import type { RowShape } from '../values/row-decoder.ts';
 import { isTransactionControl, scanSql, type StatementKind, type StatementText } from '../../base/sql/statements.ts';
-import { orderedByName } from '../values/parameters.ts';
+import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import type { NamedParameters, Parameter } from '../types.ts';
+import { buildFragment, Fragment, type TemplateValue } from '../values/fragment.ts';
+import { orderedByName } from '../values/parameters.ts';
+import type { RowShape } from '../values/row-decoder.ts';
+import { connectionUse, type ConnectionUse } from './connection-state.ts';
 
 export interface PlanOptions {
   readonly prepared?: boolean;
@@ -187,4 +188,24 @@ export class Plans {
 
 function isParameter(value: TemplateValue): boolean {
   return !(value instanceof Fragment) && !Array.isArray(value);
+}
+
+/** RELEASE is absent, because it ends the transaction only if it names the savepoint that began it. */
+const AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionStatus>>> = {
+  begin: 'open',
+  savepoint: 'open',
+  rollbackTo: 'open',
+  commit: 'idle',
+  rollback: 'idle',
+};
+
+/** Returns the transaction status after `plan` has run, or undefined if only the server knows it. */
+export function impliedStatus(
+  { lastControl }: Plan,
+  before: TransactionStatus | undefined,
+  hasSucceeded: boolean,
+): TransactionStatus | undefined {
+  if (lastControl !== undefined) return hasSucceeded ? AFTER_SUCCESS[lastControl] : undefined;
+  // An error can end a transaction, but cannot begin one.
+  return hasSucceeded || before === 'idle' ? before : undefined;
 }

@@ -1,7 +1,8 @@
 /** Runs statements outside transactions on pooled connections, and retries those that had no effect. */
 
 import type { Clock } from '../../base/host/types.ts';
-import type { DqliteError } from '../../base/lib/errors.ts';
+import { DqliteError } from '../../base/lib/errors.ts';
+import { formatToken } from '../../protocol/read-token.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
@@ -12,8 +13,9 @@ import type { Channels } from '../tracing/events.ts';
 import type { Observer } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
+import { ofKind } from '../transport/connection.ts';
 import { RetryElsewhere, withEffect } from '../transport/failure.ts';
-import { BEGIN } from '../transport/session.ts';
+import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { leftOpen } from './connection-state.ts';
@@ -166,4 +168,22 @@ export class StatementRunner {
       cancellation?.end();
     }
   }
+}
+
+/** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite and old versions. */
+export async function askToken({ connection, mayBeShared }: LeaderSession): Promise<string> {
+  // Older servers may never respond to an unknown request.
+  if (!mayBeShared) {
+    throw new DqliteError(
+      'UNSUPPORTED',
+      'the leader does not support read tokens: it runs C dqlite or an older version',
+      {
+        hint: 'upgrade all members, or read from the leader',
+      },
+    );
+  }
+  const leader = await connection.call({ kind: 'leader' });
+  if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
+  const { index } = ofKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
+  return formatToken(connection.clusterId, index);
 }

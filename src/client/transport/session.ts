@@ -31,7 +31,7 @@ import { ofKind, type ServerConnection } from './connection.ts';
 import { committedAfter, failureError, notRun, RetryElsewhere, withEffect, type Sent } from './failure.ts';
 import { noteFenced, stateEpoch, type Fencing } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
-import { impliedStatus } from './transaction-status.ts';
+import { impliedStatus } from '../query/plan.ts';
 
 /** The maximum number of prepared statements per connection. The oldest is evicted first. */
 const MAX_PREPARED = 100;

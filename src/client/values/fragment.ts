@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Parameter } from '../types.ts';
-import { shareAcrossCopies } from './brand.ts';
+import { shareAcrossCopies } from './real.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;

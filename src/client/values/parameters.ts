@@ -2,11 +2,11 @@
 
 import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { valueType, writeBlob } from '../../protocol/wire/index.ts';
 import type { StatementText } from '../../base/sql/statements.ts';
+import { valueType, writeBlob } from '../../protocol/wire/index.ts';
+import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
 import { isDate, sqliteText } from './dates.ts';
 import { Real } from './real.ts';
-import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
 
 /** The parameter limit of schema 0, which encodes the count in one byte. */
 export const MAX_SCHEMA_0_PARAMETERS = 255;

@@ -6,6 +6,7 @@
 import {
   SqliteIntrospector,
   SqliteQueryCompiler,
+  SqliteAdapter,
   type CompiledQuery,
   type DatabaseConnection,
   type DatabaseIntrospector,
@@ -16,13 +17,13 @@ import {
   type QueryCompiler,
   type QueryResult,
   type TransactionSettings,
+  type MigrationLockOptions,
 } from 'kysely';
-import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
-import { Plans, type HeldLock, type Plan } from '../../client/internal.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
+import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
+import { Plans, holdLock, type HeldLock, type Plan } from '../../client/internal.ts';
 import { Scopes } from '../scopes.ts';
 import { transactionModeOf, type TransactionMode } from '../transaction-mode.ts';
-import { DqliteAdapter, type MigratingConnection } from './adapter.ts';
 import { interceptors } from './live.ts';
 
 export type { LiveOptions } from '../live.ts';
@@ -286,4 +287,44 @@ function checkRead({ sql, statements }: Plan): void {
     hint: 'remove setAccessMode, or run the statement in another transaction',
     sql,
   });
+}
+
+/** A connection, with the lock under which the migrations on it run. */
+interface MigratingConnection extends DatabaseConnection {
+  lock: HeldLock | undefined;
+}
+
+/** Tells Kysely how the database differs from SQLite: it has several connections and a migration lock. */
+class DqliteAdapter extends SqliteAdapter {
+  readonly #client: Client;
+
+  constructor(client: Client) {
+    super();
+    this.#client = client;
+  }
+
+  /** Without this, Kysely 0.29 runs one query at a time, so a query outside an open transaction waits forever. */
+  get supportsMultipleConnections(): boolean {
+    return true;
+  }
+
+  // Kysely declares the parameter like this.
+  // oxlint-disable-next-line typescript/no-explicit-any
+  override async acquireMigrationLock(db: Kysely<any>, { lockTable }: MigrationLockOptions): Promise<void> {
+    const connection = await connectionOf(db);
+    connection.lock = await holdLock(this.#client, lockTable);
+  }
+
+  /** Kysely calls this even if `acquireMigrationLock` has failed. */
+  // oxlint-disable-next-line typescript/no-explicit-any
+  override async releaseMigrationLock(db: Kysely<any>): Promise<void> {
+    const connection = await connectionOf(db);
+    await connection.lock?.release();
+    connection.lock = undefined;
+  }
+}
+
+// oxlint-disable-next-line typescript/no-explicit-any
+function connectionOf(db: Kysely<any>): Promise<MigratingConnection> {
+  return db.getExecutor().provideConnection(async connection => connection as MigratingConnection);
 }

@@ -5,10 +5,9 @@
  */
 
 import { randomUUID } from 'node:crypto';
-import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
-import { isTransient } from '../../client/coordination/index.ts';
 import { realClock, sleep } from '../../base/host/index.ts';
-import { decode, encode } from './encoding.ts';
+import { isTransient } from '../../client/coordination/index.ts';
+import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
 
 /** A batch takes no more packets once it has this many characters. */
 const BATCH_LENGTH = 256 * 1024;
@@ -185,4 +184,22 @@ export class Bus {
       }
     }
   }
+}
+
+// JSON with binary values, which become `$b` and base64. A string that starts with `$` gets a second one.
+
+const encode = (value: unknown): string => JSON.stringify(value, replace);
+const decode = (text: string): unknown => JSON.parse(text, revive);
+
+function replace(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  // `value` is the result of `toJSON`, which a Buffer has.
+  const raw = this[key];
+  if (raw instanceof ArrayBuffer) return `$b${Buffer.from(raw).toString('base64')}`;
+  if (ArrayBuffer.isView(raw)) return `$b${Buffer.from(raw.buffer, raw.byteOffset, raw.byteLength).toString('base64')}`;
+  return typeof value === 'string' && value.startsWith('$') ? `$${value}` : value;
+}
+
+function revive(_key: string, value: unknown): unknown {
+  if (typeof value !== 'string' || !value.startsWith('$')) return value;
+  return value.startsWith('$b') ? Buffer.from(value.slice(2), 'base64') : value.slice(1);
 }

@@ -5,7 +5,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Row, RowChange, Value } from '../../client/index.ts';
 import { feedOptionsDefect } from '../../protocol/feed-position.ts';
 import type { FeedMessage } from './cluster/messages.ts';
-import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
+import type { ChangeWatcher, WatchOptions } from './types.ts';
 import { SqlFailure, type SqlValue, type WatchFormat } from './connection.ts';
 
 /** Throws TypeError. */

@@ -7,7 +7,7 @@ import { writeFile } from 'node:fs/promises';
 import { quoteName } from '../../base/sql/quote.ts';
 import { sqliteCodeName } from '../../base/lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
-import type { ChangeWatcher, WatchOptions } from './watch-types.ts';
+import type { ChangeWatcher, WatchOptions } from './types.ts';
 
 export type SqlValue = null | number | bigint | string | Uint8Array;
 

@@ -1,7 +1,6 @@
 /** The synchronous driver, with the interfaces of better-sqlite3 and node:sqlite (docs/guides/synchronous-driver.md). */
 
 import type { BackupProgress } from './better-sqlite3/backup.ts';
-import { callable } from './better-sqlite3/callable.ts';
 import {
   Database as OwnDatabase,
   type DatabaseOptions,
@@ -56,7 +55,7 @@ export type Transaction<F extends Work = Work> = Driver.Transaction<F>;
 export type Options = Driver.Options;
 export type RunResult = Driver.RunResult;
 export type { LockSignal } from './lock-signal.ts';
-export type { ChangeWatcher, WatchOptions } from './watch-types.ts';
+export type { ChangeWatcher, WatchOptions } from './types.ts';
 /** node:sqlite's name for `DatabaseSync` since Node.js 26.11. The type of this name is that of the default export. */
 export const Database: typeof DatabaseSync = DatabaseSync;
 export type Database = OwnDatabase;
@@ -79,3 +78,12 @@ export const Statement: typeof StatementSync = StatementSync;
 export { backup, DatabaseSync, SqliteError, StatementSync, Driver as 'module.exports' };
 // oxlint-disable-next-line import/no-default-export -- better-sqlite3 has a default export
 export default Driver;
+
+/** Makes a class callable without `new`, like the classes of better-sqlite3. */
+function callable<Class extends new (...values: never[]) => object>(original: Class): Class {
+  const proxy: Class = new Proxy(original, {
+    apply: (_target, _this, values) => Reflect.construct(original, values, proxy) as object,
+  });
+  Object.defineProperty(original.prototype, 'constructor', { value: proxy, writable: true, configurable: true });
+  return proxy;
+}

@@ -24,7 +24,7 @@ export function findingsOf(node: Inspected): Finding[] {
   return findings;
 }
 
-/** `client/cluster/witness-status.ts` decides whether a pair is protected, because that takes the reports of both voters. */
+/** `client/cluster/status.ts` decides whether a pair is protected, because that takes the reports of both voters. */
 function witnessFindings(
   { state, setupProblem, isTurnedOff }: Replica['witness'],
   option: string | undefined,

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { mailTo, type MessagePort } from '../../../src/base/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/cluster/local-connection.ts';
 import type { NodeThread } from '../../../src/drivers/sync/cluster/node-thread.ts';
-import { register } from '../../../src/drivers/sync/plain/register.ts';
+import { register } from '../../../src/drivers/sync/plain/connection.ts';
 import type { WasmInstance } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 

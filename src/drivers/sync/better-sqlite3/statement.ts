@@ -1,10 +1,10 @@
 /** A statement with better-sqlite3's interface. */
 
+import { quoteText } from '../../../base/sql/quote.ts';
 import type { ColumnOrigin, Compiled, Cursor, SqlValue } from '../connection.ts';
+import { withValues } from '../parameter-text.ts';
 import { translated } from './error.ts';
 import { orderParameters } from './parameters.ts';
-import { withValues } from '../parameter-text.ts';
-import { shownValue } from './shown-sql.ts';
 import { checkIdle, checkMayChange, checkReady, whileBusy, type State } from './state.ts';
 
 /** The shape of result rows. */
@@ -254,7 +254,7 @@ const assign: Setter = (row, name, value) => {
 const define: Setter = (row, name, value) =>
   void Object.defineProperty(row, name, { value, enumerable: true, configurable: true, writable: true });
 
-export class StatementIterator implements IterableIterator<unknown> {
+class StatementIterator implements IterableIterator<unknown> {
   declare readonly statement: object;
   readonly #next: () => IteratorResult<unknown>;
   readonly #stop: () => IteratorResult<unknown>;
@@ -284,3 +284,32 @@ export class StatementIterator implements IterableIterator<unknown> {
     return this;
   }
 }
+
+/** Strings and blobs are truncated to this length, as in better-sqlite3. */
+const LONGEST_BYTES = 32;
+const REAL_DIGITS = 15;
+
+/** Formats a parameter for logs. SQLite's own expansion would fail after a schema change. */
+function shownValue(value: SqlValue): string {
+  if (value === null || Number.isNaN(value)) return 'NULL';
+  if (typeof value === 'number') return formatReal(value);
+  if (typeof value === 'bigint') return String(value);
+  const bytes = Buffer.from(value as string);
+  let end = Math.min(LONGEST_BYTES, bytes.length);
+  // Do not split a UTF-8 character.
+  while (typeof value === 'string' && (bytes[end]! & 0xc0) === 0x80) end++;
+  const short = bytes.subarray(0, end);
+  const text = typeof value === 'string' ? quoteText(short.toString()) : `x'${short.toString('hex')}'`;
+  return end === bytes.length ? text : `${text}/*+${bytes.length - end} bytes*/`;
+}
+
+/** Formats a REAL as SQLite does: always with a decimal point, so that it does not look like an integer. */
+function formatReal(value: number): string {
+  if (!Number.isFinite(value)) return value > 0 ? 'Inf' : '-Inf';
+  const [digits, exponent] = value.toExponential(REAL_DIGITS - 1).split('e') as [string, string];
+  const power = Number(exponent);
+  if (power >= -4 && power < REAL_DIGITS) return withPoint(String(Number(value.toPrecision(REAL_DIGITS))));
+  return `${withPoint(String(Number(digits)))}e${power < 0 ? '-' : '+'}${String(Math.abs(power)).padStart(2, '0')}`;
+}
+
+const withPoint = (text: string): string => (text.includes('.') ? text : `${text}.0`);

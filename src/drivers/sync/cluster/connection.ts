@@ -24,9 +24,9 @@ import {
   type WatchFormat,
 } from '../connection.ts';
 import { checkWatchOptions, Watcher } from '../change-watcher.ts';
-import type { ChangeWatcher, WatchOptions } from '../watch-types.ts';
+import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
-import { register } from '../plain/register.ts';
+import { register } from '../plain/connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { nodeThread } from './node.ts';
 import { Handle } from './handle.ts';
@@ -44,7 +44,7 @@ import { afterCommit, afterEnd, behind, busy, explained, onlyLocal, readOnly, to
 import { route, type ReplicaRead, type Route, type Step } from './route.ts';
 import { joined, statementsOf, type Piece } from './script.ts';
 import { Settings } from './settings.ts';
-import { withSchemaEdits } from './writable-schema.ts';
+import { withSchemaEdits } from './settings.ts';
 
 export interface ClusterOpening extends ClusterOptions {
   readonly isReadOnly: boolean;

@@ -6,7 +6,7 @@ import type { HeldVersion } from '../../../core/in-process/index.ts';
 import type { Changes, Rows, SqlValue } from '../connection.ts';
 import type { Expiry } from '../lock-signal.ts';
 import type { OwnTransaction, ShippedPages } from '../thread/shipped-transactions.ts';
-import type { WatchOptions } from '../watch-types.ts';
+import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
 /** Indexes into the shared `signs` array. The first is incremented periodically while the node's thread is alive. */

@@ -1,8 +1,10 @@
 /** Builds the node's options from the environment and from the options of the first database that is opened. */
 
-import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
+import { existsSync } from 'node:fs';
+import path from 'node:path';
 import { addressList, decisive, optional, type Environment } from '../../../base/lib/environment.ts';
-import { dataDirectoryOf, DEFAULT_DIRECTORY } from './environment.ts';
+import { withoutQuotes } from '../../../base/lib/user-text.ts';
+import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
 
 /** The node options that can be sent to another thread. */
 export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
@@ -114,4 +116,41 @@ export function importCommandOf(options: ThreadNodeOptions, database: string, fi
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
   return `npx dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : `'${word}'`)).join(' ')}`;
+}
+
+export const DEFAULT_DIRECTORY = 'dqlite-data';
+
+const hasNode = (directory: string): boolean =>
+  ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
+
+/**
+ * Returns the directory specified by DQLITE_DIRECTORY. Version 0.3.0 took the value literally, so a node's data may be
+ * in a directory with quotes or spaces in its name. If exactly one such directory exists, it is used. Throws TypeError
+ * if there are several.
+ */
+export function dataDirectoryOf(env: Environment): string | undefined {
+  const name = 'DQLITE_DIRECTORY';
+  const literal = env[name];
+  if (literal === undefined) return undefined;
+  const meant = withoutQuotes(literal);
+  if (meant === '') return literal !== '' && hasNode(literal) ? literal : decisive(env, name);
+  const spellings = new Set([meant, literal]);
+  // The user may have corrected the variable after 0.3.0 created the directory.
+  if (!hasNode(meant))
+    for (const other of [`"${meant}"`, `'${meant}'`, `${meant} `, `${meant}\r`]) spellings.add(other);
+  const [used, ...others] = new Map([...spellings].filter(hasNode).map(one => [path.resolve(one), one])).values();
+  if (used === undefined) return decisive(env, name);
+  const shown = (directory: string): string => JSON.stringify(path.resolve(directory));
+  if (others.length > 0) {
+    throw new TypeError(
+      `${name} is ${JSON.stringify(literal)}, and both ${shown(used)} and ${shown(others[0]!)} contain node data: ` +
+        `make sure that the correct directory is named ${shown(meant)}, and move the other one elsewhere`,
+    );
+  }
+  if (used !== meant) {
+    console.error(
+      `dqlite-node uses ${shown(used)} for ${name}, because that directory contains the node's data. Rename it to ${shown(meant)}`,
+    );
+  }
+  return used;
 }

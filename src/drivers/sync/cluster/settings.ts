@@ -147,3 +147,24 @@ export class Settings {
     return name === 'busy_timeout' ? Math.min(Math.max(numberOf(text), 0), 2 ** 31 - 1) : numberOf(text);
   }
 }
+
+let hasAdvised = false;
+
+/**
+ * The server ignores `PRAGMA writable_schema`. If the operator has opted in, returns the statement with the server's
+ * checked pragma in its place (design rules, "Schema edits").
+ */
+export function withSchemaEdits(sql: string, env: Readonly<Record<string, string | undefined>>): string {
+  if (!/writable_schema/i.test(sql)) return sql;
+  const { name, value } = pragmaOf(sql) ?? {};
+  if (name !== 'writable_schema' || value === undefined) return sql;
+  if (env['DQLITE_WRITABLE_SCHEMA'] === '1') return `PRAGMA dqlite_writable_schema = ${isOn(value) ? 'ON' : 'OFF'}`;
+  // The operator of someone else's application would otherwise see only a failed migration.
+  if (isOn(value) && env['DQLITE_REPLICATE'] !== undefined && !hasAdvised) {
+    hasAdvised = true;
+    console.error(
+      'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',
+    );
+  }
+  return sql;
+}

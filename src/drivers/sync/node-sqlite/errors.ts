@@ -1,7 +1,7 @@
 /** The errors of the node:sqlite API: built-in error classes with a `code` property. */
 
 import { SqlFailure } from '../connection.ts';
-import { plainSqlite } from '../plain/instance.ts';
+import { plainSqlite } from '../plain/connection.ts';
 
 type Kind = new (message: string) => Error;
 

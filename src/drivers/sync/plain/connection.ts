@@ -2,6 +2,8 @@
 
 import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
+import { WasmInstance, type Pointer } from '../../../core/sqlite/index.ts';
+import { enlargeStack } from '../../../core/sqlite/internals/stack.ts';
 import {
   NO_STATEMENT,
   SEVERAL_STATEMENTS,
@@ -17,9 +19,8 @@ import {
   type Thrown,
 } from '../connection.ts';
 import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
-import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
-import { plainSqlite } from './instance.ts';
-import { register } from './register.ts';
+import { Functions, type OnError } from './functions.ts';
+import { Tables } from './tables.ts';
 import { bindValue, columnValue, withText } from './values.ts';
 
 /** SQLite's usual defaults. The WebAssembly build has different ones. */
@@ -343,4 +344,23 @@ export class PlainConnection implements SyncConnection {
   #configure(option: number, isOn: boolean): void {
     this.#sqlite.exports.sqlite3__wasm_db_config_ip(this.#db, option, Number(isOn), 0);
   }
+}
+
+let instance: WasmInstance | undefined;
+
+/** The SQLite instance that all in-memory databases of this thread share. */
+export function plainSqlite(): WasmInstance {
+  if (instance === undefined) enlargeStack((instance = new WasmInstance()).exports);
+  return instance;
+}
+
+/** Callbacks are never freed, so all connections of an instance share one set. */
+const callbacks = new WeakMap<WasmInstance, { functions?: Functions; tables?: Tables }>();
+
+/** Returns SQLite's result code. */
+export function register(sqlite: WasmInstance, db: Pointer, definition: Definition, onError: OnError): number {
+  const shared = callbacks.get(sqlite) ?? {};
+  callbacks.set(sqlite, shared);
+  if ('make' in definition) return (shared.tables ??= new Tables(sqlite)).define(db, definition, onError);
+  return (shared.functions ??= new Functions(sqlite)).define(db, definition, onError);
 }

@@ -8,7 +8,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { sqliteFailure } from '../connection.ts';
 import { Reply, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
-import { INTERNALS, type Owner } from './owner.ts';
+import { INTERNALS, type Owner } from './scheduler.ts';
 
 export class Backup extends EventEmitter {
   completed = false;

@@ -1,19 +1,26 @@
 /** `Database` of the `sqlite3` package. */
 
 import { EventEmitter } from 'node:events';
+import path from 'node:path';
 import { inspect } from 'node:util';
 import { realClock } from '../../../base/host/index.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import type { ClusterOptions } from '../cluster/options.ts';
+import { ClusterConnection } from '../cluster/connection.ts';
+import type { Opening } from '../cluster/messages.ts';
+import { nodeThread } from '../cluster/node.ts';
+import { nodeOptionsOf, type ClusterOptions } from '../cluster/options.ts';
 import { statementsOf } from '../cluster/script.ts';
 import { sqliteFailure } from '../connection.ts';
+import { isUri } from '../location.ts';
+import { openConnection } from '../open.ts';
+import type { PlainConnection } from '../plain/connection.ts';
 import { Backup } from './backup.ts';
 import { isolated, Reply, splitCallback, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
-import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE } from './constants.ts';
-import { open } from './open.ts';
-import { INTERNALS, type Internals } from './owner.ts';
-import { CallScheduler } from './scheduler.ts';
+import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE, OPEN_READONLY, OPEN_SHAREDCACHE } from './constants.ts';
+import { InMemoryConnection } from './in-memory.ts';
+import { ReplicatedConnection } from './replicated.ts';
+import { INTERNALS, CallScheduler, type Internals } from './scheduler.ts';
 import { Statement } from './statement.ts';
 
 export interface DatabaseOptions extends Omit<ClusterOptions, 'reads'> {
@@ -219,5 +226,41 @@ export class Database extends EventEmitter {
   backup(file: string, ...rest: unknown[]): Backup {
     if (rest.length <= 1) return new Backup(this, file, 'main', 'main', true, rest[0] as Done | undefined);
     return new Backup(this, file, ...(rest as [string, string, boolean, Done?]));
+  }
+}
+
+/** The `sqlite3` package waits 1 s for a lock. A replicated transaction holds it longer than a local one. */
+const TIMEOUT_MS = 5000;
+
+/** The files that have been opened before. ORMs open a connection for each transaction, which must not block. */
+const known = new Map<string, Opening>();
+
+const withCache = (name: string, mode: number): string =>
+  isUri(name) && (mode & OPEN_SHAREDCACHE) !== 0 ? `${name}${name.includes('?') ? '&' : '?'}cache=shared` : name;
+
+async function connectionOf(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
+  const key = JSON.stringify([path.resolve(name), mode, options.database]);
+  if (!known.has(key) || options.isMissing === true) {
+    const isReadOnly = (mode & OPEN_READONLY) !== 0;
+    const common = { isReadOnly, timeoutMs: TIMEOUT_MS };
+    const mustExist = (mode & OPEN_CREATE) === 0;
+    // This blocks until the node has started and the database exists.
+    const first = openConnection(name, { ...common, doubleQuotedStrings: true }, { ...options, ...common, mustExist });
+    if (!(first instanceof ClusterConnection)) return new InMemoryConnection(first as PlainConnection);
+    first.close();
+    known.set(key, first.opening);
+  }
+  return ReplicatedConnection.open(nodeThread(nodeOptionsOf(options)), known.get(key)!);
+}
+
+/** Rejects with SqlFailure or TypeError. */
+export async function open(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
+  const connection = await connectionOf(withCache(name, mode), mode, options);
+  try {
+    await connection.exec('PRAGMA foreign_keys = OFF');
+    return connection;
+  } catch (error) {
+    await connection.close();
+    throw error;
   }
 }

@@ -13,7 +13,7 @@ import { valueOf, type NodeThread } from '../cluster/node-thread.ts';
 import { enablesAutoVacuum, ignoreRefusedShrink, IS_NEW } from '../cluster/pragmas.ts';
 import { joined, statementsOf, type Piece } from '../cluster/script.ts';
 import { answeredColumns, Settings } from '../cluster/settings.ts';
-import { withSchemaEdits } from '../cluster/writable-schema.ts';
+import { withSchemaEdits } from '../cluster/settings.ts';
 import { SqlFailure, type Changes, type Rows, type SqlValue } from '../connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';

@@ -3,6 +3,7 @@
  * other calls start at once, so a statement that a callback starts still runs before a `close` that is already waiting.
  */
 
+import type { EventEmitter } from 'node:events';
 import { nextTick } from '../../../base/host/index.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import type { SqlFailure } from '../connection.ts';
@@ -94,4 +95,17 @@ export class CallScheduler {
       else this.#start(call, connection);
     }
   }
+}
+
+export const INTERNALS: unique symbol = Symbol('internals');
+
+export interface Internals {
+  readonly scheduler: CallScheduler;
+  /** How often `interrupt` has been called. */
+  interrupts: number;
+}
+
+export interface Owner extends EventEmitter {
+  /** @internal */
+  readonly [INTERNALS]: Internals;
 }

@@ -10,7 +10,7 @@ import { sqliteFailure, type SqlValue } from '../connection.ts';
 import { parametersOf, withValues } from '../parameter-text.ts';
 import { isolated, Reply, splitCallback, type Callback } from './callbacks.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
-import { INTERNALS, type Owner } from './owner.ts';
+import { INTERNALS, type Owner } from './scheduler.ts';
 import { bind, bindingsOf, literalOf, rowOf, type Bindings } from './values.ts';
 
 type Row = Record<string, unknown>;

@@ -8,7 +8,7 @@ import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client, ConnectOptions } from '../../../client/index.ts';
 import type { Node } from '../../../node/index.ts';
 import type { Answer, Begun, Failed, Opening, Calls } from '../cluster/messages.ts';
-import type { WatchOptions } from '../watch-types.ts';
+import type { WatchOptions } from '../types.ts';
 import { Copies, type CopiesAccess } from './copies.ts';
 import { failedOf } from './failures.ts';
 import { startFeed } from './feed.ts';

@@ -5,7 +5,7 @@ import type { ChangeEvent, ChangesOptions, Client } from '../../../client/index.
 import { AS_STORED } from '../../../client/internal.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { FeedMessage } from '../cluster/messages.ts';
-import type { WatchOptions } from '../watch-types.ts';
+import type { WatchOptions } from '../types.ts';
 import { failedOf } from './failures.ts';
 
 /** The feed pauses while this many events wait for the application's event loop. */

@@ -7,7 +7,7 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import { delayOf } from '../../../base/lib/backoff.ts';
-import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
+import { DqliteError, messageOf, type ErrorCode } from '../../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import type { StatementText } from '../../../base/sql/statements.ts';
@@ -24,7 +24,6 @@ import type { Changes, Rows, SqlValue } from '../connection.ts';
 import { setExpiry, type Expiry } from '../lock-signal.ts';
 import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import type { Counters, Receipt } from './receipts.ts';
-import { hasRun, mayRepeat, withoutEffect } from './repeats.ts';
 import {
   beginOwn,
   commitOwn,
@@ -576,3 +575,24 @@ const parameterOf = (value: SqlValue): Parameter => {
   if (typeof value !== 'number') return value;
   return Number.isNaN(value) ? null : real(value);
 };
+
+const REPEATED: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
+
+/** Beginning a transaction changes no data, so it is safe to retry even without a response. */
+const isBeginning = (statements: readonly StatementText[]): boolean =>
+  statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
+
+export function withoutEffect(error: DqliteError, statements: readonly StatementText[]): DqliteError {
+  if (error.committed !== 'unknown' || !isBeginning(statements)) return error;
+  return new DqliteError(error.code, error.message, { cause: error, committed: false });
+}
+
+function mayRepeat(error: unknown, statements: readonly StatementText[]): boolean {
+  if (!(error instanceof DqliteError)) return false;
+  if (error.committed === 'unknown' && !isBeginning(statements)) return false;
+  if (error.code !== 'SQLITE') return REPEATED.has(error.code);
+  return isBusy(error);
+}
+
+const hasRun = (error: unknown): boolean =>
+  error instanceof DqliteError && error.code === 'SQLITE' && (!isBusy(error) || error.committed === 'unknown');

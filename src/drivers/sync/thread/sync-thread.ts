@@ -4,17 +4,17 @@
  */
 
 import { hostOfClient, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
+import { delayOf } from '../../../base/lib/backoff.ts';
 import { optional } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
-import { fencingOptions } from '../../../client/internal.ts';
+import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
 import { PULSE, WORK, WORKER, type ThreadMethods, type ThreadCallbacks } from '../cluster/messages.ts';
 import type { ThreadNodeOptions } from '../cluster/options.ts';
 import { Databases, type NodeAccess } from './databases.ts';
 import { CopyStream } from './mirror-stream.ts';
 import { leaderFound, nodeLogger } from './start.ts';
-import { succeedTo } from './succession.ts';
 
 const PULSE_MS = 500;
 const EXPORT_STALL_MS = 15_000;
@@ -171,4 +171,39 @@ class SyncThread implements NodeAccess {
     const { address, ...protection } = this.#options;
     return CopyStream.open(hostOfClient(nodeHost(), protection).net, address, wanted, receiver);
   }
+}
+
+/** A call that takes longer than the first delay may be waiting for a leader. */
+const TAKEOVER_BACKOFF = { firstMs: 30, maxMs: 500 };
+
+/**
+ * If the primary process exits, a secondary process must start the node, or its calls might never find a leader. Calls
+ * `takePlace`, which must not reject, while no server responds, until it resolves with true. Returns a stop function.
+ */
+function succeedTo(
+  { address, join = [], secret, secretFile, tls }: ThreadNodeOptions,
+  clock: ThreadHost['clock'],
+  takePlace: () => Promise<boolean>,
+): () => void {
+  let isOver = false;
+  let attempt = 0;
+  const isLedNow = async (): Promise<boolean> => {
+    try {
+      const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+      await new LeaderAccess(host, [address, ...join]).cluster.leader();
+      return true;
+    } catch {
+      return false;
+    }
+  };
+  const look = async (): Promise<void> => {
+    const isLed = await isLedNow();
+    if (isOver || (!isLed && (await takePlace()))) return;
+    timer = clock.setTimer(delayOf(TAKEOVER_BACKOFF, ++attempt), look);
+  };
+  let timer = clock.setTimer(TAKEOVER_BACKOFF.firstMs, look);
+  return () => {
+    isOver = true;
+    timer.cancel();
+  };
 }
